@@ -155,9 +155,9 @@ func TestBanOutlivesExpire(t *testing.T) {
 		pass(20 * time.Second)
 		if err := b.call(t.Context(), func() { // as from a release that goes by the version alone
 			m := b.maps.byName["flows"]
-			e, _ := m.state.Store.Get(client)
+			e, _ := m.State.Store.Get(client)
 			e.Deleted, e.Value = true, nil
-			_, _, _ = m.state.Receive(e, a.config.Node, false, b.kernel.Now())
+			_, _, _ = m.State.Receive(e, a.config.Node, false, b.kernel.Now())
 		}); err != nil {
 			t.Fatal(err)
 		}

@@ -123,7 +123,7 @@ func TestDiff(t *testing.T) {
 			if err := n.maps.withMap(t.Context(), "flows", func(m *binding) error {
 				e := crdt.Entry{Key: number(key), Value: value, Deleted: value == nil,
 					Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().Add(wall).UnixNano()}, Member: n.config.Node}}
-				_, _, err := m.state.Store.Merge(e)
+				_, _, err := m.State.Store.Merge(e)
 				return err
 			}); err != nil {
 				t.Fatal(err)

@@ -17,6 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // assemble makes the parts of a Node, the lowest first. It opens nothing. A part calls a higher one only through
@@ -26,14 +28,16 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	view := host.NewView(c.Host, c.Now)
 	opener := &hostmap.Opener{Kernel: n.kernel, View: view, Member: c.Node}
 
-	n.loop, n.on = loop.New(), new(hooks)
+	n.loop, n.on = loop.New(), new(feature.Hooks)
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
-	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local), byName: make(map[string]*binding)}
+	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
+		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts)}
 	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
-	n.scanner = &scanner{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, seed: seed, disk: n.disk, capture: n.capture}
+	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
+		Capture: n.capture, Seed: seed, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, Vouched: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
 	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
 		opener: opener, patterns: n.patterns, disk: n.disk, capture: n.capture, scanner: n.scanner,
@@ -46,10 +50,10 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		carryOut: func(writes int) { n.replicator.carryOut(writes) }}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
-		scanTick: max(min(tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
+		scanTick: max(min(feature.Tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
 
 	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
-	n.scanner.announce = n.binder.announce
+	n.scanner.Imported, n.scanner.LookUp = n.binder.finishImport, n.replicator.lookUpDue
 }
 
 // connect gives the parts the cluster, which can be opened only once the maps are known.

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // Unsaid compares the configuration with what the loaded programs do, and returns where they differ: fields that a
@@ -34,14 +35,14 @@ type auditor struct {
 	unshared  atomic.Pointer[[]string] // see auditUnshared; nil: not known
 }
 
-func (au *auditor) subscribe(on *hooks) {
-	on.scanned.add(func(b *binding) func(context.Context) {
-		if !b.scan.early && au.settled(b) {
+func (au *auditor) Subscribe(on *feature.Hooks) {
+	on.Scanned.Add(func(b *feature.Map) func(context.Context) {
+		if !b.Scans.Early && au.settled(b) {
 			return au.auditPrograms
 		}
 		return nil
 	})
-	on.reloaded.add(func(ctx context.Context) {
+	on.Reloaded.Add(func(ctx context.Context) {
 		if au.unshared.Swap(new([]string)) != nil { // they may have it now
 			ctx = context.WithoutCancel(ctx)
 			au.loop.Go(func() {
@@ -65,10 +66,10 @@ func (au *auditor) unsharedMaps() []string {
 func (au *auditor) setup() audit.Setup {
 	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Constants: au.constants, Configured: au.maps.configured, NewView: au.sampling.newView}
 	for b := range au.maps.withKernel() {
-		if b.stage != leaving {
+		if b.Stage != feature.Leaving {
 			c := b.Parsed
-			c.Timer = b.translation().TimerIdle() // it may be implied
-			s.Maps = append(s.Maps, audit.NewMap(c, b.kernel, b.kernel.IDs(), au.sampling.newView()))
+			c.Timer = b.Translation().TimerIdle() // it may be implied
+			s.Maps = append(s.Maps, audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView()))
 		}
 	}
 	return s
@@ -82,9 +83,8 @@ func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
 
 // settled is called after each scan of b. It reports whether that was the one after which programs are read: loaders
 // load them after their maps, so all maps have had some scans by then.
-func (au *auditor) settled(b *binding) bool {
-	b.scan.here = min(b.scan.here+1, advisor.SampledScans+1)
-	return b.scan.here == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.stage == live && o.scan.here < advisor.SampledScans })
+func (au *auditor) settled(b *feature.Map) bool {
+	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
 // auditPrograms audits the programs for the status. So the status also names missing fields if nothing happens
@@ -94,7 +94,7 @@ func (au *auditor) auditPrograms(ctx context.Context) {
 	_ = au.loop.Call(ctx, func() {
 		for b := range au.maps.withKernel() {
 			if fields := missing.OfMap(b.Name).Settings(); fields != "" {
-				au.sampling.decide(b, fields)
+				au.sampling.decide(&b.Map, fields)
 			}
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -298,7 +299,7 @@ func TestReplacedBeforeScan(t *testing.T) {
 		a.write(t, 1, 1)
 		r.converge(t, 10*time.Second)
 		if err := b.call(t.Context(), func() {
-			b.scanner.start(t.Context(), b.maps.byName["flows"])
+			b.scanner.Start(t.Context(), &b.maps.byName["flows"].Map)
 			b.kernel.Unpin(rigPin)
 			b.m = b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
 			b.write(t, 1, 1111)
@@ -395,7 +396,7 @@ func TestReplacedForAMoment(t *testing.T) {
 		const aside = rigPin + "-old"
 		for _, step := range []func(){
 			func() {
-				a.maps.byName["flows"].stage = bound
+				a.maps.byName["flows"].Stage = feature.Bound
 				a.binder.importDue(t.Context())
 				a.capture.rewatching = true
 				a.kernel.Move(rigPin, aside)

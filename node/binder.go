@@ -17,6 +17,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/outline"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -27,23 +30,20 @@ type binder struct {
 	log      *slog.Logger
 	clock    *clocks
 	maps     *table
-	on       *hooks
+	on       *feature.Hooks
 	cluster  *gossip.Cluster
 	kernel   mapwatch.Kernel
 	opener   *hostmap.Opener
 	patterns *matcher
 	disk     metaWriter
 	capture  interface {
-		reopening() bool
+		Reopening() bool
 		covers(*binding) bool
 		recapture(*binding, hostmap.Map) bool
 		outdate()
 		renewIfDue(context.Context)
 	}
-	scanner interface {
-		startImport(context.Context, *binding)
-		flush(ctx context.Context, some func(*binding) bool) error
-	}
+	scanner    *detect.Scanner
 	rules      func(*option.Parsed) reconcile.Options
 	checkLinks func(option.Set) error
 
@@ -111,7 +111,7 @@ func (bd *binder) checkTarget(c option.Parsed, m hostmap.Map) error {
 			return oneKernelMap(name, c.Name, id)
 		}
 	}
-	if _, err := linksIn(c, m); err != nil {
+	if _, err := lifetime.Compile(c, m); err != nil {
 		return err
 	}
 	return bd.opener.Fits(c, m.Shape(), bd.maps.configured)
@@ -124,33 +124,32 @@ func oneKernelMap(a, b string, id uint32) error {
 // addMap adds the binding of a map of that shape. kernel is nil if there is no kernel map
 // yet.
 func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.Map) *binding {
-	b := &binding{Parsed: c, shape: shape, kernel: kernel, capture: capture{index: -1},
-		entries: bd.entriesName(c.MapConfig),
-		state:   reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)}
-	b.fields = b.translation().String()
+	b := &binding{Map: feature.Map{Parsed: c, Shape: shape, Kernel: kernel, State: reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)},
+		capture: capture{index: -1}, entries: bd.entriesName(c.MapConfig)}
+	b.scan = bd.scanner.Add(&b.Map)
+	b.fields = b.Translation().String()
 	if kernel != nil {
 		b.outline = outline.Of(kernel.Layouts())
-		kernel.Instruct(b.state)
+		kernel.Instruct(b.State)
 		bd.examineBound(b)
 	}
-	if b.stage = bound; kernel == nil {
-		b.stage = waiting
-		b.state.Unbind()
+	if b.Stage = feature.Bound; kernel == nil {
+		b.Stage = feature.Waiting
+		b.State.Unbind()
 	}
 	now := bd.clock.time().UnixNano()
-	b.state.Stamps.SetImportTime(crdt.Found(now))
-	b.state.Leftovers.SetPinned(hostmap.PinnedAt(kernel))
-	bd.maps.all = append(bd.maps.all, b)
-	bd.maps.byName[c.Name] = b
-	bd.addCounts(b, b.translation().Numbers())
-	b.state.Store.Progress().Begin(now)
+	b.State.Stamps.SetImportTime(crdt.Found(now))
+	b.State.Leftovers.SetPinned(hostmap.PinnedAt(kernel))
+	bd.maps.add(b)
+	bd.addCounts(b, b.Translation().Numbers())
+	b.State.Store.Progress().Begin(now)
 	if b.counts != nil {
-		b.counts.store.state.Store.Progress().Begin(now)
+		b.counts.store.State.Store.Progress().Begin(now)
 	}
-	for _, f := range bd.on.added {
-		f(b)
+	for _, f := range bd.on.Added {
+		f(&b.Map)
 	}
-	bd.on.selectKeys(b)
+	bd.on.SelectKeys(&b.Map)
 	return b
 }
 
@@ -182,7 +181,7 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 // bindDue checks where all targets lead, and binds new kernel maps. While another Watch is
 // being opened, every kernel map stays open, because that Watch reads them.
 func (bd *binder) bindDue(ctx context.Context) {
-	if bd.capture.reopening() {
+	if bd.capture.Reopening() {
 		bd.ignoreReplaced()
 		return
 	}
@@ -205,33 +204,33 @@ func (bd *binder) bindDue(ctx context.Context) {
 	}
 	bd.maps.absent = absent
 	for _, b := range bd.maps.all {
-		if b.stage == leaving {
+		if b.Stage == feature.Leaving {
 			continue
 		}
-		if b.kernel == nil && bd.clock.now() >= b.retryAt {
+		if b.Kernel == nil && bd.clock.now() >= b.retryAt {
 			m, err := bd.opener.Open(b.Parsed)
 			bd.bindTo(ctx, b, m, err)
-		} else if b.kernel != nil {
-			m, err := bd.opener.Successor(b.Parsed, b.kernel)
+		} else if b.Kernel != nil {
+			m, err := bd.opener.Successor(b.Parsed, b.Kernel)
 			switch {
-			case !b.capture.replaced || m != nil:
-				b.capture.replaced = false
+			case !b.Replaced || m != nil:
+				b.Replaced = false
 			case err != nil: // its successor is gone again, and its loader may have emptied it
 				b.capture.validFrom = ignoreAll
 			default: // the target leads back to it. Another Watch takes its records again
-				if b.capture.replaced = false; b.capture.validFrom == ignoreAll {
+				if b.Replaced = false; b.capture.validFrom == ignoreAll {
 					bd.capture.outdate()
 				}
 			}
 			if b.setGone(err); m != nil {
 				bd.bindTo(ctx, b, m, nil)
 			}
-			if b.state.Standby.On() && !b.frozen { // on standby, no refused write shows that a loader has frozen the map since
+			if b.State.Standby.On() && !b.frozen { // on standby, no refused write shows that a loader has frozen the map since
 				d, err := bd.kernel.Describe(b.Target)
 				b.frozen = err == nil && d.Frozen
 			}
-			for _, f := range bd.on.checked {
-				f(b)
+			for _, f := range bd.on.Checked {
+				f(&b.Map)
 			}
 		}
 	}
@@ -242,13 +241,13 @@ func (bd *binder) bindDue(ctx context.Context) {
 // ignoreReplaced makes takeBatches and scans ignore what happens to kernel maps that were replaced.
 func (bd *binder) ignoreReplaced() {
 	for _, b := range bd.maps.all {
-		if b.kernel == nil {
+		if b.Kernel == nil {
 			continue
 		}
-		m, gone := bd.opener.Successor(b.Parsed, b.kernel)
-		if b.capture.replaced = m != nil || b.capture.replaced && gone != nil; m != nil {
+		m, gone := bd.opener.Successor(b.Parsed, b.Kernel)
+		if b.Replaced = m != nil || b.Replaced && gone != nil; m != nil {
 			b.capture.validFrom = ignoreAll
-			b.endScans() // the target may lead back to this map before another Watch is there
+			b.scan.EndScans() // the target may lead back to this map before another Watch is there
 			m.Close()
 		}
 	}
@@ -266,7 +265,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		b.gone = fmt.Errorf("%w; %w", err, errWaiting)
 		return
 	}
-	if is, was := layoutOf(m.Shape(), m.Fields().String()), layoutOf(b.shape, b.fields); is != was {
+	if is, was := layoutOf(m.Shape(), m.Fields().String()), layoutOf(b.Shape, b.fields); is != was {
 		b.next = m
 		bd.drop(ctx, b, fmt.Errorf("the map has another layout now: %s instead of %s", is, was))
 		return
@@ -278,9 +277,9 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		return
 	}
 	bd.setOutline(b, next)
-	old := b.kernel
-	same := old == nil && m.Shape().ID == b.shape.ID
-	if same && b.saved != nil && b.saved.ID == b.shape.ID {
+	old := b.Kernel
+	same := old == nil && m.Shape().ID == b.Shape.ID
+	if same && b.saved != nil && b.saved.ID == b.Shape.ID {
 		m.Fields().ResumeTables(b.saved.Tables)
 	}
 	fresh := !bd.capture.recapture(b, m)
@@ -293,18 +292,18 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		}
 	}
 	bd.examineBound(b)
-	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.shape.ID)
-	b.kernel, b.shape, b.stage, b.gone = m, m.Shape(), bound, nil
-	b.scan.drained, b.capture.validFrom = false, bd.clock.now()
+	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.Shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.Shape.ID)
+	b.Kernel, b.Shape, b.Stage, b.gone = m, m.Shape(), feature.Bound, nil
+	b.scan.Drained, b.capture.validFrom = false, bd.clock.now()
 	if fresh { // until then, the Watch reports changes of the old kernel map
 		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false
 	}
-	m.Instruct(b.state)
-	for _, f := range bd.on.rebound {
-		f(b)
+	m.Instruct(b.State)
+	for _, f := range bd.on.Rebound {
+		f(&b.Map)
 	}
 	if same {
-		b.state.Found.Reopened()
+		b.State.Found.Reopened()
 	} else {
 		bd.rebind(b)
 	}
@@ -325,17 +324,17 @@ func (bd *binder) setOutline(b *binding, text string) {
 func (bd *binder) rebind(b *binding) {
 	bd.clock.read()
 	now := bd.clock.now()
-	b.saved, b.scan.equal, b.scan.uses, b.scan.here = nil, nil, nil, 0
-	b.scan.rebinds++
+	b.saved = nil
+	b.scan.Rebind()
 	// Keys that only the new kernel map has get the oldest time: the cluster may know better.
 	importTime := crdt.Found(bd.clock.wall(now))
 	if filled, _ := bd.cluster.Filled(b.Name); filled {
 		// The store has all that the cluster knows, so these keys are new.
-		importTime = b.state.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
+		importTime = b.State.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
 	}
-	b.state.Room.SetSize(b.shape)
-	b.state.Leftovers.SetPinned(hostmap.PinnedAt(b.kernel))
-	b.state.Rebind(importTime)
+	b.State.Room.SetSize(b.Shape)
+	b.State.Leftovers.SetPinned(hostmap.PinnedAt(b.Kernel))
+	b.State.Rebind(importTime)
 }
 
 // With ignoreAll as capture.validFrom, every record is ignored.
@@ -349,11 +348,29 @@ func (bd *binder) importDue(ctx context.Context) {
 			continue
 		}
 		switch {
-		case b.stage == bound:
-			bd.scanner.startImport(ctx, b)
-		case b.stage == live && b.announcement == unannounced:
+		case b.Stage == feature.Bound:
+			bd.scanner.StartImport(ctx, b.scan)
+		case b.Stage == feature.Live && b.announcement == unannounced:
 			bd.announce(ctx, b)
 		}
+	}
+}
+
+// finishImport notes the end of the first scan of a kernel map.
+func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
+	b := bd.maps.bindingOf(m)
+	b.Stage = feature.Live
+	b.State.Imported()
+	for _, f := range bd.on.Imported {
+		f(m)
+	}
+	if bd.maps.imported {
+		bd.disk.writeMeta()
+	}
+	entries, _ := b.State.Store.Len()
+	bd.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.Shape.ID, "entries", entries)
+	if b.announcement == unannounced {
+		bd.announce(ctx, b)
 	}
 }
 
@@ -412,7 +429,7 @@ func (bd *binder) parts() (parts []gossip.Part) {
 		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
 			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.staleBy != 0, Faulty: b != nil && bd.fault(b) != ""}
-		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.kernel != nil {
+		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.Kernel != nil {
 			part.Target = targetSum(bd.maps.configured[i].Target)
 		}
 		parts = append(parts, part)

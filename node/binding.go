@@ -6,42 +6,15 @@ import (
 	"hash/fnv"
 	"log/slog"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
-)
-
-// stage is how far a binding has come:
-//
-//	from                    what happens                                          to
-//	                        the target leads to no map                            waiting
-//	                        the target leads to a map                             bound
-//	waiting                 the target leads to a map of the same layout          bound
-//	bound                   capture has begun, and the first scan begins          importing
-//	importing               the first scan has read the whole map                 live
-//	importing               the first scan failed                                 bound
-//	bound, importing, live  the target leads to another such map                  bound
-//	bound, importing, live  the map cannot be captured                            waiting
-//	any                     the target leads to a map of another layout           leaving
-//	any                     the configuration no longer has the map               leaving
-//
-// A map that is leaving is handed over to other members, and then forgotten: see binder.drop.
-// Which contents win after that, reconcile decides: see Map.Rebind in its restore.go.
-//
-// At the start, importMaps takes every bound map to live before the cluster runs. A
-// configured map of unknown type and sizes is an absentMap, not a binding.
-type stage uint8
-
-const (
-	waiting   stage = iota // there is no kernel map
-	bound                  // there is one; its contents are unknown
-	importing              // the first scan reads it
-	live                   // changes go both ways
-	leaving                // the map is handed over, and then forgotten
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // announcement says whether the cluster knows of a binding.
@@ -55,17 +28,13 @@ const (
 	withdrawn                          // no member has the map any more, see followPins
 )
 
-// binding is one configured map with the kernel map that its target leads to. Only the
-// event loop uses it.
+// binding is one configured map, with the kernel map that its target leads to. Features see only its feature.Map.
+// Only the event loop uses a binding. A configured map of unknown type and sizes is an absentMap instead.
 type binding struct {
-	option.Parsed
-	state        *reconcile.Map   // the store, and what the kernel map needs
-	kernel       hostmap.Map      // nil while waiting
-	shape        mapwatch.Shape   // in shared form, see hostmap.Translated
+	feature.Map
 	capacity     hostmap.Capacity // see binder.measure
 	fields       string           // as hostmap.Translated.String describes them
 	outline      string           // of the latest kernel map, see package outline
-	stage        stage
 	announcement announcement
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
@@ -82,11 +51,9 @@ type binding struct {
 	saved        *mapMeta    // what the state directory had, until the first scan is over
 
 	counts *counts // nil: the map has no count fields
-	on     keyHooks
 
 	capture  capture
-	scan     scanState
-	delays   delays
+	scan     *detect.Map // scan is nil for the store of counts.
 	survey   hostmap.Survey
 	futures  clock.Futures
 	reported gossip.Missing // to the cluster
@@ -99,12 +66,8 @@ type absentMap struct {
 	why error
 }
 
-var (
-	// errReplaced: the map was bound anew while it was scanned, see rebind.
-	errReplaced = errors.New("the map was replaced or got other options meanwhile; try again")
-	// errWaiting: there is no kernel map yet.
-	errWaiting = errors.New("the agent is waiting for the map")
-)
+// errWaiting means that there is no kernel map yet.
+var errWaiting = errors.New("the agent is waiting for the map")
 
 // layoutOf describes the layout of a map, for people. Only equal layouts have one description.
 func layoutOf(s mapwatch.Shape, fields string) string {
@@ -112,12 +75,12 @@ func layoutOf(s mapwatch.Shape, fields string) string {
 }
 
 func gossipMap(b *binding) gossip.Map {
-	return gossip.Map{Name: b.Name, Type: typeWithFields(b.shape.Type, b.fields), KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since, Outline: b.outline}
+	return gossip.Map{Name: b.Name, Type: typeWithFields(b.Shape.Type, b.fields), KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline}
 }
 
 // needsIteration reports whether a map has keys to look up, or entries to write again.
 func (b *binding) needsIteration() bool {
-	return b.kernel != nil && (b.state.Unsettled.Len() > 0 || b.state.Backlog.Retrying() || b.state.Endings.Due())
+	return b.Kernel != nil && (b.State.Unsettled.Len() > 0 || b.State.Backlog.Retrying() || b.State.Endings.Due())
 }
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package
@@ -143,22 +106,10 @@ func (b *binding) setGone(err error) {
 	}
 }
 
-// hostShape returns the shape of the kernel map as programs see it. Without a kernel map, it
-// is that of the store.
-func (b *binding) hostShape() mapwatch.Shape {
-	if b.kernel == nil {
-		return b.shape
-	}
-	shape := b.kernel.Shape()
-	host := b.kernel.Watched()[0].Shape()
-	shape.KeyBytes, shape.ValueBytes, shape.MaxEntries = host.KeyBytes, host.ValueBytes, hostmap.MaxEntries(b.kernel)
-	return shape
-}
-
 // localReason says why a program can lose changes of local fields while this member writes
 // the kernel map; empty: it cannot.
 func (b *binding) localReason() string {
-	if err := b.translation().InPlaceError(); err != nil {
+	if err := b.Translation().InPlaceError(); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -175,11 +126,8 @@ func typeWithFields(mapType, fields string) string {
 	return fmt.Sprintf("%s with fields %08x", mapType, sum.Sum32())
 }
 
-// translation returns how the keys and values of b are translated; nil: they are not, or there is
-// no kernel map.
-func (b *binding) translation() *hostmap.Translated {
-	if b.kernel == nil {
-		return nil
-	}
-	return b.kernel.Fields()
+// wasStandby reports whether the last run had the same kernel map, and was on standby for it. A standby does not vouch for
+// its kernel map, so this run compares that map like a new one.
+func (b *binding) wasStandby() bool {
+	return b.saved != nil && b.saved.ID == b.Shape.ID && b.saved.Standby != (crdt.Timestamp{})
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // measure updates the capacity of a map, which changes when CPUs go offline or a cpuset changes. It returns what
 // the other members get to know of the kernel map's size.
 func (bd *binder) measure(b *binding) gossip.Room {
-	capacity := hostmap.CapacityOf(b.shape, bd.kernel).Within(b.kernel)
+	capacity := hostmap.CapacityOf(b.Shape, bd.kernel).Within(b.Kernel)
 	if b.Direction == DirectionSend { // the agent inserts nothing
 		capacity.Writable, capacity.Reason = capacity.Elements, ""
 	}
@@ -24,10 +25,10 @@ func (bd *binder) measure(b *binding) gossip.Room {
 		bd.log.Warn("map holds fewer entries than its max_entries", "map", b.Name, "why", capacity.Reason)
 	}
 	b.capacity = capacity
-	b.state.Room.SetCapacity(capacity.Elements, capacity.Writable)
+	b.State.Room.SetCapacity(capacity.Elements, capacity.Writable)
 	r := gossip.Room{MaxEntries: capacity.Elements}
-	if _, reason := b.state.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
-		r.Waiting = b.state.Backlog.Refused()
+	if _, reason := b.State.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
+		r.Waiting = b.State.Backlog.Refused()
 	}
 	return r
 }
@@ -36,22 +37,22 @@ func (bd *binder) measure(b *binding) gossip.Room {
 // another element for it, so only a read shows how many of the held entries it has. b may be nil.
 func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport) error {
 	ctx := context.Background()
-	var m lease
+	var m feature.Lease
 	if err := n.loop.Call(ctx, func() {
-		if b == nil || b.kernel == nil || !b.shape.Evicts() || len(held) == 0 {
+		if b == nil || b.Kernel == nil || !b.Shape.Evicts() || len(held) == 0 {
 			return
 		}
-		if entries, _ := b.state.Store.Len(); entries >= b.shape.EvictsFrom {
-			m = b.lease(n.loop.Call)
+		if entries, _ := b.State.Store.Len(); entries >= b.Shape.EvictsFrom {
+			m = b.Lease(n.loop.Call)
 		}
-	}); err != nil || m.kernel == nil {
+	}); err != nil || m.Kernel == nil {
 		return err
 	}
 	held, present := slices.Sorted(slices.Values(held)), 0
-	err := scan.Reader{}.Read(ctx, m.kernel, func(c scan.Chunk) error {
-		return m.call(ctx, func() {
+	err := scan.Reader{}.Read(ctx, m.Kernel, func(c scan.Chunk) error {
+		return m.Call(ctx, func() {
 			for i := range c.Len {
-				slot, known := b.state.Store.Find(c.Key(i))
+				slot, known := b.State.Store.Find(c.Key(i))
 				if _, waited := slices.BinarySearch(held, slot); known && waited {
 					present++
 				}
@@ -59,11 +60,11 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 		})
 	})
 	if err == nil {
-		err = m.call(ctx, func() {
+		err = m.Call(ctx, func() {
 			report.Written = min(report.Written, present)
-			entries, _ := b.state.Store.Len()
+			entries, _ := b.State.Store.Len()
 			// Entries beyond the largest map of all members are old, and no host has them.
-			if needed := min(len(held), entries, b.state.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
+			if needed := min(len(held), entries, b.State.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
 				report.Error = fmt.Sprintf("the kernel evicted %d of %d entries: %s", needed-present, needed, b.tooSmall())
 			}
 		})
@@ -79,5 +80,5 @@ func (b *binding) tooSmall() string {
 	if b.capacity.Reason != "" {
 		return b.capacity.Reason
 	}
-	return fmt.Sprintf("max_entries is %d; make the map larger", b.shape.MaxEntries)
+	return fmt.Sprintf("max_entries is %d; make the map larger", b.Shape.MaxEntries)
 }

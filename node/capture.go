@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -56,19 +57,19 @@ type capturer struct {
 	refused chan error // gets the first Watch's mapwatch.ErrPermission if firstWatch has returned without it
 }
 
-// watermark returns the boot time before which every record was processed; 0: no batch has come yet.
-func (cp *capturer) watermark() int64 { return cp.upto }
+// Watermark returns the boot time before which every record was processed; 0: no batch has come yet.
+func (cp *capturer) Watermark() int64 { return cp.upto }
 
-// reached reports whether no record from before some time (boot) is still to come.
-func (cp *capturer) reached(at int64) bool { return cp.watch == nil || cp.upto >= at }
+// Reached reports whether no record from before some time (boot) is still to come.
+func (cp *capturer) Reached(at int64) bool { return cp.watch == nil || cp.upto >= at }
 
 // covers reports whether the records of b's present kernel map arrive.
 func (cp *capturer) covers(b *binding) bool {
 	return b.capture.index >= 0 && !cp.rewatching && cp.upto >= b.capture.validFrom
 }
 
-// reopening reports whether another Watch is being opened. Every kernel map must stay open meanwhile.
-func (cp *capturer) reopening() bool { return cp.rewatching }
+// Reopening reports whether another Watch is being opened. Every kernel map must stay open meanwhile.
+func (cp *capturer) Reopening() bool { return cp.rewatching }
 
 // attaching reports whether a Watch is being opened while there is none.
 func (cp *capturer) attaching() bool { return cp.watch == nil && cp.rewatching }
@@ -82,8 +83,8 @@ func (cp *capturer) fault() error { return cp.err }
 // source returns the channel of batches. Only the goroutine of replicator.run may call it between iterations.
 func (cp *capturer) source() <-chan mapwatch.Batch { return cp.batches }
 
-// backlog reports whether batches wait for the event loop.
-func (cp *capturer) backlog() bool { return len(cp.batches) > 0 }
+// Backlog reports whether batches wait for the event loop.
+func (cp *capturer) Backlog() bool { return len(cp.batches) > 0 }
 
 // sourceClosed notes that the Node stops, or opens another Watch.
 func (cp *capturer) sourceClosed() { cp.batches = nil }
@@ -101,11 +102,11 @@ func (cp *capturer) renewIfDue(ctx context.Context) {
 
 // advance keeps the watermark near the present: an idle host has no records. Whoever waits for a
 // batch gets it at once. needed reports whether a map needs a batch each second.
-func (cp *capturer) advance(lag time.Duration, needed func(*binding) bool) {
-	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(b) }) {
-		cp.barrier()
+func (cp *capturer) advance(lag time.Duration, needed func(*feature.Map) bool) {
+	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(&b.Map) }) {
+		cp.Barrier()
 	}
-	if !slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return b.kernel != nil }) {
+	if !slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return b.Kernel != nil }) {
 		cp.upto = cp.clock.now()
 	}
 }
@@ -140,12 +141,10 @@ func (cp *capturer) close(drain bool) error {
 
 // capture is about the capture of one binding.
 type capture struct {
-	index        int             // in capturer.watched, the first one; -1: the map is not captured
-	validFrom    int64           // boot: earlier records are of another kernel map
-	replaced     bool            // another kernel map took the target of this one, which is ignored unless the target leads back to it
-	wasWatched   bool            // this kernel map has had a Watch
-	retired      mapwatch.Counts // sum of all Watches that have ended
-	scanInterval time.Duration
+	index      int             // in capturer.watched, the first one; -1: the map is not captured
+	validFrom  int64           // boot: earlier records are of another kernel map
+	wasWatched bool            // this kernel map has had a Watch
+	retired    mapwatch.Counts // sum of all Watches that have ended
 }
 
 // openWatch starts to capture the kernel maps of these bindings. It returns nil if there
@@ -156,7 +155,7 @@ func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	}
 	var handles []mapwatch.Map
 	for _, b := range maps {
-		handles = append(handles, b.kernel.Watched()...)
+		handles = append(handles, b.Kernel.Watched()...)
 	}
 	w, err := cp.kernel.Watch(handles, mapwatch.Options{Mode: cp.mode, Pins: cp.pins})
 	if err != nil {
@@ -197,7 +196,7 @@ func (cp *capturer) firstWatch(replaying bool) error {
 	}
 	cp.rewatching, cp.refused = true, make(chan error, 1)
 	for _, b := range maps {
-		b.capture.index, b.capture.scanInterval = -1, scanOnlyInterval
+		b.capture.index, b.Scans.Interval = -1, scanOnlyInterval
 	}
 	go func() { // not background work of the loop, so that Close does not wait for the kernel
 		r := <-opened
@@ -220,8 +219,8 @@ func (cp *capturer) awaitReplay(ctx context.Context) error {
 		return nil
 	}
 	return cp.loop.WaitUntil(ctx, func() bool {
-		cp.barrier()
-		return !cp.rewatching && cp.reached(cp.clock.openedAt)
+		cp.Barrier()
+		return !cp.rewatching && cp.Reached(cp.clock.openedAt)
 	})
 }
 
@@ -245,25 +244,25 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 	for _, b := range maps {
 		i := len(cp.watched)
 		b.capture.index, b.capture.wasWatched = i, true
-		for range b.kernel.Watched() {
+		for range b.Kernel.Watched() {
 			cp.watched = append(cp.watched, b)
 		}
 		if b.capture.validFrom == ignoreAll {
 			b.capture.validFrom = cp.clock.now()
 		}
 		mode, reason := w.Capture(i)
-		b.state.NoValues = mode == mapwatch.ModeFentry
-		b.capture.scanInterval = cp.scanInterval(mode)
-		how := fmt.Sprint(mode, b.capture.scanInterval, reason)
+		b.State.NoValues = mode == mapwatch.ModeFentry
+		b.Scans.Interval = cp.scanInterval(mode)
+		how := fmt.Sprint(mode, b.Scans.Interval, reason)
 		named[how] = append(named[how], b.Name)
 	}
 	for _, b := range maps {
 		mode, reason := w.Capture(b.capture.index)
-		how := fmt.Sprint(mode, b.capture.scanInterval, reason)
+		how := fmt.Sprint(mode, b.Scans.Interval, reason)
 		if named[how][0] != b.Name {
 			continue
 		}
-		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.capture.scanInterval)
+		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.Scans.Interval)
 		if mode == mapwatch.ModeScan {
 			reason = status.WithoutScanAdvice(reason)
 		}
@@ -291,9 +290,9 @@ func (cp *capturer) scanInterval(mode mapwatch.Mode) time.Duration {
 	return cmp.Or(cp.scanEvery, DefaultScanInterval)
 }
 
-// scansByDefault reports whether scans are the only capture of a map, and the operator has not set their interval.
-func (cp *capturer) scansByDefault(b *binding) bool {
-	return cp.scanEvery == 0 && b.capture.scanInterval == scanOnlyInterval
+// ScansByDefault reports whether scans are the only capture of a map, and the operator has not set their interval.
+func (cp *capturer) ScansByDefault(b *feature.Map) bool {
+	return cp.scanEvery == 0 && b.Scans.Interval == scanOnlyInterval
 }
 
 // isStale reports whether another Watch must take the place of the present one, and logs
@@ -314,7 +313,7 @@ func (cp *capturer) isStale() bool {
 func (cp *capturer) rewatch(ctx context.Context) {
 	cp.rewatching = true
 	for b := range cp.maps.withKernel() {
-		b.capture.scanInterval = cp.scanInterval(mapwatch.ModeScan)
+		b.Scans.Interval = cp.scanInterval(mapwatch.ModeScan)
 	}
 	old, maps := cp.watch, slices.Collect(cp.maps.withKernel())
 	var before []*binding
@@ -376,7 +375,7 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 	cp.err = nil
 	cp.setWatch(w, maps)
 	for _, b := range maps {
-		b.scan.lost = true // there was no capture in between
+		b.scan.Lost = true // there was no capture in between
 	}
 	cp.reopened(ctx) // before the records of maps that have been replaced arrive
 }
@@ -384,15 +383,14 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 // release closes a kernel map that cannot be captured. The binder opens the target again at
 // until (boot) or later.
 func (b *binding) release(why error, until int64) {
-	b.gone = errors.Join(why, b.kernel.Close())
-	b.kernel, b.stage, b.retryAt = nil, waiting, until
-	b.state.Unbind()
-	b.scan.requested.end(b.gone)
-	b.scan.requested = nil
+	b.gone = errors.Join(why, b.Kernel.Close())
+	b.Kernel, b.Stage, b.retryAt = nil, feature.Waiting, until
+	b.State.Unbind()
+	b.scan.RefuseRequest(b.gone)
 }
 
-// barrier asks the Watch for a batch that covers this moment. It does not block.
-func (cp *capturer) barrier() {
+// Barrier asks the Watch for a batch that covers this moment. It does not block.
+func (cp *capturer) Barrier() {
 	if cp.watch != nil {
 		cp.watch.Barrier()
 	}
@@ -419,6 +417,12 @@ func (cp *capturer) modeOf(b *binding) (mapwatch.Mode, string) {
 		return "", cp.err.Error()
 	}
 	return "", ""
+}
+
+// Mode is modeOf for features.
+func (cp *capturer) Mode(m *feature.Map) mapwatch.Mode {
+	mode, _ := cp.modeOf(cp.maps.bindingOf(m))
+	return mode
 }
 
 // counts returns the sum of all Watches that a map has had.
@@ -460,31 +464,31 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 		if cp.upto < b.capture.validFrom {
 			continue // the record may be of the kernel map that was replaced
 		}
-		hostmap.Sighted(b.kernel, int(c.Map)-b.capture.index, c.Key, 1)
+		hostmap.Sighted(b.Kernel, int(c.Map)-b.capture.index, c.Key, 1)
 		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
-			b.state.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
+			b.State.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}
 		if (i == 0 || batch.Changes[i-1].Map != c.Map) && !c.Inherited { // The first record of a run is its oldest.
-			b.delays.hooked.Observe(time.Duration(now-c.Captured), now)
+			b.scan.NoteRecord(time.Duration(now-c.Captured), now)
 		}
 		if c.Kind == mapwatch.Deleted {
-			for _, f := range b.on.deleting {
-				f(b, c.Key, first, now)
+			for _, f := range b.Hooks.Deleting {
+				f(&b.Map, c.Key, first, now)
 			}
 		}
-		if slot, won := b.state.Record(*c, cp.clock.wall(c.Captured), now); won {
-			for _, f := range b.on.won {
-				f(b, slot, origin{captured: c})
+		if slot, won := b.State.Record(*c, cp.clock.wall(c.Captured), now); won {
+			for _, f := range b.Hooks.Won {
+				f(&b.Map, slot, feature.Origin{Captured: c})
 			}
 		}
 	}
 	cp.upto = max(cp.upto, batch.Upto)
 	for _, i := range batch.Rescan {
-		cp.watched[i].scan.lost = true
+		cp.watched[i].scan.Lost = true
 	}
 	for _, i := range batch.Drained {
-		cp.watched[i].scan.drained = true
-		cp.watched[i].state.Unsettled.Drained(now)
+		cp.watched[i].scan.Drained = true
+		cp.watched[i].State.Unsettled.Drained(now)
 	}
 }
 
@@ -498,7 +502,7 @@ func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
 	for i, c := range batch.Changes {
 		stays := false
 		if b := cp.watched[c.Map]; b.TranslatesRecords() {
-			t := b.translation()
+			t := b.Translation()
 			if stays = t == nil; !stays {
 				t.Prefetch(i, len(batch.Changes), func(j int) []byte { return batch.Changes[j].Value })
 				memory, stays = t.Change(&c, memory)

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"log/slog"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/clock"
-	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -21,7 +20,7 @@ import (
 // that: their elements have the sums.
 //
 // The kernel map has the sums because of Translated.Exchange. It runs when others have counted, in
-// the same iteration, and once a pollInterval where programs of this host have.
+// the same iteration, and once a detect.PollInterval where programs of this host have.
 
 // The counters of so many elements are exchanged at a time.
 const exchangeLimit = 4096
@@ -44,19 +43,20 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	if counters == 0 {
 		return
 	}
-	sums := reconcile.NewCounts(b.shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
-	shape := reconcile.CountsShape(b.shape.KeyBytes, counters)
-	shape.MaxEntries = b.shape.MaxEntries
+	sums := reconcile.NewCounts(b.Shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
+	shape := reconcile.CountsShape(b.Shape.KeyBytes, counters)
+	shape.MaxEntries = b.Shape.MaxEntries
 	c := MapConfig{Name: b.Name + option.CountsSuffix}
-	store := &binding{Parsed: option.Parse(c), state: sums.Map, shape: shape, fields: b.fields, outline: b.outline, stage: waiting,
-		capture: capture{index: -1}, entries: bd.entriesName(c)}
+	store := &binding{Map: feature.Map{Parsed: option.Parse(c), State: sums.Map, Shape: shape, Stage: feature.Waiting},
+		fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
+	bd.maps.counts[&b.Map] = b.counts
 	b.counts.setAuthor()
 }
 
 // setAuthor tells the counts which kernel map there is.
 func (c *counts) setAuthor() {
-	if t := c.of.translation(); t != nil {
+	if t := c.of.Translation(); t != nil {
 		c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
 	}
 }
@@ -66,47 +66,43 @@ func (c *counts) numbers() int {
 	if c == nil {
 		return 0
 	}
-	return c.store.shape.ValueBytes / 8
+	return c.store.Shape.ValueBytes / 8
 }
 
 // countsFeature keeps the sums in the kernel maps.
 type countsFeature struct {
-	loop    *loop.Loop
-	log     *slog.Logger
-	now     func() int64
-	wall    func(boot int64) int64
+	host    feature.Host
+	maps    *table
 	clocks  func() clock.Members // safe for concurrent use
-	filled  func(name string) bool
-	maps    iter.Seq[*binding]   // those with a kernel map
 	execute func(store *binding) // saves and sends the changes of a store
 }
 
-func (x *countsFeature) subscribe(on *hooks) {
-	ready := func(f func(*counts, reconcile.Ready)) func(*binding, reconcile.Ready) {
-		return func(b *binding, r reconcile.Ready) {
-			if b.counts != nil {
-				f(b.counts, r)
+func (x *countsFeature) Subscribe(on *feature.Hooks) {
+	ready := func(f func(*counts, reconcile.Ready)) func(*feature.Map, reconcile.Ready) {
+		return func(m *feature.Map, r reconcile.Ready) {
+			if c := x.maps.counts[m]; c != nil {
+				f(c, r)
 			}
 		}
 	}
-	on.saved.add(ready((*counts).end))
-	on.writing.add(ready(x.prepare))
-	on.executed.add(ready((*counts).touch))
-	on.flushed.add(func(b *binding) {
-		if b.counts != nil {
-			x.exchange(b.counts)
+	on.Saved.Add(ready((*counts).end))
+	on.Writing.Add(ready(x.prepare))
+	on.Executed.Add(ready((*counts).touch))
+	on.Flushed.Add(func(m *feature.Map) {
+		if c := x.maps.counts[m]; c != nil {
+			x.exchange(c)
 		}
 	})
-	on.rebound.add(func(b *binding) {
-		if b.counts != nil {
-			b.counts.setAuthor()
+	on.Rebound.Add(func(m *feature.Map) {
+		if c := x.maps.counts[m]; c != nil {
+			c.setAuthor()
 		}
 	})
-	on.polling.add(x.poll)
-	on.flushing.add(x.flush)
-	on.fault.add(func(b *binding) error {
-		if b.counts != nil && b.counts.err != nil {
-			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", b.counts.err)
+	on.Polling.Add(x.poll)
+	on.Flushing.Add(x.flush)
+	on.Fault.Add(func(m *feature.Map) error {
+		if c := x.maps.counts[m]; c != nil && c.err != nil {
+			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", c.err)
 		}
 		return nil
 	})
@@ -116,24 +112,24 @@ func (x *countsFeature) subscribe(on *hooks) {
 // this host have.
 func (x *countsFeature) exchange(c *counts) {
 	x.execute(c.store) // entries go to disk first
-	b, t := c.of, c.of.translation()
+	b, t := c.of, c.of.Translation()
 	if t == nil {
 		return
 	}
-	if c.known = c.known || x.filled(c.store.Name); !c.known { // the kernel map would lose for a moment what others have counted
+	if c.known = c.known || x.host.Filled(c.store.Name); !c.known { // the kernel map would lose for a moment what others have counted
 		return
 	}
 	for ops := c.sums.Due(exchangeLimit); len(ops) > 0; ops = c.sums.Due(exchangeLimit) {
-		x.loop.Step()
+		x.host.Loop.Step()
 		if b.Direction == DirectionSend { // the kernel map has what this host counts, and nothing else
 			for i := range ops {
 				clear(ops[i].Others)
 			}
 		}
-		wall := x.wall(x.now()) // before the read: what an entry lacks is counted after its time
+		wall := x.host.Wall(x.host.Now()) // before the read: what an entry lacks is counted after its time
 		t.Exchange(ops)
 		c.err = nil
-		idle := b.state.Leftovers.Applies() && t.Windows() == nil && x.isIdle()
+		idle := b.State.Leftovers.Applies() && t.Windows() == nil && x.isIdle()
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
@@ -144,22 +140,22 @@ func (x *countsFeature) exchange(c *counts) {
 				op.Err = errKept
 			}
 			sent := c.sums.Exchanged(ops[i], idle, wall)
-			if slot, known := b.state.Store.Find(ops[i].Key); known && (c.sums.NoneOwn(ops[i]) || !sent) {
-				b.state.Uses.Altered(slot)
+			if slot, known := b.State.Store.Find(ops[i].Key); known && (c.sums.NoneOwn(ops[i]) || !sent) {
+				b.State.Uses.Altered(slot)
 			}
 		}
 		x.execute(c.store)
 	}
 	if c.sums.FellBelowZero() {
-		x.log.Warn("programs on several hosts set a counter to zero at the same time, and each reset subtracts the counts of all hosts: if the programs count in windows, name the window's start, such as value.packets: count since start",
+		x.host.Log.Warn("programs on several hosts set a counter to zero at the same time, and each reset subtracts the counts of all hosts: if the programs count in windows, name the window's start, such as value.packets: count since start",
 			"map", b.Name)
 	}
 }
 
 // isIdle reports whether programs of this host have written or used no element of any map.
 func (x *countsFeature) isIdle() bool {
-	for b := range x.maps {
-		if b.state.Uses.Latest() != 0 {
+	for b := range x.maps.withKernel() {
+		if b.State.Uses.Latest() != 0 {
 			return false
 		}
 	}
@@ -172,17 +168,17 @@ var errKept = errors.New("direction=receive")
 // end deletes the counts of elements whose entry is a tombstone now. If a program has deleted
 // an element, a new one may be there already.
 func (c *counts) end(r reconcile.Ready) {
-	b, t := c.of, c.of.translation()
-	if b.shape.IsArray() {
+	b, t := c.of, c.of.Translation()
+	if b.Shape.IsArray() {
 		return
 	}
 	for _, slot := range r.Save {
-		e, known := b.state.Store.At(slot)
+		e, known := b.State.Store.At(slot)
 		if !known || !e.Deleted {
 			continue
 		}
 		c.sums.End(e.Key)
-		if pending, _ := b.state.Backlog.Lacks(slot); t != nil && !pending {
+		if pending, _ := b.State.Backlog.Lacks(slot); t != nil && !pending {
 			t.Forget(e.Key)
 		}
 	}
@@ -190,10 +186,10 @@ func (c *counts) end(r reconcile.Ready) {
 
 // prepare runs before r.Write goes to the kernel map.
 func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
-	if c.of.shape.IsArray() {
+	if c.of.Shape.IsArray() {
 		return
 	}
-	t := c.of.translation()
+	t := c.of.Translation()
 	for i := range r.Write {
 		key, gone := r.Write[i].Key, r.Write[i].Delete
 		if !gone && !c.known { // no exchange runs yet, and a stale note would make the new element look like a reset
@@ -218,23 +214,23 @@ func (c *counts) touch(r reconcile.Ready) {
 }
 
 // poll reads the counters of a map again and again.
-func (x *countsFeature) poll(ctx context.Context, m lease) poller {
-	t := m.kernel.Fields()
+func (x *countsFeature) poll(ctx context.Context, m feature.Lease) feature.Poller {
+	t := m.Kernel.Fields()
 	if t.Numbers() == 0 {
 		return nil
 	}
+	c := x.maps.counts[m.Map]
 	if w := t.Windows(); w != nil {
-		c := m.b.counts
-		c.store.on = keyHooks{}
-		c.store.on.won.add(func(_ *binding, slot crdt.Slot, _ origin) { x.report(c, slot) })
-		x.loop.Go(func() { x.watchWindows(ctx, m, w) })
+		c.store.Hooks = feature.KeyHooks{}
+		c.store.Hooks.Won.Add(func(_ *feature.Map, slot crdt.Slot, _ feature.Origin) { x.report(c, slot) })
+		x.host.Loop.Go(func() { x.watchWindows(ctx, m, c, w) })
 	}
-	return func(int) pollHooks { return readCounts(ctx, m) }
+	return func(int) feature.PollHooks { return c.read(ctx, m) }
 }
 
-// readCounts finds the elements of which programs have changed the counters.
-func readCounts(ctx context.Context, m lease) pollHooks {
-	c, t := m.b.counts, m.kernel.Fields()
+// read finds the elements of which programs have changed the counters.
+func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
+	t := m.Kernel.Fields()
 	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
 	var keys []byte
 	var known []int                   // elements of the chunk whose key means something on other hosts
@@ -246,7 +242,7 @@ func readCounts(ctx context.Context, m lease) pollHooks {
 				keys, known = longer, append(known, i)
 			}
 		}
-		return m.call(ctx, func() {
+		return m.Call(ctx, func() {
 			for i, at := range known {
 				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
 				if w != nil && !w.Has(chunk.Key(at), value) || w == nil && !t.HasSum(value, c.sums.Sum(key)) {
@@ -262,7 +258,7 @@ func readCounts(ctx context.Context, m lease) pollHooks {
 		if !isArray {
 			return nil
 		}
-		return m.call(ctx, func() {
+		return m.Call(ctx, func() {
 			c.only = 0
 			for element := range c.sums.Elements() {
 				if _, is := seen[element]; !is {
@@ -274,23 +270,24 @@ func readCounts(ctx context.Context, m lease) pollHooks {
 			}
 		})
 	}
-	return pollHooks{read, done}
+	return feature.PollHooks{Read: read, Done: done}
 }
 
 // flush reads the counters of some maps once more, without rests. It does not run on the event loop.
-func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) error {
-	var due []lease
-	if err := x.loop.Call(ctx, func() {
-		for b := range x.maps {
-			if b.counts != nil && some(b) {
-				due = append(due, b.lease(x.loop.Call))
+func (x *countsFeature) flush(ctx context.Context, some func(*feature.Map) bool) error {
+	var due []*counts
+	var leases []feature.Lease
+	if err := x.host.Loop.Call(ctx, func() {
+		for b := range x.maps.withKernel() {
+			if b.counts != nil && some(&b.Map) {
+				due, leases = append(due, b.counts), append(leases, b.Lease(x.host.Loop.Call))
 			}
 		}
 	}); err != nil {
 		return err
 	}
-	for _, m := range due {
-		if err := readFor(ctx, scan.Reader{}, m.kernel.Watched()[0], readCounts(ctx, m)); err != nil && !errors.Is(err, errReplaced) {
+	for i, m := range leases {
+		if err := detect.ReadFor(ctx, scan.Reader{}, m.Kernel.Watched()[0], due[i].read(ctx, m)); err != nil && !errors.Is(err, feature.ErrReplaced) {
 			return err
 		}
 	}
@@ -300,10 +297,10 @@ func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) err
 // AddSum puts the sum of what all hosts have counted into the value of a copy, which owns its
 // memory.
 func (c *counts) AddSum(to *reconcile.Copy) {
-	if c == nil || c.of.kernel == nil || to.Deleted {
+	if c == nil || c.of.Kernel == nil || to.Deleted {
 		return
 	}
-	c.of.translation().StoreSum(to.Value, c.sums.Sum(to.Key))
+	c.of.Translation().StoreSum(to.Value, c.sums.Sum(to.Key))
 }
 
 // An element of an array is there as soon as programs have counted in it. It has an entry of its
@@ -311,10 +308,10 @@ func (c *counts) AddSum(to *reconcile.Copy) {
 
 // hasNoEntry reports whether this is an element of an array that has counts and no entry.
 func (c *counts) hasNoEntry(element []byte) bool {
-	if c == nil || !c.of.shape.IsArray() || c.sums.Sum(element) == nil {
+	if c == nil || !c.of.Shape.IsArray() || c.sums.Sum(element) == nil {
 		return false
 	}
-	e, known := c.of.state.Store.Get(element)
+	e, known := c.of.State.Store.Get(element)
 	return !known || e.Deleted
 }
 
@@ -341,7 +338,7 @@ func (c *counts) withoutEntry() int {
 
 // copyOf returns an entry for such an element: the sum, with the version of the latest count.
 func (c *counts) copyOf(element []byte) reconcile.Copy {
-	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.shape.ValueBytes), Version: c.sums.Latest(element)}}
+	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.Shape.ValueBytes), Version: c.sums.Latest(element)}}
 	c.AddSum(&made)
 	return made
 }

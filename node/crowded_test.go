@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -27,7 +28,7 @@ func TestCrowdedTombstones(t *testing.T) {
 				c.down(false)
 				pass(time.Minute) // as for a reboot
 			}
-			deletes := tombstoneLimit(a.m.Shape().MaxEntries) + 1
+			deletes := feature.TombstoneLimit(a.m.Shape().MaxEntries) + 1
 			for key := range deletes {
 				a.write(t, key, 1)
 				if a.remove(t, key, key+1); key%1000 == 0 {

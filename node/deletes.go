@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 const (
@@ -38,9 +39,6 @@ const (
 // ErrMemberAlive: Remove refuses to remove a member that is alive.
 var ErrMemberAlive = gossip.ErrMemberAlive
 
-// Above this many tombstones of a map, absent members no longer block them.
-func tombstoneLimit(maxEntries int) int { return max(64<<10, 2*maxEntries) }
-
 // progress tracks what all members have, and collects the tombstones that none needs any more. After New, only the
 // event loop uses it.
 type progress struct {
@@ -48,7 +46,7 @@ type progress struct {
 	clock       *clocks
 	maps        *table
 	cluster     *gossip.Cluster
-	capture     interface{ watermark() int64 }
+	capture     interface{ Watermark() int64 }
 	random      *rand.Rand
 	self        string
 	minAge      time.Duration // Config.TombstoneMinAge
@@ -64,8 +62,8 @@ type progress struct {
 
 // resume keeps the promise that the earlier run has made for a map.
 func (pr *progress) resume(b *binding) {
-	pr.promise = max(pr.promise, b.state.Store.Progress().Has(pr.self))
-	b.state.Stamps.Promise(pr.promise)
+	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
+	b.State.Stamps.Promise(pr.promise)
 }
 
 // leave notes that this member blocks no tombstone any more, except as askToWait says. Every change must have been merged.
@@ -73,9 +71,9 @@ func (pr *progress) leave(forGood bool) {
 	pr.returning = !forGood
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
 	for b := range pr.maps.stores() {
-		p := b.state.Store.Progress()
+		p := b.State.Store.Progress()
 		p.Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
-		b.state.Stamps.Promise(pr.promise)
+		b.State.Stamps.Promise(pr.promise)
 		p.Remove(pr.self, pr.promise)
 		pr.askToWait(b)
 	}
@@ -83,8 +81,8 @@ func (pr *progress) leave(forGood bool) {
 
 // askToWait asks the other members to keep the tombstones of a map, if this member is stopping and its next run needs them.
 func (pr *progress) askToWait(b *binding) {
-	if pr.returning && pr.stateless && b.state.List.NeedsTombstones() {
-		b.state.Store.Progress().StopStateless(pr.self)
+	if pr.returning && pr.stateless && b.State.List.NeedsTombstones() {
+		b.State.Store.Progress().StopStateless(pr.self)
 	}
 }
 
@@ -105,8 +103,8 @@ func (pr *progress) update() {
 	if pr.clock.confirmed() {
 		lag = 0
 	}
-	promise := min(wall, pr.clock.wall(pr.capture.watermark())) - int64(max(promiseLag, lag))
-	if pr.capture.watermark() == 0 { // the first batch of records is still to come
+	promise := min(wall, pr.clock.wall(pr.capture.Watermark())) - int64(max(promiseLag, lag))
+	if pr.capture.Watermark() == 0 { // the first batch of records is still to come
 		promise = pr.promise
 	}
 	switch { // limit the harm of a clock that is ahead and will be set back
@@ -124,12 +122,12 @@ func (pr *progress) update() {
 	}
 	waits := !ready || len(pr.unreachedSeeds) > 0
 	pr.ticks++
-	every := max(1, int(min(pr.cluster.MarkStep(), pr.minAge)/updatesPerStep/tick))
+	every := max(1, int(min(pr.cluster.MarkStep(), pr.minAge)/updatesPerStep/feature.Tick))
 	for i, b := range pr.maps.all {
 		if (pr.ticks+i)%every != 0 {
 			continue
 		}
-		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.stage == live || b.stage == waiting) {
+		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.Stage == feature.Live || b.Stage == feature.Waiting) {
 			pr.updateMap(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
 				pr.updateMap(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
@@ -139,19 +137,19 @@ func (pr *progress) update() {
 }
 
 // crowded reports whether the map has too many tombstones to wait for absent members.
-func (b *binding) crowded() bool { return b.churns() || b.state.Cache.Crowded() }
+func (b *binding) crowded() bool { return b.churns() || b.State.Cache.Crowded() }
 
 // churns reports whether programs delete so much that tombstones would take most of the memory.
 func (b *binding) churns() bool {
-	_, tombstones := b.state.Store.Len()
-	return tombstones > tombstoneLimit(b.shape.MaxEntries)
+	_, tombstones := b.State.Store.Len()
+	return tombstones > feature.TombstoneLimit(b.Shape.MaxEntries)
 }
 
 // updateMap updates the Progress of one map and drops the tombstones that all members
 // have. waits: seeds that never answered block them. crowded: absent members do not.
 func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	alive, left := pr.cluster.Taking(b.Name)
-	p := b.state.Store.Progress()
+	p := b.State.Store.Progress()
 	for member, at := range left {
 		p.Remove(member, min(at.UnixNano(), wall)) // this host's clock may have been ahead
 	}
@@ -184,7 +182,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	p.SetStep(min(pr.cluster.MarkStep(), age/markSteps, pr.forgetAfter/markSteps))
 	p.Update(pr.self, wall, pr.promise, heard, pr.forgetAfter, waits)
 	pr.askToWait(b)
-	b.state.Stamps.Promise(pr.promise)
+	b.State.Stamps.Promise(pr.promise)
 	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
 	for member, has := range p.Stateless(wall, pr.forgetAfter) {
 		if _, there := alive[member]; !crowded || there || member == pr.self {
@@ -197,32 +195,32 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	}
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
-		b.state.Store.RaiseFloor(floor, pr.busy(b))
-		b.state.Stamps.Promise(pr.promise)
+		b.State.Store.RaiseFloor(floor, pr.busy(&b.Map))
+		b.State.Stamps.Promise(pr.promise)
 	}
-	b.state.Store.Collect(pr.busy(b))
+	b.State.Store.Collect(pr.busy(&b.Map))
 }
 
 // busy returns which tombstones of a map must stay although they are below the floor. The end of a connection has the time of its
 // last use, so it can be there at once, before its rumor has left.
-func (pr *progress) busy(b *binding) func(crdt.Slot) bool {
-	sent := pr.clock.now() - int64(tick)
-	return func(slot crdt.Slot) bool { return b.state.Backlog.ChangedSince(slot, sent) || b.state.Busy(slot) }
+func (pr *progress) busy(b *feature.Map) func(crdt.Slot) bool {
+	sent := pr.clock.now() - int64(feature.Tick)
+	return func(slot crdt.Slot) bool { return b.State.Backlog.ChangedSince(slot, sent) || b.State.Busy(slot) }
 }
 
 // raiseFloorToDropped forgets the entries that were dropped from an LRU map, as far as all members have them.
-func (pr *progress) raiseFloorToDropped(b *binding, now int64) {
-	p := b.state.Store.Progress()
+func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
+	p := b.State.Store.Progress()
 	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
-	if floor := min(stable, b.state.Cache.DroppedUpTo()); floor > p.Floor() {
-		b.state.Store.RaiseFloor(floor, pr.busy(b))
-		b.state.Stamps.Promise(pr.promise)
+	if floor := min(stable, b.State.Cache.DroppedUpTo()); floor > p.Floor() {
+		b.State.Store.RaiseFloor(floor, pr.busy(b))
+		b.State.Stamps.Promise(pr.promise)
 	}
 }
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none.
 func (pr *progress) heldBackBy(b *binding, wall int64) string {
-	p := b.state.Store.Progress()
+	p := b.State.Store.Progress()
 	stable, _, last := p.Stable(wall, pr.forgetAfter)
 	relay := heldBackRounds * pr.cluster.MarkStep() // In a large cluster, marks take several hops.
 	if pr.clock.now()-pr.clock.openedAt < int64(relay) || stable >= wall-int64(pr.minAge+promiseLag+heldBackRounds*pr.clock.syncInterval+relay) {
@@ -250,14 +248,14 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 		}
 	}
 	pr.warnOfForgotten(b, r)
-	b.state.Store.Learn(r, complete, wall, pr.busy(b))
-	b.state.Stamps.Promise(pr.promise)
+	b.State.Store.Learn(r, complete, wall, pr.busy(&b.Map))
+	b.State.Stamps.Promise(pr.promise)
 }
 
 // warnOfForgotten warns once if this run began with elements and without state, and a report's floor has passed the
 // last promise of the earlier run. The floor does that only when no member waits for this one.
 func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
-	if b.forgotten || !pr.stateless || !b.state.List.NeedsTombstones() || !b.state.List.FoundElements() {
+	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.FoundElements() {
 		return
 	}
 	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {
@@ -285,7 +283,7 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 	if err := n.loop.Call(ctx, func() {
 		wall := n.clock.wall(n.clock.now())
 		for b := range n.maps.stores() {
-			p := b.state.Store.Progress()
+			p := b.State.Store.Progress()
 			if p.Knows(member) {
 				known = true
 				p.Remove(member, wall)

@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/outline"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/state"
 )
@@ -67,8 +68,8 @@ func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 	d.markApplied() // no write to the kernel is in flight here
 	d.applying = true
 	for _, slot := range slices.Compact(slices.Sorted(slices.Values(slots))) {
-		if e, known := b.state.Store.At(slot); known {
-			d.write(d.dir.Append, b.entries, e, b.state.Backlog.Standing(slot, e))
+		if e, known := b.State.Store.At(slot); known {
+			d.write(d.dir.Append, b.entries, e, b.State.Backlog.Standing(slot, e))
 		}
 	}
 	d.dir.Flush()
@@ -130,7 +131,7 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 		d.appendMeta()
 		d.dir.Post()
 		for b := range d.maps.stores() {
-			all, slots = append(all, b), append(slots, b.state.Store.Slots())
+			all, slots = append(all, b), append(slots, b.State.Store.Slots())
 		}
 	}) != nil {
 		return false
@@ -139,7 +140,7 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 		for from := crdt.Slot(0); from < slots[i]; from += snapshotSlots {
 			if d.loop.Call(ctx, func() {
 				for slot := from; slot < min(from+snapshotSlots, slots[i]); slot++ {
-					if e, known := b.state.Store.At(slot); known {
+					if e, known := b.State.Store.At(slot); known {
 						d.write(part.Add, b.entries, e, b.standing(slot, e))
 					}
 				}
@@ -164,11 +165,11 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 
 // standing returns what a snapshot says of the kernel's element for an entry.
 func (b *binding) standing(slot crdt.Slot, e crdt.Entry) reconcile.Standing {
-	if b.stage != live { // every entry waits until the first scan; that is not worth saving
+	if b.Stage != feature.Live { // every entry waits until the first scan; that is not worth saving
 		return reconcile.Standing{Outlived: reconcile.Dropped(e)} // the kernel map may keep the element
 	}
-	s := b.state.Backlog.Standing(slot, e)
-	if pending, _ := b.state.Backlog.Lacks(slot); pending && !s.Outlived {
+	s := b.State.Backlog.Standing(slot, e)
+	if pending, _ := b.State.Backlog.Lacks(slot); pending && !s.Outlived {
 		return reconcile.Standing{Waiting: true}
 	}
 	return s
@@ -255,26 +256,26 @@ func (d *stateDir) appendMeta() {
 
 // meta returns what the next run must know of a map. boot is the kernel's boot ID.
 func (b *binding) meta(boot string) mapMeta {
-	if b.kernel != nil && b.stage != live && b.saved != nil {
+	if b.Kernel != nil && b.Stage != feature.Live && b.saved != nil {
 		// The first scan of this kernel map is not over. If the entries were saved as
 		// its own, the next run would take what it lacks for deleted.
 		return *b.saved
 	}
-	if b.stage != live || b.moving || !b.state.Standby.Vouches() && !b.state.Standby.Outgoing() {
+	if b.Stage != feature.Live || b.moving || !b.State.Standby.Vouches() && !b.State.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
 	var tables []hostmap.SavedTable
 	if !b.moving {
-		tables = b.translation().SaveTables()
+		tables = b.Translation().SaveTables()
 	}
 	showedUse := ""
-	if b.state.Signs.Last() != 0 {
+	if b.State.Signs.Last() != 0 {
 		showedUse = option.ActivityOptions(b.MapConfig)
 	}
-	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since, Outline: b.outline,
-		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.state.Store.Progress().Report(),
-		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
-		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Uses.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
+	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
+		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
+		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.State.Standby.From(),
+		AgentTimers: b.State.Remnants.Adopts(), Changing: b.State.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.Cache.Horizon()}
 }
 
 // CheckStateDir returns an error if a Node could not use the directory. It does not create
@@ -322,8 +323,8 @@ func (d *stateDir) open(config Config, with restorer) error {
 		d.view.Resume(*kept.Host)
 		d.maps.namesAt = kept.NamesAt
 		for b := range d.maps.withKernel() {
-			if was := kept.Maps[b.Name]; was.ID == b.shape.ID && was.Fields == b.fields {
-				b.translation().ResumeTables(was.Tables)
+			if was := kept.Maps[b.Name]; was.ID == b.Shape.ID && was.Fields == b.fields {
+				b.Translation().ResumeTables(was.Tables)
 			}
 		}
 	}
@@ -355,9 +356,9 @@ func (d *stateDir) open(config Config, with restorer) error {
 
 // restore gives the saved entries of one map to it. pinned means that capture went on without an agent.
 func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned bool, with restorer) error {
-	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
+	same := b.Kernel != nil && was.ID == b.Shape.ID && was.Boot != "" && was.Boot == d.boot()
 	before := layoutOf(mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, was.Fields)
-	now := layoutOf(b.shape, b.fields)
+	now := layoutOf(b.Shape, b.fields)
 	if moved := outline.Moved(was.Outline, b.outline); moved != "" {
 		now += ", " + moved
 	}
@@ -365,14 +366,14 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
 		if b.since = d.clock.time().UnixNano(); same {
 			for e := range saved.Entries(*was.Entries) {
-				b.state.Found.Recall(e.Entry)
+				b.State.Found.Recall(e.Entry)
 			}
 		}
 		return nil
 	}
-	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
+	b.State.BeginRestore(same, was.Progress.Floor, b.Translation().WrittenEarlier()...)
 	if behind, is := d.behind[b.Name]; is {
-		b.state.Found.RestoreBehind(behind)
+		b.State.Found.RestoreBehind(behind)
 	}
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0
@@ -384,7 +385,7 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		if b.entries == "" && len(e.Key) != was.KeyBytes {
 			continue // another map's, see entriesOf
 		}
-		if err := b.state.Restore(e.Entry, standingOf(e)); errors.Is(err, crdt.ErrShape) {
+		if err := b.State.Restore(e.Entry, standingOf(e)); errors.Is(err, crdt.ErrShape) {
 			misfits++
 			continue
 		} else if err != nil {
@@ -394,32 +395,32 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 			highest = e.Version.Time
 		}
 	}
-	b.state.EndRestore()
-	if pinned && b.state.ExpectReplay(d.clock.openedAt) {
+	b.State.EndRestore()
+	if pinned && b.State.ExpectReplay(d.clock.openedAt) {
 		d.replays = true
 	}
 	if was.ShowedUse == option.ActivityOptions(b.MapConfig) {
-		b.state.Signs.RecallUse(d.clock.now())
+		b.State.Signs.RecallUse(d.clock.now())
 	} else if was.ShowedUse == "" {
-		b.state.Signs.RecallNoUse()
+		b.State.Signs.RecallNoUse()
 	}
 	if was.AgentTimers && same {
-		b.state.Remnants.RecallAdopts()
+		b.State.Remnants.RecallAdopts()
 	}
 	if was.Changing {
-		b.state.Signs.RecallChange(d.clock.now())
+		b.State.Signs.RecallChange(d.clock.now())
 	}
-	b.state.Cache.ResumeHorizon(was.Horizon)
+	b.State.Cache.ResumeHorizon(was.Horizon)
 	if !was.EvictedNone {
-		b.state.Room.MayHaveEvicted()
+		b.State.Room.MayHaveEvicted()
 	}
-	b.state.Store.Resume(was.Progress, b.state.Busy)
+	b.State.Store.Resume(was.Progress, b.State.Busy)
 	if err := with.hlc.Resume(highest, d.clock.time().UnixNano()); err != nil {
 		d.log.Warn("the clock was set back since this member last ran, or was wrong then: the agent follows the clock", "map", b.Name, "error", err)
 	}
 	with.restored(b)
 	b.saved = &was
-	live, tombstones := b.state.Store.Len()
+	live, tombstones := b.State.Store.Len()
 	if misfits > 0 {
 		d.log.Warn("skipped saved entries of another layout", "map", b.Name, "entries", misfits)
 	}
@@ -435,3 +436,6 @@ func standingOf(e state.SavedEntry) reconcile.Standing {
 	}
 	return s
 }
+
+// metaWriter is the state directory, for the parts that change what stateMeta says.
+type metaWriter interface{ writeMeta() }

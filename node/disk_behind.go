@@ -65,7 +65,7 @@ func (d *stateDir) reviseOutdated(saved map[string]mapMeta) {
 	d.behind = make(map[string]reconcile.Behind)
 	for _, b := range d.maps.all {
 		was, known := saved[b.Name]
-		if !known || b.kernel == nil || was.ID != b.shape.ID || was.Boot != "" && was.Boot != d.boot() {
+		if !known || b.Kernel == nil || was.ID != b.Shape.ID || was.Boot != "" && was.Boot != d.boot() {
 			continue
 		}
 		d.log.Warn("the saved state may be behind the map: where the two differ, later entries of other members win", "map", b.Name)

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // hostDrift corrects the maps with fields when this host's interfaces or rows get other numbers, or its clocks move against
@@ -39,9 +40,9 @@ func (hd *hostDrift) followNames() {
 	began, named := hd.clock.wall(hd.clock.now()), make(map[*binding]*schema.Host)
 	interfaces, importing := false, false
 	for b := range hd.maps.withKernel() {
-		if t := b.translation(); t.HasNames() && b.stage != leaving {
+		if t := b.Translation(); t.HasNames() && b.Stage != feature.Leaving {
 			named[b] = t.Host()
-			interfaces, importing = interfaces || t.HasInterfaces(), importing || b.stage != live
+			interfaces, importing = interfaces || t.HasInterfaces(), importing || b.Stage != feature.Live
 		}
 	}
 	if interfaces {
@@ -54,20 +55,20 @@ func (hd *hostDrift) followNames() {
 		if named[b] == nil {
 			continue
 		}
-		tables := b.translation().ReadTables()
-		confirmed = confirmed && b.translation().TableError() == nil
-		moved := !importing && (tables.Moved || renamed && b.translation().HasInterfaces())
+		tables := b.Translation().ReadTables()
+		confirmed = confirmed && b.Translation().TableError() == nil
+		moved := !importing && (tables.Moved || renamed && b.Translation().HasInterfaces())
 		if moved {
-			b.endScans()
+			b.scan.EndScans()
 			b.moving = true
 			hd.disk.writeMeta()
-			if err := hostmap.Move(b.kernel, named[b], b.state, hd.maps.namesAt, hd.loop.Step); err != nil {
+			if err := hostmap.Move(b.Kernel, named[b], b.State, hd.maps.namesAt, hd.loop.Step); err != nil {
 				hd.log.Error("elements may have numbers that mean something else now", "map", b.Name, "error", err)
 			}
 		}
 		if moved || tables.Rows {
-			b.scan.lost, save = b.scan.lost || moved || tables.Unknown, true
-			b.state.Backlog.Retry(b.state.Backlog.Refused()+b.state.Backlog.Excused(), hd.clock.now())
+			b.scan.Lost, save = b.scan.Lost || moved || tables.Unknown, true
+			b.State.Backlog.Retry(b.State.Backlog.Refused()+b.State.Backlog.Excused(), hd.clock.now())
 		}
 	}
 	if confirmed {
@@ -102,13 +103,13 @@ func (hd *hostDrift) followClocks() {
 	hd.disk.writeMeta()
 	var names []string
 	for _, b := range hd.maps.all {
-		t := b.translation()
+		t := b.Translation()
 		if !t.HasTimes() {
 			continue
 		}
 		names = append(names, b.Name)
-		b.endScans() // they have read times as they were
-		b.state.ClocksMoved(func(dst, value []byte) []byte { return t.Schema().Value.Reread(dst, value, was, host) }, now)
+		b.scan.EndScans() // they have read times as they were
+		b.State.ClocksMoved(func(dst, value []byte) []byte { return t.Schema().Value.Reread(dst, value, was, host) }, now)
 	}
 	if len(names) > 0 {
 		hd.log.Warn("the wall clock of this host has moved against its monotonic clock, because the host was suspended or paused, or the clock was set: times in maps are corrected",
@@ -123,8 +124,8 @@ func (hd *hostDrift) writeMoved(now int64) {
 	}
 	left := false
 	for _, b := range hd.maps.all {
-		if b.translation().HasTimes() && (b.stage == bound || b.stage == importing || !hd.caughtUp(b, now) ||
-			b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
+		if b.Translation().HasTimes() && (b.Stage == feature.Bound || b.Stage == feature.Importing || !hd.caughtUp(b, now) ||
+			b.Stage == feature.Live && b.State.Backlog.WriteMoved(fillStep, now) > 0) {
 			left = true
 		}
 	}
@@ -136,5 +137,5 @@ func (hd *hostDrift) writeMoved(now int64) {
 // caughtUp reports whether the store has what other members wrote before missedAt. A dead member never confirms that,
 // so the wait also ends when anti-entropy should have reached every member.
 func (hd *hostDrift) caughtUp(b *binding, now int64) bool {
-	return b.state.Store.Progress().Complete(hd.self) >= hd.clock.wall(hd.missedAt) || now-hd.missedAt >= hd.clock.futureWindow()
+	return b.State.Store.Progress().Complete(hd.self) >= hd.clock.wall(hd.missedAt) || now-hd.missedAt >= hd.clock.futureWindow()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 const (
@@ -60,7 +61,7 @@ func TestKernelEcho(t *testing.T) {
 					seq++
 				}
 				for time.Since(begin) < kernelPatience && applied() < before+echoKeys/2 {
-					time.Sleep(settleTick)
+					time.Sleep(feature.SettleTick)
 				}
 			}
 			must(t, <-done)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -71,7 +72,7 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	}
 	if !o.DryRun && (refused || err == nil) {
 		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
-			n.lists.noteLoad(b, n.clock.time(), refused)
+			n.lists.noteLoad(&b.Map, n.clock.time(), refused)
 			return nil
 		})
 	}
@@ -108,36 +109,36 @@ func (n *Node) memberAddrs() (members []edit.Member) {
 func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		b := n.maps.byName[mapName]
-		return b == nil || b.stage != bound && b.stage != importing
+		return b == nil || b.Stage != feature.Bound && b.Stage != feature.Importing
 	}); err != nil {
 		return nil, err
 	}
 	rp, m := n.replicator, &edit.Map{Name: mapName}
-	var leased lease
+	var leased feature.Lease
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		switch {
-		case b.kernel == nil || b.stage != live:
+		case b.Kernel == nil || b.Stage != feature.Live:
 			return fmt.Errorf("map %s has no usable kernel map on this host: see 'mapgossip status', or run the command on another host", mapName)
 		case b.frozen:
 			return fmt.Errorf("map %s is frozen, or the agent may only read it: 'mapgossip agent --check' has the remedy", mapName)
 		}
 		rp.binder.measure(b) // The kernel map may be newer than the last measurement.
 		capacity := b.capacity
-		if !b.shape.Evicts() {
-			capacity = capacity.Without(b.translation().Subset())
+		if !b.Shape.Evicts() {
+			capacity = capacity.Without(b.Translation().Subset())
 		}
-		m.Format = edit.Format{Shape: b.hostShape(), Declared: b.declared(), Fields: b.translation(), Capacity: capacity.Writable}
-		m.Renews = b.state.List.ExpiresUnowned()
-		m.Options, m.DeletesCount = b.MapOptions, b.state.Operator.DeletesCount()
+		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
+		m.Renews = b.State.List.ExpiresUnowned()
+		m.Options, m.DeletesCount = b.MapOptions, b.State.Operator.DeletesCount()
 		if filled, why := n.cluster.Filled(mapName); !filled {
 			m.Unfilled = why
 		}
-		leased = b.lease(func(ctx context.Context, f func()) error { return n.loop.CallSoon(ctx, rp.catchUp, f) })
+		leased = b.Lease(func(ctx context.Context, f func()) error { return n.loop.CallSoon(ctx, rp.catchUp, f) })
 		return nil
 	}); err != nil {
 		return nil, err
 	}
-	m.Format.Key, m.Format.Value = leased.kernel.Layouts()
+	m.Format.Key, m.Format.Value = leased.Kernel.Layouts()
 	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {
 		m.Format.Members = n.memberAddrs()
 	}
@@ -146,17 +147,17 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 }
 
 // edit implements edit.Map.Call.
-func (rp *replicator) edit(ctx context.Context, m lease, f func(edit.Iteration)) error {
+func (rp *replicator) edit(ctx context.Context, m feature.Lease, f func(edit.Iteration)) error {
 	isLive := false
-	err := m.call(ctx, func() {
-		if isLive = m.b.stage == live; isLive {
+	err := m.Call(ctx, func() {
+		if isLive = m.Map.Stage == feature.Live; isLive {
 			rp.clock.read()
 			now := rp.clock.now()
-			f(edit.Iteration{State: m.b.state, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
+			f(edit.Iteration{State: m.Map.State, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
 		}
 	})
 	if err == nil && !isLive {
-		return errReplaced
+		return feature.ErrReplaced
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -127,7 +128,7 @@ func TestEntriesEnds(t *testing.T) {
 
 // newBinding is one of a map of that shape without a Node.
 func newBinding(shape mapwatch.Shape) *binding {
-	return &binding{shape: shape, state: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
+	return &binding{Map: feature.Map{Shape: shape, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}}
 }
 
 const benchEntries = 1 << 20
@@ -139,13 +140,13 @@ func filledBinding(b *testing.B) *binding {
 	for i := range benchEntries {
 		e := otherEntry(i, 1)
 		e.Value = make([]byte, 64)
-		if _, _, err := m.state.Receive(e, "other", false, 1); err != nil {
+		if _, _, err := m.State.Receive(e, "other", false, 1); err != nil {
 			b.Fatal(err)
 		}
 	}
-	for r, more := m.state.Ready(applyLimit); more; r, more = m.state.Ready(applyLimit) {
+	for r, more := m.State.Ready(applyLimit); more; r, more = m.State.Ready(applyLimit) {
 		if len(r.Write) > 0 {
-			m.state.Written(1, 1, 1)
+			m.State.Written(1, 1, 1)
 		}
 	}
 	return m

@@ -172,7 +172,7 @@ func TestDrainedDuringScan(t *testing.T) {
 		}
 		r.agree(t, 10*time.Second)
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].kernel = b.maps.all[0].kernel, held }); err != nil {
+		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].Kernel = b.maps.all[0].Kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		scanned := make(chan error, 1)

@@ -1,97 +1,70 @@
 package node
 
 import (
-	"context"
-
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
+	"github.com/mapgossip/mapgossip/node/internal/lru"
 )
 
-// features lists all features. Their order is the order of their effects at each hook.
-func (n *Node) features() []feature {
-	view := mapView{
-		self:    n.config.Node,
-		maps:    func() []*binding { return n.maps.all },
-		targets: func() option.Set { return n.maps.targets },
-		now:     n.clock.now,
-		wall:    n.clock.wall,
-	}
-	filled := func(name string) bool {
-		filled, _ := n.cluster.Filled(name)
-		return filled
-	}
-	watermark := func(b *binding) int64 {
-		if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan || b.scan.lost || b.scan.recovering {
-			return b.scan.readFrom
-		}
-		return n.capture.watermark()
-	}
+// features makes all features. Their order is the order of their effects at each hook.
+func (n *Node) features() []feature.Feature {
+	host := n.featureHost()
 	n.sampling = newSampling(n.kernel, n.log, n.config)
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
-	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.modeOf}
-	activity := newActivity(view)
-	n.keeps = newKeeps(view, activity)
-	n.deadlines = &deadlines{loop: n.loop, view: view}
+	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.Mode}
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
 	n.handover = &handover{n: n}
-	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
-	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
+	n.lifetime = lifetime.New(host, lifetime.Config{
+		Kernel: n.kernel, Cluster: func() *gossip.Cluster { return n.cluster }, Scanner: n.scanner,
+		StartedAt: n.clock.openedAt, ScanInterval: DefaultScanInterval, ForgetAfter: n.config.ForgetAfter, Stateless: n.config.stateless(),
+		Active:     func(m *feature.Map) bool { return n.maps.role(m.MapConfig) == RoleActive },
+		WasStandby: func(m *feature.Map) bool { return n.maps.bindingOf(m).wasStandby() },
+	})
+	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = n.lifetime.Rules, n.lifetime.CheckLinks, n.lifetime.ExpireProblem
+	counts := &countsFeature{host: host, maps: n.maps,
 		clocks: func() clock.Members {
 			return clock.NewMembers(n.cluster.ClockBounds(), n.clock.now(), n.clock.time(), n.clock.maxSkew)
 		},
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
-	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
-	return []feature{
+
+	all := []feature.Feature{
 		n.sampling,
 		n.auditor,
 		&stalePins{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
-
-		activity,
-		newImpliedTimers(view, n.kernel, n.log, activity),
-		&subsets{view: view, keeps: n.keeps},
-		n.keeps,
-		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
-		n.deadlines,
-		&remnants{loop: n.loop, view: view, keeps: n.keeps},
-		&removed{view: view, watermark: watermark, hurry: func(b *binding, at int64) { n.scanner.hurry(b, at) }},
-
-		counts, // before inPlace, which changes times in the chunks that both get
-		inPlace{now: n.clock.now},
-		&rereads{loop: n.loop, view: view, backlog: n.capture.backlog, lookUp: n.replicator.lookUpDue, ofMap: make(map[*binding]*youngKeys)},
-		&quickScans{loop: n.loop, now: n.clock.now, maps: view.maps, applies: n.capture.scansByDefault, running: make(map[*binding]*quickScanner)},
-
-		&timers{view, n.keeps, func(b *binding) bool { return n.maps.role(b.MapConfig) == RoleActive }},
-		featureFunc(func(on *hooks) { on.fault.add(references.fault) }), // reported before a fault of ports
-
-		&portsFeature{
-			self: n.config.Node, wall: n.clock.wall, withKernel: n.maps.withKernel, call: n.loop.Call,
-			filled: filled, watermark: watermark,
-		},
-
-		references,
-
-		featureFunc(func(on *hooks) { on.maintain.add(retryRefused); on.maintain.add(survey) }),
-		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
-			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
-			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},
-		&foundFeature{log: n.log, now: n.clock.now, filled: filled, stateless: n.config.stateless(),
-			taking: func(name string) map[string]int64 { alive, _ := n.cluster.Taking(name); return alive },
-			scan:   func(ctx context.Context, b *binding) { n.scanner.start(ctx, b) }},
+	}
+	all = append(all, n.lifetime.Expiry...)
+	return append(all,
+		counts, // Counts must come before the scanner, which changes the times in the chunks of a poll.
+		n.scanner,
+		n.lifetime.Timers,
+		&portsFeature{host: host, watermark: n.scanner.Watermark},
+		n.lifetime.References,
+		feature.Func(func(on *feature.Hooks) {
+			on.Fault.Add(portsProblem) // The status prefers a fault of References.
+			on.Maintain.Add(retryRefused)
+			on.Maintain.Add(n.health.survey)
+		}),
+		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
+		n.lifetime.Preexisting,
 		n.lists,
 		n.followers,
 		n.handover,
-		sweeper{loop: n.loop, log: n.log, filled: filled, swept: make(map[*binding]*hostmap.Copies)},
-	}
+		lru.NewSweeper(host),
+	)
 }
 
-// mapView is what the features that work across maps see of the Node. Only the event loop calls its functions.
-type mapView struct {
-	self    string            // the node ID
-	maps    func() []*binding // also those that are leaving
-	targets func() option.Set // the maps that this member is to have, also the absent ones
-	now     func() int64      // boot
-	wall    func(boot int64) int64
+// featureHost returns what every feature sees of the Node.
+func (n *Node) featureHost() feature.Host {
+	return feature.Host{
+		Self: n.config.Node, Loop: n.loop, Log: n.log, Now: n.clock.now, Wall: n.clock.wall,
+		Maps:    func() []*feature.Map { return n.maps.views },
+		Targets: func() option.Set { return n.maps.targets },
+		Filled: func(name string) bool {
+			filled, _ := n.cluster.Filled(name)
+			return filled
+		},
+	}
 }

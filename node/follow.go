@@ -6,6 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // Follow calls fn with each change that wins in a map from now on, local or remote, in the
@@ -47,60 +48,67 @@ type followers struct {
 	wall        func(boot int64) int64
 	nameWriters func(on bool)
 
-	on   *hooks
-	maps map[*binding]*inspect.Feed // only those with followers
+	on   *feature.Hooks
+	maps map[*feature.Map]*feed // only those with followers
 }
 
-func (all *followers) subscribe(on *hooks) {
-	all.on, all.maps = on, make(map[*binding]*inspect.Feed)
-	on.keys.add(func(b *binding, on *keyHooks) {
+// feed passes the changes of one map to its followers.
+type feed struct {
+	inspect.Feed
+	of *binding
+}
+
+func (all *followers) Subscribe(on *feature.Hooks) {
+	all.on, all.maps = on, make(map[*feature.Map]*feed)
+	on.Keys.Add(func(b *feature.Map, on *feature.KeyHooks) {
 		if to := all.maps[b]; to != nil {
-			on.won.add(func(b *binding, slot crdt.Slot, by origin) { all.notice(to, b, slot, by) })
+			on.Won.Add(func(b *feature.Map, slot crdt.Slot, by feature.Origin) { all.notice(to, slot, by) })
 		}
 	})
-	on.flushed.add(func(b *binding) {
+	on.Flushed.Add(func(b *feature.Map) {
 		if to := all.maps[b]; to != nil {
-			to.Deliver(b.state)
+			to.Deliver(b.State)
 		}
 	})
-	on.removed.add(func(b *binding) {
+	on.Removed.Add(func(b *feature.Map) {
 		if to := all.maps[b]; to != nil {
-			to.End(b.gone)
+			to.End(to.of.gone)
 		}
 	})
 }
 
 // add adds a follower of a map.
 func (all *followers) add(b *binding, f *inspect.Follower) {
-	if all.maps[b] == nil {
-		all.maps[b] = new(inspect.Feed)
-		all.on.selectKeys(b)
+	if all.maps[&b.Map] == nil {
+		all.maps[&b.Map] = &feed{of: b}
+		all.on.SelectKeys(&b.Map)
 		if len(all.maps) == 1 {
 			all.nameWriters(true)
 		}
 	}
-	all.maps[b].Add(f)
+	all.maps[&b.Map].Add(f)
 }
 
 // remove undoes add.
 func (all *followers) remove(b *binding, f *inspect.Follower) {
-	if all.maps[b].Remove(f) > 0 {
+	if all.maps[&b.Map].Remove(f) > 0 {
 		return
 	}
-	delete(all.maps, b)
-	all.on.selectKeys(b)
+	delete(all.maps, &b.Map)
+	all.on.SelectKeys(&b.Map)
 	if len(all.maps) == 0 {
 		all.nameWriters(false)
 	}
 }
 
 // notice notes the entry in a slot, which has just won.
-func (all *followers) notice(to *inspect.Feed, b *binding, slot crdt.Slot, by origin) {
+func (all *followers) notice(to *feed, slot crdt.Slot, by feature.Origin) {
+	b := to.of
 	all.loop.Step()
-	x := inspect.Notice{Copy: b.state.Backlog.Copy(slot), Slot: slot, From: by.from, Kernel: b.kernel, Declared: b.declared(), Merged: all.wall(all.now())}
-	if by.captured != nil {
-		x.SetWriter(by.captured)
+	x := inspect.Notice{Copy: b.State.Backlog.Copy(slot), Slot: slot, From: by.From, Kernel: b.Kernel, Declared: b.DeclaredKey(), Merged: all.wall(all.now())}
+	if by.Captured != nil {
+		x.SetWriter(by.Captured)
 	}
 	b.counts.AddSum(&x.Copy)
-	to.Note(b.state, x)
+	to.Note(b.State, x)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // writer is who made a captured change, as in mapwatch.Change.
@@ -289,8 +290,8 @@ func TestFollowNobody(t *testing.T) {
 			pass(time.Second)
 			if err := a.call(t.Context(), func() {
 				for _, b := range a.maps.all {
-					if len(a.followers.maps) != 0 || len(b.on.won) != 0 {
-						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, len(a.followers.maps), len(b.on.won))
+					if len(a.followers.maps) != 0 || len(b.Hooks.Won) != 0 {
+						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, len(a.followers.maps), len(b.Hooks.Won))
 					}
 				}
 			}); err != nil {
@@ -418,9 +419,9 @@ func BenchmarkFollowCaptured(b *testing.B) {
 			bound := filledBinding(b)
 			clocks := &clocks{kernel: fake.NewKernel(nil), time: time.Now, keeper: clock.NewTimekeeper(time.Hour)}
 			clocks.read()
-			var on hooks
+			var on feature.Hooks
 			all := &followers{loop: loop.New(), now: clocks.now, wall: clocks.wall, nameWriters: func(bool) {}}
-			all.subscribe(&on)
+			all.Subscribe(&on)
 			for range count {
 				all.add(bound, inspect.NewFollower())
 			}
@@ -431,16 +432,16 @@ func BenchmarkFollowCaptured(b *testing.B) {
 			for b.Loop() {
 				for range 512 {
 					c = mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: clocks.now()}
-					if slot, won := bound.state.Record(c, clocks.wall(c.Captured), c.Captured); won {
-						for _, f := range bound.on.won {
-							f(bound, slot, origin{captured: &c})
+					if slot, won := bound.State.Record(c, clocks.wall(c.Captured), c.Captured); won {
+						for _, f := range bound.Hooks.Won {
+							f(&bound.Map, slot, feature.Origin{Captured: &c})
 						}
 					}
 					at = (at + 1) % benchEntries
 					changes++
 				}
-				bound.state.Ready(0)
-				on.flushed[0](bound)
+				bound.State.Ready(0)
+				on.Flushed[0](&bound.Map)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(changes), "ns/change")
 		})

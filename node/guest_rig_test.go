@@ -184,7 +184,8 @@ func (p *kernelPair) covered(n *Node) bool {
 		covered, settled := false, false
 		must(p.t, n.call(p.t.Context(), func() {
 			n.capture.watch.Barrier()
-			covered, settled = n.capture.upto >= target, !n.maps.unsettled(func(*binding) bool { return true }) && !n.maps.all[0].scan.lost && !n.maps.all[0].scan.running
+			b := n.maps.all[0]
+			covered, settled = n.capture.upto >= target, !b.State.Unsettled.HidesChanges() && !b.scan.Lost && !b.scan.Scanning()
 		}))
 		if covered {
 			return settled
@@ -242,7 +243,7 @@ func difference(a, b map[string]string) string {
 func (p *kernelPair) echoes(there uint32) (echoes []crdtEntry) {
 	p.t.Helper()
 	must(p.t, p.here.call(p.t.Context(), func() {
-		for e := range p.here.maps.all[0].state.Store.All() {
+		for e := range p.here.maps.all[0].State.Store.All() {
 			if !e.Deleted && e.Version.Member == "here" && parseWritten(e.Value).writer == there {
 				echoes = append(echoes, crdtEntry{string(e.Key), string(e.Value)})
 			}

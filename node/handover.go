@@ -274,7 +274,7 @@ func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconci
 		err = h.n.loop.Call(ctx, func() {
 			current, now := h.n.maps.byName[names[0]], h.n.clock.now()
 			if t == nil && current != nil {
-				b, t = current, of(current.state, h.n.keeps.referentsOf(current))
+				b, t = current, of(current.State, h.n.lifetime.Dependents(&current.Map))
 			}
 			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
 				t, names = nil, names[1:]

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -29,8 +30,8 @@ type handover struct {
 	following bool               // follow runs
 }
 
-func (h *handover) subscribe(on *hooks) {
-	on.tick.add(func(int64) {
+func (h *handover) Subscribe(on *feature.Hooks) {
+	on.Tick.Add(func(int64) {
 		if r := h.n.maps.roles; (r.To != "" || r.From != "") && !h.following {
 			h.following = true
 			changes := h.changes
@@ -38,11 +39,11 @@ func (h *handover) subscribe(on *hooks) {
 			h.background(func(ctx context.Context) { h.follow(ctx, r, names, changes) }, func() { h.following = false })
 		}
 	})
-	on.maintain.add(func(_ context.Context, b *binding, _ int64) {
-		b.state.Standby.SetOtherActive(b.state.Standby.Idle() && len(h.n.cluster.ActiveFor([]string{b.Name})) > 0)
+	on.Maintain.Add(func(_ context.Context, b *feature.Map, _ int64) {
+		b.State.Standby.SetOtherActive(b.State.Standby.Idle() && len(h.n.cluster.ActiveFor([]string{b.Name})) > 0)
 	})
-	on.scanned.add(func(b *binding) func(context.Context) {
-		if !b.state.Standby.Outgoing() || b.state.Backlog.Held()+len(b.Links) == 0 {
+	on.Scanned.Add(func(b *feature.Map) func(context.Context) {
+		if !b.State.Standby.Outgoing() || b.State.Backlog.Held()+len(b.Links) == 0 {
 			return nil
 		}
 		name := b.Name

@@ -12,50 +12,51 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // health says what is wrong with a map: for the status, the log and the other members. Only the event loop uses it.
 type health struct {
 	clock   *clocks
 	maps    *table
-	on      *hooks
+	on      *feature.Hooks
 	cluster *gossip.Cluster
 	capture interface {
-		watermark() int64
+		Watermark() int64
 		fault() error
 	}
-	expireProblem func(*binding) string // a problem with which the map lacks no entry
+	expireProblem func(*feature.Map) string // a problem with which the map lacks no entry
 }
 
 // problem returns what is wrong with a map, or "". It is called each second, so it reads
 // no counts from the kernel.
 func (h *health) problem(b *binding) string {
-	pending, reason := b.state.Backlog.Pending()
-	blocked := b.survey.Obstacles(b.state).Blocked
-	shape := b.hostShape()
-	entries, _ := b.state.Store.Len()
-	entries += b.counts.withoutEntry() + b.translation().Subset().Private()
+	pending, reason := b.State.Backlog.Pending()
+	blocked := b.survey.Obstacles(b.State).Blocked
+	shape := b.HostShape()
+	entries, _ := b.State.Store.Len()
+	entries += b.counts.withoutEntry() + b.Translation().Subset().Private()
 	switch fault := h.fault(b); {
 	case fault != "":
 		return fault
 	case len(b.futures) > 0:
 		return b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew)
-	case b.state.Standby.On() && b.frozen && b.kernel != nil: // on standby, no refused write shows it
+	case b.State.Standby.On() && b.frozen && b.Kernel != nil: // on standby, no refused write shows it
 		return "on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy"
-	case b.state.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
+	case b.State.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.Kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case blocked.Entries > 0:
 		return fmt.Sprintf("on standby, and a takeover could not write %d entries: %v", blocked.Entries, blocked.Why)
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
-	return h.expireProblem(b)
+	return h.expireProblem(&b.Map)
 }
 
 // survey takes the next step of a map's hostmap.Survey.
-func survey(_ context.Context, b *binding, now int64) {
-	if b.stage == live {
-		b.survey.Step(hostmap.Bound{Map: b.kernel, State: b.state}, now)
+func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
+	if b := h.maps.bindingOf(m); b.Stage == feature.Live {
+		b.survey.Step(hostmap.Bound{Map: b.Kernel, State: b.State}, now)
 	}
 }
 
@@ -66,10 +67,10 @@ func (h *health) fault(b *binding) string {
 		return b.gone.Error()
 	case b.refusal != nil:
 		return b.refusal.Error()
-	case h.capture.fault() != nil && b.kernel != nil:
+	case h.capture.fault() != nil && b.Kernel != nil:
 		return h.capture.fault().Error()
 	}
-	if err := cmp.Or(b.translation().TableError(), h.on.firstFault(b)); err != nil {
+	if err := cmp.Or(b.Translation().TableError(), h.on.FirstFault(&b.Map)); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -78,9 +79,9 @@ func (h *health) fault(b *binding) string {
 // readiness returns which probes wait for a map that has a problem, or is not read yet.
 func (h *health) readiness(b *binding) finding.Severity {
 	switch problem := h.problem(b); {
-	case b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
+	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
 		return 0
-	case problem != "" && problem == h.expireProblem(b): // the map lacks no entry
+	case problem != "" && problem == h.expireProblem(&b.Map): // the map lacks no entry
 		return 0
 	case h.onlyFull(b) && !h.cluster.Replaceable(b.Name): // a full host serves more connections than no host
 		return finding.Unfit | finding.OutOfSync
@@ -92,15 +93,15 @@ func (h *health) readiness(b *binding) finding.Severity {
 
 // onlyFull reports whether the map is in service, and its only problem is that the kernel map is full.
 func (h *health) onlyFull(b *binding) bool {
-	_, refusal := b.state.Backlog.Pending()
-	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.state.Standby.On()
+	_, refusal := b.State.Backlog.Pending()
+	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.State.Standby.On()
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and no write has
 // failed for another reason than a full map, a missing name or a private element.
 func (h *health) onlyEntriesWait(b *binding) bool {
-	_, refusal := b.state.Backlog.Pending()
-	return b.stage == live && h.fault(b) == "" &&
+	_, refusal := b.State.Backlog.Pending()
+	return b.Stage == feature.Live && h.fault(b) == "" &&
 		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
 }
 
@@ -114,18 +115,18 @@ func (h *health) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
-	o := b.survey.Obstacles(b.state)
-	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
-	if recent, excess := b.state.Cache.Missing(); b.state.Standby.On() { // it evicts them when it takes over
+	o := b.survey.Obstacles(b.State)
+	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Found.Disputes() + b.State.Leftovers.Withheld()}
+	if recent, excess := b.State.Cache.Missing(); b.State.Standby.On() { // it evicts them when it takes over
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {
 		m.Evicted = max(recent, excess)
 	}
-	if h.capture.watermark() == 0 || b.state.Unsettled.Len() > 0 && b.state.Unsettled.Doubt(h.clock.now()) > doubtLimit {
-		m.Waiting += b.state.Unsettled.Len()
+	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.Doubt(h.clock.now()) > doubtLimit {
+		m.Waiting += b.State.Unsettled.Len()
 	}
-	if b.stage == bound || b.stage == importing { // a new kernel map is filled once its changes are captured
-		waiting, _ := b.state.Backlog.Pending()
+	if b.Stage == feature.Bound || b.Stage == feature.Importing { // a new kernel map is filled once its changes are captured
+		waiting, _ := b.State.Backlog.Pending()
 		m.Waiting = max(m.Waiting, waiting)
 	}
 	return m

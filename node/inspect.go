@@ -39,7 +39,7 @@ func (s source) Name() string { return s.name }
 
 func (s source) Read(ctx context.Context, f func(inspect.Map) error) error {
 	return s.n.maps.withMap(ctx, s.name, func(b *binding) error {
-		return f(inspect.Map{State: b.state, Shape: b.shape, Kernel: b.kernel, Declared: b.declared(), Counts: b.counts, Incomplete: s.n.health.missing(b) != gossip.Missing{}})
+		return f(inspect.Map{State: b.State, Shape: b.Shape, Kernel: b.Kernel, Declared: b.DeclaredKey(), Counts: b.counts, Incomplete: s.n.health.missing(b) != gossip.Missing{}})
 	})
 }
 
@@ -65,7 +65,7 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 // because the Node waits for it. ErrUnknownMap, ErrStopped, or the cause of ctx's end.
 func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error {
 	return n.maps.withMap(ctx, mapName, func(b *binding) error {
-		fn(b.state.Store)
+		fn(b.State.Store)
 		return nil
 	})
 }
@@ -76,7 +76,7 @@ func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) e
 func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
 	var kernel hostmap.Map
 	err = n.maps.withMap(ctx, mapName, func(b *binding) error {
-		kernel = b.kernel
+		kernel = b.Kernel
 		return nil
 	})
 	if err == nil && kernel != nil {
@@ -131,10 +131,10 @@ func (n *Node) Held(ctx context.Context, mapName string, key []byte) ([]Copy, er
 func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
 	var shared []byte
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
-		if want := b.hostShape().KeyBytes; len(key) != want {
+		if want := b.HostShape().KeyBytes; len(key) != want {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), want)
 		}
-		shared = b.translation().SharedKey(b.shape.Canonical(key))
+		shared = b.Translation().SharedKey(b.Shape.Canonical(key))
 		return nil
 	}); err != nil {
 		return inspect.Lookup{}, err
@@ -147,15 +147,15 @@ func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (i
 func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
 	l := inspect.Lookup{Map: mapName, Key: key}
 	err := rp.maps.withMap(ctx, mapName, func(b *binding) error {
-		shape, kernel := b.shape, b.kernel
-		l.Declared = b.declared()
+		shape, kernel := b.Shape, b.Kernel
+		l.Declared = b.DeclaredKey()
 		if len(key) != shape.KeyBytes {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), shape.KeyBytes)
 		}
 		key := shape.Canonical(key)
 		var c gossip.Copy
-		if slot, known := b.state.Store.Find(key); known {
-			ours := b.state.Backlog.Copy(slot)
+		if slot, known := b.State.Store.Find(key); known {
+			ours := b.State.Backlog.Copy(slot)
 			b.counts.AddSum(&ours)
 			c = gossip.Copy{Known: true, Entry: ours.Entry, Pending: ours.Pending, Evicted: ours.Evicted}
 		}
@@ -184,7 +184,7 @@ func (rp *replicator) lookUpForDisplay(b *binding, key []byte) (reconcile.Conten
 	if found, ok := rp.lookUp(b, key); ok {
 		return found[0], true
 	}
-	value, err := b.kernel.Lookup(key)
+	value, err := b.Kernel.Lookup(key)
 	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 		return reconcile.Content{}, false
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -538,7 +539,7 @@ func TestKeepsNothing(t *testing.T) {
 			c.Maps[1].Keeps = keeps
 			h.rigNode = r.start(c, h.kernel, h.m)
 			pass(time.Second)
-			for id := range uint32(vainUses) {
+			for id := range uint32(lifetime.MaxMisses) {
 				h.packet(t, id)
 			}
 			pass(time.Second)
@@ -562,7 +563,7 @@ func TestKeepsOfATwin(t *testing.T) {
 		}
 		h.rigNode = r.start(c, h.kernel, tables["flows_v4"])
 		pass(time.Second)
-		for id := range uint64(2 * vainUses) {
+		for id := range uint64(2 * lifetime.MaxMisses) {
 			for name, m := range tables {
 				other := id + 1000
 				if name == "flows_v4" {
@@ -601,8 +602,8 @@ func TestKeepsRemoved(t *testing.T) {
 			if err := h.Reload(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
-			for id := range uint32(vainUses) {
-				h.packet(t, uint32(round)*vainUses+id)
+			for id := range uint32(lifetime.MaxMisses) {
+				h.packet(t, uint32(round)*lifetime.MaxMisses+id)
 			}
 			pass(2 * time.Second)
 			want := keeps == wrong
@@ -610,7 +611,7 @@ func TestKeepsRemoved(t *testing.T) {
 				t.Errorf("round %d, keeps %q: error of the map %q, %v", round, keeps, maps[1].Error, err)
 			}
 			var misled bool
-			if err := h.loop.Call(t.Context(), func() { misled = h.keeps.isMisled("reverse") }); err != nil || misled != want {
+			if err := h.loop.Call(t.Context(), func() { misled = h.lifetime.Misled("reverse") }); err != nil || misled != want {
 				t.Errorf("round %d, keeps %q: expiry in the linked map is suspended: %t, %v", round, keeps, misled, err)
 			}
 		}

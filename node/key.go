@@ -23,7 +23,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	var kernel hostmap.Map
 	var declared keytext.Declaration
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
-		shape, kernel, declared = b.hostShape(), b.kernel, b.declared()
+		shape, kernel, declared = b.HostShape(), b.Kernel, b.DeclaredKey()
 		return nil
 	}); err != nil {
 		return nil, err
@@ -59,14 +59,4 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 		return nil, fmt.Errorf("key %q of map %s: %w", keytext.Shorten(text), mapName, err)
 	}
 	return key, nil
-}
-
-// declared returns what the keys of b are. A kind that does not fit counts for nothing, as when a map only has the name
-// of one in a profile.
-func (b *binding) declared() keytext.Declaration {
-	d := keytext.Declare(b.Key, b.ProfileKey)
-	if d.Kind == "" || d.Fits(new(b.hostShape())) != nil {
-		return keytext.Declaration{}
-	}
-	return d
 }

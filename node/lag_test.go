@@ -14,7 +14,7 @@ import (
 func (n *rigNode) lag(t *testing.T) (count uint64, seconds float64) {
 	t.Helper()
 	if err := n.call(t.Context(), func() {
-		h := &n.maps.byName["flows"].state.Lags
+		h := &n.maps.byName["flows"].State.Lags
 		count, _ = h.Total()
 		seconds = h.Seconds
 	}); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // purgeShown is how long the status reports a purge.
@@ -16,8 +17,8 @@ const purgeShown = time.Hour
 type listWarnings struct {
 	log    *slog.Logger
 	self   string
-	modeOf func(*binding) (mapwatch.Mode, string)
-	maps   map[*binding]listWarning
+	modeOf func(*feature.Map) mapwatch.Mode
+	maps   map[*feature.Map]listWarning
 }
 
 // listWarning is what the status says about one map.
@@ -29,22 +30,22 @@ type listWarning struct {
 	purgedAt       int64 // boot
 }
 
-func (f *listWarnings) subscribe(on *hooks) {
-	f.maps = make(map[*binding]listWarning)
-	on.removed.add(func(b *binding) { delete(f.maps, b) })
-	on.maintain.add(f.maintain)
+func (f *listWarnings) Subscribe(on *feature.Hooks) {
+	f.maps = make(map[*feature.Map]listWarning)
+	on.Removed.Add(func(b *feature.Map) { delete(f.maps, b) })
+	on.Maintain.Add(f.maintain)
 }
 
-func (f *listWarnings) maintain(_ context.Context, b *binding, now int64) {
+func (f *listWarnings) maintain(_ context.Context, b *feature.Map, now int64) {
 	w := f.maps[b]
-	if mode, _ := f.modeOf(b); mode != "" {
-		misses := !w.loaded && b.state.List.MissesRenewals(mode == mapwatch.ModeFexit)
+	if mode := f.modeOf(b); mode != "" {
+		misses := !w.loaded && b.State.List.MissesRenewals(mode == mapwatch.ModeFexit)
 		if misses && !w.missesRenewals {
 			f.log.Warn(finding.MissedRenewals(b.Name).String(), "map", b.Name, "capture", mode)
 		}
 		w.missesRenewals = misses
 	}
-	if deleted := b.state.List.TakePurge(now); deleted > 0 {
+	if deleted := b.State.List.TakePurge(now); deleted > 0 {
 		f.log.Warn(finding.Purged(b.Name, f.self, deleted).String(), "map", b.Name, "member", f.self)
 		w.purged, w.purgedAt = deleted, now
 	} else if time.Duration(now-w.purgedAt) > purgeShown {
@@ -54,7 +55,7 @@ func (f *listWarnings) maintain(_ context.Context, b *binding, now int64) {
 }
 
 // noteLoad records the outcome of a load.
-func (f *listWarnings) noteLoad(b *binding, now time.Time, refused bool) {
+func (f *listWarnings) noteLoad(b *feature.Map, now time.Time, refused bool) {
 	w := f.maps[b]
 	if w.loadRefused = now; !refused {
 		w.loadRefused, w.loaded, w.missesRenewals = time.Time{}, true, false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -138,7 +139,7 @@ func TestBusyMapForgetsStateless(t *testing.T) {
 		hosts := listHosts(t, 2, mapwatch.Shape{MaxEntries: 1000}, func(c *Config) { c.ForgetAfter = time.Hour })
 		a := hosts[0]
 		hosts[1].down(false)
-		for key := 100; key < 101+tombstoneLimit(1000); key++ {
+		for key := 100; key < 101+feature.TombstoneLimit(1000); key++ {
 			a.write(t, key, key)
 			if a.remove(t, key, key+1); key%200 == 0 {
 				pass(10 * time.Millisecond)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -95,7 +96,7 @@ func TestKernelInterrupted(t *testing.T) {
 		select {
 		case err := <-failures:
 			t.Fatal(err)
-		case <-time.After(settleTick):
+		case <-time.After(feature.SettleTick):
 		}
 	}
 	close(stop)
@@ -104,7 +105,7 @@ func TestKernelInterrupted(t *testing.T) {
 	p.equal()
 	c := addsUp(operations{written: calls.Load() + filter.written(), refused: filter.refused()})
 	t.Logf("%d writes, %d packets: %+v", calls.Load(), filter.written(), c)
-	for begin := time.Now(); c.Missed > 0 && p.status(p.here).Counters.Scans < 2; time.Sleep(settleTick) {
+	for begin := time.Now(); c.Missed > 0 && p.status(p.here).Counters.Scans < 2; time.Sleep(feature.SettleTick) {
 		if time.Since(begin) > kernelPatience { // the first scan was the import
 			t.Fatalf("%d misses, but no scan in %v", c.Missed, kernelPatience)
 		}
@@ -241,7 +242,7 @@ func (w *packetWriter) quiet() {
 	for before := ^uint64(0); before != w.written(); {
 		before = w.written()
 		if !w.p.covered(w.p.here) {
-			time.Sleep(settleTick)
+			time.Sleep(feature.SettleTick)
 		}
 	}
 }

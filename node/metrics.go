@@ -24,7 +24,7 @@ func (n *Node) Observe(ctx context.Context) Observation {
 	if err := n.loop.Call(ctx, func() {
 		for _, c := range n.maps.targets {
 			if b := n.maps.byName[c.Name]; b != nil {
-				lags[c.Name] = b.state.Lags
+				lags[c.Name] = b.State.Lags
 			} else {
 				lags[c.Name] = reconcile.Lags{}
 			}

@@ -26,6 +26,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -93,9 +94,9 @@ func (b natBench) await(n *Node, entries int) {
 		all := true
 		b.must(n.call(b.Context(), func() {
 			for _, m := range n.maps.all {
-				has, _ := m.state.Store.Len()
+				has, _ := m.State.Store.Len()
 				filled, _ := n.cluster.Filled(m.Name)
-				all = all && m.stage == live && filled && has >= entries
+				all = all && m.Stage == feature.Live && filled && has >= entries
 			}
 		}))
 		if all {
@@ -256,10 +257,10 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	}
 	b.await(second, natAdopted-natLast)
 	b.must(second.loop.WaitUntil(b.Context(), func() bool {
-		a := hostmap.Allocators(second.maps.byName["reverse"].kernel)
+		a := hostmap.Allocators(second.maps.byName["reverse"].Kernel)
 		return a == nil || a.Settled()
 	}))
-	time.Sleep(tick + rand.N(tick)) // a failover does not wait for the agent's second
+	time.Sleep(feature.Tick + rand.N(feature.Tick)) // a failover does not wait for the agent's second
 	for i, began := 0, time.Now(); i < natLast; i++ {
 		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / natLast)))
 		connect(natAdopted - natLast + i)
@@ -277,7 +278,7 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 		})
 	}
 	last, _, value := natElements(natAdopted-1, 0, now)
-	for i := natAdopted; (cost.adopted == 0 || time.Since(began) < cost.untilFree+tick) && i < natAdopted+10_000; i++ {
+	for i := natAdopted; (cost.adopted == 0 || time.Since(began) < cost.untilFree+feature.Tick) && i < natAdopted+10_000; i++ {
 		if cost.adopted == 0 && sessions.Lookup(last, &value) == nil {
 			cost.adopted = time.Since(began)
 		}

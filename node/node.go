@@ -18,6 +18,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
 // Errors of New and Run that callers may check for, besides those of mapwatch and gossip.
@@ -32,17 +35,12 @@ var (
 )
 
 const (
-	tick         = time.Second           // between two rounds of housekeeping
-	settleTick   = 2 * time.Millisecond  // between two rounds of lookups while keys are unsettled
 	applyLimit   = 1024                  // writes given to the kernel at a time
 	recordLimit  = 1024                  // records, from which on an iteration takes no further batch
-	mergeLimit   = 512                   // remote entries merged in one iteration; more leave the CPU's cache before they are written
-	lookupLimit  = 1024                  // keys of a map looked up in one iteration
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
 	minRetention = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
 	diskTimeout  = 8 * time.Second       // A stop waits for a stalled disk until this long after its beginning.
 	leaveTimeout = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
-	flushTimeout = 3 * time.Second       // of these, to read the kernel's last changes
 	refusedLeave = 2 * time.Second       // to leave a cluster that refuses this member
 	minScanTick  = 10 * time.Millisecond // between two checks whether a scan is due, at least
 )
@@ -65,7 +63,7 @@ type Node struct {
 	maps       *table
 	disk       *stateDir
 	capture    *capturer
-	scanner    *scanner
+	scanner    *detect.Scanner
 	patterns   *matcher
 	binder     *binder
 	progress   *progress
@@ -74,9 +72,8 @@ type Node struct {
 	replicator *replicator
 
 	// The features that the API asks, see features.
-	on        *hooks
-	keeps     *keeps
-	deadlines *deadlines
+	on        *feature.Hooks
+	lifetime  *lifetime.Lifetime
 	sampling  *sampling
 	auditor   *auditor
 	lists     *listWarnings
@@ -133,12 +130,12 @@ func New(config Config) (_ *Node, err error) {
 		}
 	}()
 	for _, f := range n.features() {
-		f.subscribe(n.on)
+		f.Subscribe(n.on)
 	}
 	if err := n.binder.openMaps(); err != nil {
 		return nil, err
 	}
-	if err := n.keeps.check(n.maps.targets); err != nil {
+	if err := n.lifetime.CheckLinks(n.maps.targets); err != nil {
 		return nil, err
 	}
 	if err := n.disk.open(config, restorer{n.binder.addSaved, n.progress.resume, hlc}); err != nil {
@@ -147,7 +144,7 @@ func New(config Config) (_ *Node, err error) {
 	for _, b := range n.maps.all {
 		n.binder.assignRole(b)
 		if b.saved != nil && n.maps.roles.Boot != "" { // the host has not booted since
-			b.state.Standby.Resume(b.saved.Standby)
+			b.State.Standby.Resume(b.saved.Standby)
 		}
 	}
 	if err := n.capture.firstWatch(n.disk.replays); err != nil {
@@ -179,7 +176,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
 	c.Random, c.Origin = random, n.clock.time().UnixNano()
 	for b := range n.maps.stores() {
-		c.Origin = min(c.Origin, b.state.Store.Progress().Report().Origin)
+		c.Origin = min(c.Origin, b.State.Store.Progress().Report().Origin)
 		c.Maps = append(c.Maps, gossipMap(b))
 	}
 	return c
@@ -188,7 +185,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 // resumed reports whether each map has its saved entries, and no kernel map is known to have been replaced since.
 func (n *Node) resumed() bool {
 	for _, b := range n.maps.all {
-		if was := b.saved; was == nil || was.Boot != "" && (was.Boot != n.disk.boot() || b.kernel == nil || was.ID != b.shape.ID) {
+		if was := b.saved; was == nil || was.Boot != "" && (was.Boot != n.disk.boot() || b.Kernel == nil || was.ID != b.Shape.ID) {
 			return false
 		}
 	}
@@ -259,7 +256,7 @@ func (n *Node) importMaps(ctx context.Context) error {
 	if err := n.capture.awaitReplay(ctx); err != nil {
 		return err
 	}
-	if err := n.scanner.importMaps(ctx); err != nil {
+	if err := n.scanner.ImportMaps(ctx); err != nil {
 		return err
 	}
 	return n.loop.Call(ctx, func() {
@@ -283,12 +280,12 @@ func (n *Node) Retire() {
 func (n *Node) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	if err := n.scanner.flush(ctx, func(b *binding) bool { return b.stage == live }); err != nil {
+	if err := n.scanner.Flush(ctx, func(b *feature.Map) bool { return b.Stage == feature.Live }); err != nil {
 		n.log.Warn("the last changes may not be handed over", "error", err)
 	}
 	_ = n.loop.Call(ctx, func() {
 		for _, b := range n.maps.all {
-			b.state.Endings.Hurry()
+			b.State.Endings.Hurry()
 		}
 	})
 	_ = n.loop.Call(ctx, func() {
@@ -340,7 +337,7 @@ func (n *Node) close(began time.Time) error {
 	}
 	errs = append(errs, n.disk.close(began.Add(diskTimeout)))
 	for _, b := range n.maps.all {
-		for _, m := range []hostmap.Map{b.kernel, b.next} {
+		for _, m := range []hostmap.Map{b.Kernel, b.next} {
 			if m != nil {
 				errs = append(errs, m.Close())
 			}

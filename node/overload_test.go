@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -18,7 +19,7 @@ const manyMaps = 40
 
 // startManyMaps starts two members with different keys in many maps, which are polled because they have fields.
 // subscribe gets the hooks of the first member.
-func startManyMaps(t *testing.T, subscribe func(on *hooks)) *rig {
+func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *rig {
 	r := newRig(t, 1, lan)
 	for i := range 2 {
 		c, kernel, first := r.prepare(i, mapwatch.Shape{})
@@ -45,8 +46,8 @@ func TestSlowHousekeeping(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := startManyMaps(t, func(on *hooks) {
-			on.tick.add(func(int64) { time.Sleep(tick + tick/5) }) // synctest's clock
+		r := startManyMaps(t, func(on *feature.Hooks) {
+			on.Tick.Add(func(int64) { time.Sleep(feature.Tick + feature.Tick/5) }) // synctest's clock
 		})
 		pass(time.Minute)
 		for _, n := range r.nodes {
@@ -63,7 +64,7 @@ func TestComparisonOnBusyLoop(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := startManyMaps(t, func(*hooks) {})
+		r := startManyMaps(t, func(*feature.Hooks) {})
 		pass(10 * time.Second)
 		busy, stop := context.WithTimeout(t.Context(), 31*time.Second)
 		defer stop()
@@ -87,7 +88,7 @@ func TestComparisonIsLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var ends atomic.Int64
-		r := startManyMaps(t, func(on *hooks) { countEnds(on, &ends) })
+		r := startManyMaps(t, func(on *feature.Hooks) { countEnds(on, &ends) })
 		pass(10 * time.Second)
 		ends.Store(0)
 		for _, n := range r.nodes {
@@ -109,12 +110,12 @@ func TestIdlePollsAreLinear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 10
 		var ends, polls atomic.Int64
-		startManyMaps(t, func(on *hooks) {
+		startManyMaps(t, func(on *feature.Hooks) {
 			countEnds(on, &ends)
-			on.polling.add(func(context.Context, lease) poller {
-				return func(int) pollHooks {
+			on.Polling.Add(func(context.Context, feature.Lease) feature.Poller {
+				return func(int) feature.PollHooks {
 					polls.Add(1)
-					return pollHooks{read: func(scan.Chunk) error { return nil }}
+					return feature.PollHooks{Read: func(scan.Chunk) error { return nil }}
 				}
 			})
 		})
@@ -129,8 +130,8 @@ func TestIdlePollsAreLinear(t *testing.T) {
 }
 
 // countEnds counts the iterations that end with a visit of all maps.
-func countEnds(on *hooks, ends *atomic.Int64) {
-	on.finished.add(func() bool {
+func countEnds(on *feature.Hooks, ends *atomic.Int64) {
+	on.Finished.Add(func() bool {
 		ends.Add(1)
 		return false
 	})

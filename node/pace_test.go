@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -152,7 +153,7 @@ func TestRetryKeepsNewerInsert(t *testing.T) {
 				err := b.m.Write(number(1), older, 0)
 				pass(time.Second)
 				err = errors.Join(err, a.m.Write(number(2), older, 0))
-				pass(time.Minute + tick/3)
+				pass(time.Minute + feature.Tick/3)
 				if n := b.state(t).PendingApply; err != nil || n != 1 {
 					t.Fatalf("%d entries wait for room: %v", n, err)
 				}

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
@@ -254,12 +255,12 @@ func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[
 	for _, b := range all {
 		before := p.bound[b.Name]
 		switch {
-		case b.stage == leaving:
-		case b.kernel == nil && before != 0:
+		case b.Stage == feature.Leaving:
+		case b.Kernel == nil && before != 0:
 			bound[b.Name] = before
-		case b.kernel != nil:
-			bound[b.Name] = b.shape.ID
-			if before != 0 && before != b.shape.ID {
+		case b.Kernel != nil:
+			bound[b.Name] = b.Shape.ID
+			if before != 0 && before != b.Shape.ID {
 				former[before] = b.Name
 			}
 		}
@@ -280,10 +281,10 @@ func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[
 func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Description) bool {
 	mt := x.mt
 	b := mt.maps.byName[c.Name]
-	if b == nil || b.kernel == nil || b.stage == leaving {
+	if b == nil || b.Kernel == nil || b.Stage == feature.Leaving {
 		return false
 	}
-	id := b.shape.ID
+	id := b.Shape.ID
 	for pin, d := range at {
 		if d.ID != id {
 			continue
@@ -292,7 +293,7 @@ func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Descriptio
 			return true
 		}
 		alone := mt.cluster.Census().Members <= 1
-		shared := slices.ContainsFunc(b.state.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != mt.self && m.Seen > 0 })
+		shared := slices.ContainsFunc(b.State.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != mt.self && m.Seen > 0 })
 		if !mt.othersHave(c.Name) && !(alone && shared) {
 			mt.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
 			b.release(errWaiting, 0)
@@ -319,10 +320,10 @@ func (bd *binder) followPins(ctx context.Context) {
 	for _, b := range bd.maps.all {
 		ended := bd.patterns.hasEnded(b.Name)
 		switch {
-		case b.stage == leaving:
+		case b.Stage == feature.Leaving:
 		case ended && ready && (b.announcement == knownFromStart || b.announcement == announcedLate):
 			bd.withdraw(ctx, b)
-		case !ended && b.announcement == withdrawn && (b.stage == live || b.stage == waiting):
+		case !ended && b.announcement == withdrawn && (b.Stage == feature.Live || b.Stage == feature.Waiting):
 			bd.announce(ctx, b)
 		}
 	}
@@ -344,7 +345,7 @@ func (bd *binder) withdraw(ctx context.Context, b *binding) {
 // replicated.
 func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	if b := x.mt.maps.byName[c.Name]; b != nil && b.Target == c.Target {
-		return b.shape, nil
+		return b.Shape, nil
 	}
 	if err := option.ValidName("map name", c.Name, option.MaxNameBytes); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
@@ -382,7 +383,7 @@ func (bd *binder) examineBound(b *binding) {
 func (mt *matcher) expected(saved map[string]mapMeta) (targets option.Set) {
 	for _, name := range slices.Sorted(maps.Keys(saved)) {
 		was := saved[name]
-		if b := mt.maps.byName[name]; b != nil && b.kernel != nil && was.Boot == mt.kernel.Boot() && was.ID != b.shape.ID {
+		if b := mt.maps.byName[name]; b != nil && b.Kernel != nil && was.Boot == mt.kernel.Boot() && was.ID != b.Shape.ID {
 			mt.found.former[was.ID] = name
 		}
 		if _, known := mt.maps.target(name); known || mt.found.intended[was.Target] {

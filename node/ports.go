@@ -2,49 +2,44 @@ package node
 
 import (
 	"context"
-	"iter"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // portsFeature connects package ports to the event loop.
 type portsFeature struct {
-	self       string
-	wall       func(boot int64) int64
-	filled     func(name string) bool
-	watermark  func(*binding) int64 // see ports.Replica
-	withKernel func() iter.Seq[*binding]
-	call       func(context.Context, func()) error
+	host      feature.Host
+	watermark func(*feature.Map) int64 // see ports.Replica
 }
 
-func (f *portsFeature) subscribe(on *hooks) {
-	on.executed.add(func(b *binding, r reconcile.Ready) {
-		if a := hostmap.Allocators(b.kernel); a != nil {
+func (f *portsFeature) Subscribe(on *feature.Hooks) {
+	on.Executed.Add(func(b *feature.Map, r reconcile.Ready) {
+		if a := hostmap.Allocators(b.Kernel); a != nil {
 			a.Follow(portsReplica{f, b, a}, r.Save, r.From != "")
 		}
 	})
-	maintain := func(b *binding) {
-		if a := hostmap.Allocators(b.kernel); a != nil {
+	maintain := func(b *feature.Map) {
+		if a := hostmap.Allocators(b.Kernel); a != nil {
 			a.Maintain(portsReplica{f, b, a})
 		}
 	}
-	on.imported.add(maintain) // before a delete arrives: its tombstone does not say which port a restored entry had
-	on.checked.add(maintain)
-	on.takenOver.add(func(b *binding) {
-		if a := hostmap.Allocators(b.kernel); a != nil {
+	on.Imported.Add(maintain) // before a delete arrives: its tombstone does not say which port a restored entry had
+	on.Checked.Add(maintain)
+	on.TakenOver.Add(func(b *feature.Map) {
+		if a := hostmap.Allocators(b.Kernel); a != nil {
 			a.Sweep(portsReplica{f, b, a})
 		}
 	})
-	on.needsBarrier.add(func(b *binding) bool {
-		a := hostmap.Allocators(b.kernel)
+	on.NeedsBarrier.Add(func(b *feature.Map) bool {
+		a := hostmap.Allocators(b.Kernel)
 		return a != nil && a.NeedsWatermark()
 	})
-	on.fault.add(portsProblem)
 }
 
 // sweepsPorts reports whether ports in use are still leaving the pools of b, after a takeover. b may be nil.
@@ -52,13 +47,13 @@ func sweepsPorts(b *binding) bool {
 	if b == nil {
 		return false
 	}
-	a := hostmap.Allocators(b.kernel)
+	a := hostmap.Allocators(b.Kernel)
 	return a != nil && a.Sweeping()
 }
 
 // portsProblem says why programs may allocate ports that elements of b use, or returns nil.
-func portsProblem(b *binding) error {
-	if a := hostmap.Allocators(b.kernel); a != nil {
+func portsProblem(b *feature.Map) error {
+	if a := hostmap.Allocators(b.Kernel); a != nil {
 		return a.Problem()
 	}
 	return nil
@@ -67,36 +62,36 @@ func portsProblem(b *binding) error {
 // portsReplica implements ports.Replica for one map.
 type portsReplica struct {
 	*portsFeature
-	b          *binding
+	b          *feature.Map
 	allocators *ports.Allocators
 }
 
 func (r portsReplica) Snapshot() ports.State {
 	return ports.State{
-		Self: r.self, Store: r.b.state.Store, Live: r.b.stage == live, WallOffset: r.wall(0),
-		Standby: r.b.state.Standby.On(), Held: r.b.state.Backlog.Held(), LocalChanges: r.b.state.Counters.Local,
+		Self: r.host.Self, Store: r.b.State.Store, Live: r.b.Stage == feature.Live, WallOffset: r.host.Wall(0),
+		Standby: r.b.State.Standby.On(), Held: r.b.State.Backlog.Held(), LocalChanges: r.b.State.Counters.Local,
 	}
 }
 
-func (r portsReplica) Filled() bool                  { return r.filled(r.b.Name) }
+func (r portsReplica) Filled() bool                  { return r.host.Filled(r.b.Name) }
 func (r portsReplica) Watermark() int64              { return r.watermark(r.b) }
-func (r portsReplica) HostKey(key []byte) []byte     { return r.b.translation().ShowKey(key) }
-func (r portsReplica) HostValue(value []byte) []byte { return r.b.translation().ShowValue(value) }
+func (r portsReplica) HostKey(key []byte) []byte     { return r.b.Translation().ShowKey(key) }
+func (r portsReplica) HostValue(value []byte) []byte { return r.b.Translation().ShowValue(value) }
 
 func (r portsReplica) Waiting(slot crdt.Slot) (held, queued bool) {
-	if r.b.state.Backlog.HoldsBack(slot) {
+	if r.b.State.Backlog.HoldsBack(slot) {
 		return true, false
 	}
-	queued, _ = r.b.state.Backlog.Lacks(slot)
+	queued, _ = r.b.State.Backlog.Lacks(slot)
 	return false, queued
 }
 
 func (r portsReplica) Replicates(mapID uint32, field schema.Counter) (name string, ok bool) {
-	for b := range r.withKernel() {
-		if !slices.Contains(b.kernel.IDs(), mapID) {
+	for _, b := range r.host.Maps() {
+		if b.Kernel == nil || !slices.Contains(b.Kernel.IDs(), mapID) {
 			continue
 		}
-		t := b.translation()
+		t := b.Translation()
 		if t == nil {
 			return b.Name, true
 		}
@@ -109,8 +104,8 @@ func (r portsReplica) Replicates(mapID uint32, field schema.Counter) (name strin
 }
 
 func (r portsReplica) Call(f func()) {
-	_ = r.call(context.Background(), func() { // it fails only if the Node has stopped
-		if hostmap.Allocators(r.b.kernel) == r.allocators {
+	_ = r.host.Loop.Call(context.Background(), func() { // it fails only if the Node has stopped
+		if hostmap.Allocators(r.b.Kernel) == r.allocators {
 			f()
 		}
 	})

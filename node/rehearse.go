@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -50,7 +51,7 @@ func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	return h, err
 }
 
-func (v rehearsalView) Sweep(ctx context.Context) error { return v.n.deadlines.sweep(ctx) }
+func (v rehearsalView) Sweep(ctx context.Context) error { return v.n.lifetime.SweepDeadlines(ctx) }
 
 func (v rehearsalView) Audit(ctx context.Context) (*audit.Result, error) {
 	setup, err := v.n.auditor.current(ctx)
@@ -82,7 +83,7 @@ func (v rehearsalView) Differing(ctx context.Context, member, mapName string, ea
 	var digests []uint64
 	err = v.n.loop.Call(ctx, func() {
 		if b := v.n.maps.byName[mapName]; b != nil {
-			digests = b.state.Store.BucketDigests()
+			digests = b.State.Store.BucketDigests()
 		}
 	})
 	for bucket, digest := range digests {
@@ -110,24 +111,24 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		m.Name = name
 		return m
 	}
-	view := &mapReader{Store: b.state.Store, b: b, links: n.keeps.linksOf(b), now: n.config.Now()}
-	m.Parsed, m.Store, m.Shape, m.Unusable = b.Parsed, view, b.shape, b.gone
-	if b.kernel == nil {
+	view := &mapReader{Store: b.State.Store, b: b, links: n.lifetime.Links(&b.Map), now: n.config.Now()}
+	m.Parsed, m.Store, m.Shape, m.Unusable = b.Parsed, view, b.Shape, b.gone
+	if b.Kernel == nil {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
 		return m
 	}
-	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Demand(b.state.Cache.Capacity())
+	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.State.Standby.On(), b.State.Cache.Demand(b.State.Cache.Capacity())
 	capacity := b.capacity
-	if !b.shape.Evicts() {
-		capacity = capacity.Without(b.translation().Subset())
+	if !b.Shape.Evicts() {
+		capacity = capacity.Without(b.Translation().Subset())
 	}
 	m.Writable, m.WritableReason = capacity.Writable, capacity.Reason
-	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
-	_, m.Refusal = b.state.Backlog.Pending()
+	m.AllocatorFault, m.NeedsFields = portsProblem(&b.Map), n.sampling.missing(&b.Map)
+	_, m.Refusal = b.State.Backlog.Pending()
 	for _, l := range view.links {
-		link, to := rehearsal.Link{Text: l.text, To: l.to, Parts: l.parts, Resolved: l.vain < 0}, hostmap.Map(nil)
-		if other := n.maps.byName[l.to]; other != nil && other.kernel != nil {
-			to, link.Misfit = other.kernel, l.misfit(other.kernel)
+		link, to := rehearsal.Link{Text: l.Text, To: l.To, Parts: l.Parts, Resolved: l.Resolved()}, hostmap.Map(nil)
+		if other := n.maps.byName[l.To]; other != nil && other.Kernel != nil {
+			to, link.Misfit = other.Kernel, l.Misfit(other.Kernel)
 		}
 		m.Compiled, view.linked = append(m.Compiled, link), append(view.linked, to)
 	}
@@ -138,42 +139,42 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 type mapReader struct {
 	*crdt.Store
 	b      *binding
-	links  []link
+	links  []lifetime.Link
 	linked []hostmap.Map // that each link leads to
 	now    time.Time
 }
 
-func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.state.Cache.IsOld(slot, e) }
-func (r *mapReader) IsOver(slot crdt.Slot) bool              { return r.b.state.Deadlines.IsOver(slot) }
+func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.State.Cache.IsOld(slot, e) }
+func (r *mapReader) IsOver(slot crdt.Slot) bool              { return r.b.State.Deadlines.IsOver(slot) }
 func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) {
-	return r.b.state.Backlog.Lacks(slot)
+	return r.b.State.Backlog.Lacks(slot)
 }
 
 func (r *mapReader) Refer(link int, e crdt.Entry) (key []byte, fits bool) {
-	return hostmap.Refer(r.links[link].key, r.b.kernel, e, r.linked[link])
+	return hostmap.Refer(r.links[link].Key, r.b.Kernel, e, r.linked[link])
 }
 
 func (r *mapReader) Has(e crdt.Entry) bool {
-	found, _ := r.b.kernel.Contents(e.Key)
-	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.kernel.Unlisted(e.Key, e.Value).Present
+	found, _ := r.b.Kernel.Contents(e.Key)
+	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.Kernel.Unlisted(e.Key, e.Value).Present
 }
 
 func (r *mapReader) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
-	return r.b.state.Cache.MayEvict(slot, e)
+	return r.b.State.Cache.MayEvict(slot, e)
 }
 
 func (r *mapReader) Translate(e crdt.Entry) (keyErr, valueErr error) {
-	return r.b.translation().Untranslatable(e.Key, e.Value)
+	return r.b.Translation().Untranslatable(e.Key, e.Value)
 }
 
-func (r *mapReader) IsTaken(e crdt.Entry) bool { return r.b.translation().IsTaken(e.Key) }
+func (r *mapReader) IsTaken(e crdt.Entry) bool { return r.b.Translation().IsTaken(e.Key) }
 
 func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
-	return r.b.translation().HasTimeWithin(e.Value, d)
+	return r.b.Translation().HasTimeWithin(e.Value, d)
 }
 
 func (r *mapReader) Idle(e crdt.Entry) (idle time.Duration, known bool) {
-	last, hasDeadline := r.b.translation().LatestTime(e.Value)
+	last, hasDeadline := r.b.Translation().LatestTime(e.Value)
 	// With refresh, each use leads to a new version, also if packets change only a counter.
 	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && reconcile.ShowsUse(e.Version) && written.After(last) {
 		last = written

@@ -413,7 +413,7 @@ func TestRehearseLate(t *testing.T) {
 			for key := range 2 { // These never arrive, because the other member refuses timestamps from the future.
 				e := otherEntry(key+2, time.Now().Add(24*time.Hour).UnixNano())
 				e.Version.Member = "n0"
-				if _, _, err := a.maps.byName["flows"].state.Store.Merge(e); err != nil {
+				if _, _, err := a.maps.byName["flows"].State.Store.Merge(e); err != nil {
 					t.Error(err)
 				}
 			}

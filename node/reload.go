@@ -10,6 +10,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
 // After dropTimeout, a map that is dropped is no longer handed over to other members.
@@ -45,7 +47,7 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 	}
 	var refused error
 	if err := n.loop.WaitUntil(ctx, func() bool {
-		if n.capture.reopening() { // every kernel map must stay open
+		if n.capture.Reopening() { // every kernel map must stay open
 			return false
 		}
 		// The scans that follow outlast this call, and end with the event loop.
@@ -128,7 +130,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	}
 	bd.maps.configured, bd.maps.local = maps, slices.Clone(c.Local)
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
-	for _, f := range bd.on.reloaded {
+	for _, f := range bd.on.Reloaded {
 		f(ctx)
 	}
 	bd.importDue(ctx)
@@ -147,26 +149,26 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 		if option.IsPattern(c.MapConfig) {
 			continue
 		}
-		if b == nil || b.stage == leaving || !b.SameMap(c) {
+		if b == nil || b.Stage == feature.Leaving || !b.SameMap(c) {
 			changed = append(changed, c)
 			continue
 		}
-		if b.kernel != nil {
-			for _, id := range b.kernel.IDs() {
+		if b.Kernel != nil {
+			for _, id := range b.Kernel.IDs() {
 				kept[id] = b.Name
 			}
-			if _, err := linksIn(c, b.kernel); err != nil {
+			if _, err := lifetime.Compile(c, b.Kernel); err != nil {
 				faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 			}
 		}
-		if err := bd.opener.Fits(c, b.shape, maps); err != nil {
+		if err := bd.opener.Fits(c, b.Shape, maps); err != nil {
 			faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 		}
 	}
 	for _, c := range changed {
 		m, err := bd.opener.Open(c)
 		if err == nil {
-			_, wrong := linksIn(c, m)
+			_, wrong := lifetime.Compile(c, m)
 			err = errors.Join(wrong, bd.opener.Fits(c, m.Shape(), maps))
 			for _, id := range m.IDs() {
 				if kept[id] != "" {
@@ -188,7 +190,7 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 	bd.maps.targets = targets
 	bd.cluster.SetGroups(targets.Groups())
 	for _, b := range bd.maps.all {
-		if b.stage == leaving {
+		if b.Stage == feature.Leaving {
 			continue
 		}
 		if c, wanted := bd.maps.target(b.Name); wanted {
@@ -216,30 +218,30 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 
 // reconfigure gives a map another target or other options.
 func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) {
-	b.state.SetOptions(bd.rules(&c)) // they also depend on other maps
+	b.State.SetOptions(bd.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
 		return
 	}
 	bd.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
-	before, waited := b.Parsed, b.state.Standby.On()
-	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(bd.maps.all, func(b *binding) bool { return b.state.Standby.On() }) {
+	before, waited := b.Parsed, b.State.Standby.On()
+	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(bd.maps.all, func(b *binding) bool { return b.State.Standby.On() }) {
 		bd.maps.roles = bd.maps.roles.give(b.Name, RoleActive) // this host carries the traffic
 		bd.maps.roles.Boot = bd.kernel.Boot()
 		bd.disk.writeMeta()
 	}
 	b.Parsed = c
-	bd.on.selectKeys(b)
+	bd.on.SelectKeys(&b.Map)
 	bd.assignRole(b)
 	same := before.SameMap(c)
 	if !same {
-		for _, f := range bd.on.redefined {
-			f(b)
+		for _, f := range bd.on.Redefined {
+			f(&b.Map)
 		}
 	}
-	if !same || before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.state.Standby.On() {
+	if !same || before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.State.Standby.On() {
 		bd.reread(b, &before)
 	}
-	if b.kernel == nil {
+	if b.Kernel == nil {
 		b.retryAt = 0
 	} else if !same {
 		bd.reopen(ctx, b)
@@ -248,34 +250,34 @@ func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) 
 
 // reread makes another first scan of the kernel map due, after the options of b have changed.
 func (bd *binder) reread(b *binding, before *option.Parsed) {
-	imported := b.stage == live
+	imported := b.Stage == feature.Live
 	if imported {
 		saved := b.meta(bd.kernel.Boot()) // If the agent stops before the scan ends, the next run must recognize the kernel map.
 		saved.Configured, saved.Types = before.Fields, before.Types
-		b.saved, b.stage = &saved, bound
+		b.saved, b.Stage = &saved, feature.Bound
 	}
-	b.endScans()
-	b.scan.here = 0
-	b.state.Found.Reconfigured(bd.rules(before), imported, bd.clock.now())
+	b.scan.EndScans()
+	b.Scans.Count = 0
+	b.State.Found.Reconfigured(bd.rules(before), imported, bd.clock.now())
 }
 
 // reopen closes the kernel map of b, and opens the target with the present options. After an error, bindDue tries again.
 func (bd *binder) reopen(ctx context.Context, b *binding) {
-	id, validFrom, drained := b.shape.ID, b.capture.validFrom, b.scan.drained
+	id, validFrom, drained := b.Shape.ID, b.capture.validFrom, b.scan.Drained
 	b.release(errWaiting, 0)
 	b.capture.validFrom = ignoreAll
 	m, err := bd.opener.Open(b.Parsed)
 	bd.bindTo(ctx, b, m, err)
-	if b.shape.ID == id && b.capture.validFrom != ignoreAll { // The queued records are of this kernel map.
-		b.capture.validFrom, b.scan.drained = min(validFrom, b.capture.validFrom), drained
+	if b.Shape.ID == id && b.capture.validFrom != ignoreAll { // The queued records are of this kernel map.
+		b.capture.validFrom, b.scan.Drained = min(validFrom, b.capture.validFrom), drained
 	}
 }
 
 // drop begins to end the replication of a map. Until forget, the other members can get what
 // this one knows of it.
 func (bd *binder) drop(ctx context.Context, b *binding, why error) {
-	readable := b.stage == live
-	b.stage, b.gone = leaving, why
+	readable := b.Stage == feature.Live
+	b.Stage, b.gone = feature.Leaving, why
 	bd.reportLacking()
 	bd.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
 	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
@@ -283,10 +285,10 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
 		defer cancel()
 		if readable {
-			if err := bd.scanner.flush(handOver, func(o *binding) bool { return o == b }); err != nil && !errors.Is(err, ErrStopped) {
+			if err := bd.scanner.Flush(handOver, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
-			_ = bd.loop.Call(ctx, func() { b.state.Endings.Hurry() })
+			_ = bd.loop.Call(ctx, func() { b.State.Endings.Hurry() })
 		}
 		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
 			return
@@ -295,7 +297,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 			bd.log.Warn("a map was not handed over", "map", b.Name, "error", err)
 		}
 		_ = bd.loop.WaitUntil(ctx, func() bool {
-			if bd.capture.reopening() { // every kernel map must stay open
+			if bd.capture.Reopening() { // every kernel map must stay open
 				return false
 			}
 			bd.forget(b)
@@ -317,28 +319,27 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 // forget removes a map that was dropped. If the configuration still has the map, it is bound
 // anew: to b.next, or as a map that comes late.
 func (bd *binder) forget(b *binding) {
-	bd.maps.all = slices.DeleteFunc(bd.maps.all, func(o *binding) bool { return o == b })
-	delete(bd.maps.byName, b.Name)
-	delete(bd.maps.byName, b.Name+option.CountsSuffix)
-	if b.kernel != nil {
-		if err := b.kernel.Close(); err != nil {
+	bd.maps.remove(b)
+	bd.scanner.Remove(b.scan)
+	if b.Kernel != nil {
+		if err := b.Kernel.Close(); err != nil {
 			bd.log.Warn("cannot close a map that was dropped", "map", b.Name, "error", err)
 		}
 	}
 	if b.capture.index >= 0 {
 		bd.capture.outdate()
 	}
-	b.kernel, b.capture.validFrom = nil, ignoreAll
-	b.scan.requested.end(b.gone)
-	for _, f := range bd.on.removed {
-		f(b)
+	b.Kernel, b.capture.validFrom = nil, ignoreAll
+	b.scan.RefuseRequest(b.gone)
+	for _, f := range bd.on.Removed {
+		f(&b.Map)
 	}
 	switch c, wanted := bd.maps.target(b.Name); {
 	case wanted && b.next != nil && b.SameMap(c):
 		next := bd.addLate(c, b.next)
-		if next.since = bd.clock.time().UnixNano(); next.shape.ID == b.shape.ID {
-			for e := range b.state.Store.All() {
-				next.state.Found.Recall(e)
+		if next.since = bd.clock.time().UnixNano(); next.Shape.ID == b.Shape.ID {
+			for e := range b.State.Store.All() {
+				next.State.Found.Recall(e)
 			}
 		}
 	case wanted:

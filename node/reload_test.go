@@ -365,7 +365,7 @@ func TestReloadDuringScan(t *testing.T) {
 		pass(3 * time.Second)
 
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].kernel = b.maps.all[0].kernel, held }); err != nil {
+		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].Kernel = b.maps.all[0].Kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		until(t, "a scan runs", held.held.Load)
@@ -396,30 +396,6 @@ func TestReloadKeepsChanges(t *testing.T) {
 			if v, _ := n.m.Get(number(1)); !bytes.Equal(v, number(2)) {
 				t.Errorf("%s has %x", n.config.Node, v)
 			}
-		}
-	})
-}
-
-// TestScanOfDroppedMap: a reload can drop a map between the start of a scan and its first step.
-func TestScanOfDroppedMap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		c, kernel, m := r.prepare(0, mapwatch.Shape{})
-		kernel.AddMap(mapwatch.Shape{Target: tracksPin})
-		c.ScanInterval, c.Maps = time.Second, append(c.Maps, MapConfig{Name: "tracks", Target: tracksPin})
-		n := r.start(c, kernel, m)
-		pass(5 * time.Second)
-		var b *binding
-		if err := n.maps.withMap(t.Context(), "tracks", func(its *binding) error { b = its; return nil }); err != nil {
-			t.Fatal(err)
-		}
-		c.Maps = c.Maps[:1]
-		if err := n.Reload(t.Context(), c); err != nil {
-			t.Fatal(err)
-		}
-		pass(time.Minute)
-		if same, err := n.scanner.unchanged(t.Context(), b); same || err != nil {
-			t.Errorf("unchanged is %t, %v, want false", same, err)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -47,7 +48,7 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 // mergeLimit entries. Merge keeps no memory of entries. It returns tombstones for entries that had been deleted.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
-		some := entries[:min(len(entries), mergeLimit)]
+		some := entries[:min(len(entries), feature.MergeLimit)]
 		merge := func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) }
 		stopped := r.rp.loop.CallSoon(ctx, r.rp.catchUp, func() { err = r.with(name, merge) })
 		if entries, err = entries[len(some):], cmp.Or(stopped, err); err != nil || len(entries) == 0 {
@@ -69,24 +70,24 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 	rp.clock.read()
 	now := rp.clock.now()
 	// If the clocks were set back, this member's own stamps may be ahead of them.
-	wall := max(rp.clock.wall(now), b.state.Stamps.Promised())
-	b.state.Store.SetMerging(from.Merging)
-	defer b.state.Store.SetMerging(false)
+	wall := max(rp.clock.wall(now), b.State.Stamps.Promised())
+	b.State.Store.SetMerging(from.Merging)
+	defer b.State.Store.SetMerging(false)
 	for i := range entries {
 		if i%reconcile.PrefetchKeys == 0 {
-			b.state.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
+			b.State.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
 		}
 		e := &entries[i]
-		if err := rp.hlc.Observe(e.Version.Time, wall); err != nil && !b.state.Store.Reaches(*e) {
+		if err := rp.hlc.Observe(e.Version.Time, wall); err != nil && !b.State.Store.Reaches(*e) {
 			// Anti-entropy offers the entry again, until its time has come.
-			b.state.Counters.FutureTimes++
+			b.State.Counters.FutureTimes++
 			b.futures.Add(e.Version.Member, now, e.Version.Time.Wall)
 			continue
 		}
-		slot, won, err := b.state.Receive(*e, from.Node, from.Joining, now)
+		slot, won, err := b.State.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
 			if len(b.futures) == 0 { // else the key may be unknown only because its newer entry was refused
-				deleted = append(deleted, b.state.TombstoneFor(*e, wall))
+				deleted = append(deleted, b.State.TombstoneFor(*e, wall))
 			}
 			continue
 		}
@@ -95,8 +96,8 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 			continue
 		}
 		if won {
-			for _, f := range b.on.won {
-				f(b, slot, origin{from: from.Node})
+			for _, f := range b.Hooks.Won {
+				f(&b.Map, slot, feature.Origin{From: from.Node})
 			}
 		}
 	}
@@ -111,15 +112,15 @@ func (r replica) Learn(ctx context.Context, name string, report crdt.Report, com
 
 // Read calls fn with the store of a map. fn must not keep it.
 func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
-	return r.visit(ctx, name, func(b *binding) { fn(b.state.Store) })
+	return r.visit(ctx, name, func(b *binding) { fn(b.State.Store) })
 }
 
 // Store returns the store of a map that the event loop spreads changes of. Other goroutines use Read.
-func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].state.Store }
+func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].State.Store }
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.visit(ctx, name, func(b *binding) { fn(b.state.Store, b.state.Backlog.Lacks) })
+	return r.visit(ctx, name, func(b *binding) { fn(b.State.Store, b.State.Backlog.Lacks) })
 }
 
 // Copy returns what this member has of a key.
@@ -133,11 +134,11 @@ func (r replica) View(ctx context.Context) (maps []gossip.MapView, err error) {
 	err = r.rp.loop.Call(ctx, func() {
 		for _, c := range r.rp.maps.targets {
 			if b := r.rp.maps.byName[c.Name]; b != nil {
-				v := gossip.MapView{Name: b.Name, Digest: b.state.Store.Digest()}
-				v.Entries, v.Tombstones = b.state.Store.Len()
-				v.Pending, _ = b.state.Backlog.Pending()
+				v := gossip.MapView{Name: b.Name, Digest: b.State.Store.Digest()}
+				v.Entries, v.Tombstones = b.State.Store.Len()
+				v.Pending, _ = b.State.Backlog.Pending()
 				mode, _ := r.rp.capture.modeOf(b)
-				v.NoticeDelay, _ = b.noticeDelays(mode, r.rp.clock.now())
+				v.NoticeDelay, _ = b.scan.NoticeDelays(mode, r.rp.clock.now())
 				maps = append(maps, v)
 			}
 		}

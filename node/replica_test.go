@@ -8,6 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // TestMergeLargeBatch: a batch that is merged in parts is merged whole, and
@@ -15,7 +16,7 @@ import (
 func TestMergeLargeBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, lan)
-		const count = 2*mergeLimit + 10
+		const count = 2*feature.MergeLimit + 10
 		config, kernel, m := r.prepare(0, mapwatch.Shape{MaxEntries: count})
 		n := r.start(config, kernel, m)
 		pass(3 * time.Second)

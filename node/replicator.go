@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -21,7 +22,7 @@ type replicator struct {
 	log     *slog.Logger
 	clock   *clocks
 	maps    *table
-	on      *hooks
+	on      *feature.Hooks
 	cluster *gossip.Cluster
 	hlc     *crdt.Clock
 
@@ -31,9 +32,9 @@ type replicator struct {
 		queued(...mapwatch.Batch) []mapwatch.Batch
 		translateBatch(*mapwatch.Batch)
 		record(batch *mapwatch.Batch, first, now int64)
-		watermark() int64
-		advance(lag time.Duration, needed func(*binding) bool)
-		barrier()
+		Watermark() int64
+		advance(lag time.Duration, needed func(*feature.Map) bool)
+		Barrier()
 		silent() bool
 		modeOf(*binding) (mapwatch.Mode, string)
 	}
@@ -43,7 +44,7 @@ type replicator struct {
 		endApply()
 		maintain(context.Context)
 	}
-	scanner interface{ startDue(context.Context) }
+	scanner interface{ StartDue(context.Context) }
 	binder  interface {
 		bindDue(context.Context)
 		reportLacking()
@@ -73,9 +74,9 @@ type replicator struct {
 
 // run waits for events, and runs an iteration for each, until ctx ends.
 func (rp *replicator) run(ctx context.Context) {
-	housekeeping := time.NewTimer(rp.cluster.UntilBeat(tick))
+	housekeeping := time.NewTimer(rp.cluster.UntilBeat(feature.Tick))
 	scanning := time.NewTimer(rp.cluster.UntilBeat(rp.scanTick))
-	rp.settling = time.NewTicker(settleTick)
+	rp.settling = time.NewTicker(feature.SettleTick)
 	defer rp.settling.Stop()
 	rp.settling.Stop()
 	rp.clock.read()
@@ -96,11 +97,11 @@ func (rp *replicator) run(ctx context.Context) {
 		case <-housekeeping.C:
 			event = func() {
 				rp.housekeep(ctx)
-				housekeeping.Reset(rp.cluster.UntilBeat(tick)) // afterwards: if it were always due, each call would wait for it
+				housekeeping.Reset(rp.cluster.UntilBeat(feature.Tick)) // afterwards: if it were always due, each call would wait for it
 			}
 		case <-scanning.C:
 			scanning.Reset(rp.cluster.UntilBeat(rp.scanTick))
-			event = func() { rp.scanner.startDue(ctx) }
+			event = func() { rp.scanner.StartDue(ctx) }
 		case <-rp.settling.C:
 			event = rp.lookUpDue
 		}
@@ -112,15 +113,15 @@ func (rp *replicator) run(ctx context.Context) {
 func (rp *replicator) finishIteration() {
 	rp.retry()
 	for _, b := range rp.maps.all {
-		for _, f := range rp.on.handled {
-			f(b)
+		for _, f := range rp.on.Handled {
+			f(&b.Map)
 		}
 	}
 	rp.carryOut(applyLimit)
 	rp.health.reportMissing()
 	if due := slices.ContainsFunc(rp.maps.all, (*binding).needsIteration); due != rp.settlingOn {
 		if rp.settlingOn = due; due {
-			rp.settling.Reset(settleTick)
+			rp.settling.Reset(feature.SettleTick)
 		} else {
 			rp.settling.Stop()
 		}
@@ -133,11 +134,11 @@ func (rp *replicator) finishIteration() {
 func (rp *replicator) carryOut(writes int) {
 	for _, b := range rp.maps.all {
 		rp.carryOutMap(b, writes)
-		for _, f := range rp.on.flushed {
-			f(b)
+		for _, f := range rp.on.Flushed {
+			f(&b.Map)
 		}
 	}
-	for _, f := range rp.on.finished {
+	for _, f := range rp.on.Finished {
 		if f() {
 			rp.carryOut(writes)
 		}
@@ -147,41 +148,41 @@ func (rp *replicator) carryOut(writes int) {
 // carryOutMap is carryOut for one map.
 func (rp *replicator) carryOutMap(b *binding, writes int) {
 	wrote := false
-	for r, more := b.state.Ready(writes); more; r, more = b.state.Ready(writes) {
+	for r, more := b.State.Ready(writes); more; r, more = b.State.Ready(writes) {
 		rp.loop.Step()
 		if len(r.Lookup) > 0 {
 			now := rp.clock.now() // once: a system call for each key would take a fifth of the time
 			for _, slot := range r.Lookup {
-				e, _ := b.state.Store.At(slot)
+				e, _ := b.State.Store.At(slot)
 				if found, ok := rp.lookUp(b, e.Key); ok && len(found) == 1 {
-					b.state.Confirm(slot, found[0], now)
+					b.State.Confirm(slot, found[0], now)
 				}
 			}
 		}
 		if len(r.Ending) > 0 {
 			now := rp.clock.now()
 			for i, found := range rp.lookUpAll(b, r.Ending) {
-				b.state.Endings.LookedUp(r.Ending[i], found, now)
+				b.State.Endings.LookedUp(r.Ending[i], found, now)
 			}
 		}
 		rp.disk.save(b, r.Save)
-		for _, f := range rp.on.saved {
-			f(b, r)
+		for _, f := range rp.on.Saved {
+			f(&b.Map, r)
 		}
 		if len(r.Spread) > 0 {
 			rp.cluster.Spread(b.Name, r.Spread, r.From)
 		}
-		for _, f := range b.on.won {
+		for _, f := range b.Hooks.Won {
 			for _, slot := range r.Unrecorded {
-				f(b, slot, origin{})
+				f(&b.Map, slot, feature.Origin{})
 			}
 		}
 		if len(r.Write) > 0 {
 			rp.apply(b, r)
 			wrote = true
 		}
-		for _, f := range rp.on.executed {
-			f(b, r)
+		for _, f := range rp.on.Executed {
+			f(&b.Map, r)
 		}
 	}
 	if wrote { // until the disk says so, the next run takes a program's undoing of a write for a write that was not made
@@ -192,12 +193,12 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 // apply writes r.Write to the kernel map.
 func (rp *replicator) apply(b *binding, r reconcile.Ready) {
 	start := rp.clock.now()
-	for _, f := range rp.on.writing {
-		f(b, r)
+	for _, f := range rp.on.Writing {
+		f(&b.Map, r)
 	}
-	b.kernel.Apply(r.Write)
+	b.Kernel.Apply(r.Write)
 	end := rp.clock.now()
-	b.state.Written(start, end, rp.clock.wall(end))
+	b.State.Written(start, end, rp.clock.wall(end))
 }
 
 // takeBatches passes batches of records to the maps, carries out what they ask for, see
@@ -219,7 +220,7 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 		}
 		rp.capture.record(batch, first, now)
 	}
-	rp.settle(rp.capture.watermark(), now)
+	rp.settle(rp.capture.Watermark(), now)
 	rp.carryOut(writes)
 	for i := range batches {
 		batches[i].Release()
@@ -229,23 +230,23 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 // settle lets the maps settle keys: they have every change from before upto (boot).
 func (rp *replicator) settle(upto, now int64) {
 	for _, b := range rp.maps.all {
-		b.state.Settle(upto, now, rp.clock.wall)
+		b.State.Settle(upto, now, rp.clock.wall)
 	}
 }
 
 // retry lets the maps try again what their kernel maps refused, as far as these have room now.
 func (rp *replicator) retry() {
 	for b := range rp.maps.withKernel() {
-		if b.state.Backlog.Retrying() {
-			b.state.Backlog.Retry(0, rp.clock.now())
+		if b.State.Backlog.Retrying() {
+			b.State.Backlog.Retry(0, rp.clock.now())
 		}
 	}
 }
 
 // retryRefused tries some refused writes again, even if the kernel map seems to be full.
-func retryRefused(_ context.Context, b *binding, now int64) {
-	if b.kernel != nil {
-		b.state.Backlog.Retry(retryLeast, now)
+func retryRefused(_ context.Context, b *feature.Map, now int64) {
+	if b.Kernel != nil {
+		b.State.Backlog.Retry(retryLeast, now)
 	}
 }
 
@@ -253,19 +254,19 @@ func retryRefused(_ context.Context, b *binding, now int64) {
 // this moment; takeBatches settles the keys with it.
 func (rp *replicator) lookUpDue() {
 	for b := range rp.maps.withKernel() {
-		b.state.Endings.Admit(lookupLimit)
-		due := b.state.Unsettled.DueLookups(lookupLimit, rp.clock.now())
+		b.State.Endings.Admit(feature.LookupLimit)
+		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
 		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come
 		for i, key := range due {
 			if found := all[i]; found != nil {
-				b.state.Unsettled.LookedUp(key, found[0], at, found[1:]...)
+				b.State.Unsettled.LookedUp(key, found[0], at, found[1:]...)
 			} else {
-				b.state.Unsettled.Unreadable(key, at)
+				b.State.Unsettled.Unreadable(key, at)
 			}
 		}
 	}
-	rp.capture.barrier()
+	rp.capture.Barrier()
 	if rp.capture.silent() {
 		rp.clock.read()
 		now := rp.clock.now()
@@ -275,13 +276,13 @@ func (rp *replicator) lookUpDue() {
 
 // lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for an unreadable key is nil.
 func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
-	for _, f := range rp.on.lookingUp {
-		f(b, keys)
+	for _, f := range rp.on.LookingUp {
+		f(&b.Map, keys)
 	}
 	var scratch []byte
-	all := hostmap.ContentsOf(b.kernel, keys)
+	all := hostmap.ContentsOf(b.Kernel, keys)
 	for i, key := range keys {
-		if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.state.Expects(scratch, all[i][0]) {
+		if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.State.Expects(scratch, all[i][0]) {
 			all[i], _ = rp.lookUp(b, []byte(key), all[i]...)
 		}
 	}
@@ -295,12 +296,12 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
 	for range 4 {
-		found, err := b.kernel.Contents(key)
+		found, err := b.Kernel.Contents(key)
 		if err != nil {
 			b.setGone(err)
 			return nil, false
 		}
-		if slices.EqualFunc(found, last, b.state.Values.Same) || last == nil && len(found) == 1 && b.state.Expects(key, found[0]) {
+		if slices.EqualFunc(found, last, b.State.Values.Same) || last == nil && len(found) == 1 && b.State.Expects(key, found[0]) {
 			return found, true
 		}
 		last = found
@@ -316,9 +317,9 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	rp.clock.compare(rp.cluster, rp.log)
 	now := rp.clock.now()
 	rp.drift.writeMoved(now)
-	rp.capture.advance(reconcile.IdleWatermark, rp.on.wantsBarrier) // an idle host must promise, too
+	rp.capture.advance(reconcile.IdleWatermark, rp.on.WantsBarrier) // an idle host must promise, too
 	rp.progress.update()
-	for _, f := range rp.on.tick {
+	for _, f := range rp.on.Tick {
 		f(now)
 	}
 	rp.drift.followNames()
@@ -327,19 +328,19 @@ func (rp *replicator) housekeep(ctx context.Context) {
 		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
 	}
 	for _, b := range rp.maps.all {
-		for _, f := range rp.on.maintain {
-			f(ctx, b, now)
+		for _, f := range rp.on.Maintain {
+			f(ctx, &b.Map, now)
 		}
-		retention := max(2*b.scansEvery(), minRetention)
+		retention := max(2*b.ScansEvery(), minRetention)
 		if now-b.forgotAt > int64(retention)/4 {
 			b.forgotAt = now
-			b.state.Forget(now-int64(retention), now)
+			b.State.Forget(now-int64(retention), now)
 		}
-		if b.stage != leaving { // drop has logged why
+		if b.Stage != feature.Leaving { // drop has logged why
 			b.logProblem(rp.log, rp.health.problem(b))
 		}
-		if filled, _ := rp.cluster.Filled(b.Name); filled && b.stage == live {
-			b.state.Lags.Begin(rp.clock.wall(now))
+		if filled, _ := rp.cluster.Filled(b.Name); filled && b.Stage == feature.Live {
+			b.State.Lags.Begin(rp.clock.wall(now))
 		}
 		rp.cluster.SetRoom(b.Name, rp.binder.measure(b))
 		rp.cluster.SetMissing(b.Name, rp.health.missing(b)) // the cluster may not have known the map before

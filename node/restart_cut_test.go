@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/state"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -177,10 +178,10 @@ func TestRestartAmidToldDelete(t *testing.T) {
 		var kept mapMeta
 		if err := a.call(t.Context(), func() {
 			b := a.maps.all[0]
-			e, _ := b.state.Store.Get(number(1))
+			e, _ := b.State.Store.Get(number(1))
 			version = e.Version
-			kept = mapMeta{Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Entries: &b.entries,
-				Boot: a.kernel.Boot(), ID: b.shape.ID, Progress: crdt.Report{Floor: version.Time.Wall}}
+			kept = mapMeta{Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Entries: &b.entries,
+				Boot: a.kernel.Boot(), ID: b.Shape.ID, Progress: crdt.Report{Floor: version.Time.Wall}}
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -238,7 +239,7 @@ func TestCrowdedStart(t *testing.T) {
 		a := r.prepareLasting(0)
 		now := time.Now().UnixNano()
 		a.edit(func(dir *state.Dir) {
-			for i := range tombstoneLimit(a.m.Shape().MaxEntries) + 1 {
+			for i := range feature.TombstoneLimit(a.m.Shape().MaxEntries) + 1 {
 				dir.Append("flows", crdt.Entry{Key: number(i), Deleted: true,
 					Version: crdt.Version{Time: crdt.Timestamp{Wall: now - 1}, Member: "n1"}}, state.Applied)
 			}
@@ -253,7 +254,7 @@ func TestCrowdedStart(t *testing.T) {
 		a.up()
 		waits := func() (yes bool) {
 			if err := a.call(t.Context(), func() {
-				yes = a.maps.all[0].state.Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
+				yes = a.maps.all[0].State.Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
 			}); err != nil {
 				t.Fatal(err)
 			}

@@ -79,7 +79,7 @@ func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bo
 	for _, c := range tb.configured {
 		all = append(all, c.Target)
 		if len(h.Dropped) > 0 && !slices.Contains(h.Accepted, c.Target) && !foundElsewhere(targetSum(c.Target)) &&
-			!slices.ContainsFunc(tb.all, func(b *binding) bool { return b.kernel != nil && standsFor(b.Target)(c) }) {
+			!slices.ContainsFunc(tb.all, func(b *binding) bool { return b.Kernel != nil && standsFor(b.Target)(c) }) {
 			unfound = append(unfound, c.Target)
 		}
 	}

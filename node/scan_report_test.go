@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // TestScanReport: a scan that is asked for finds what no hook told of, waits until
@@ -90,7 +91,7 @@ func TestScanWaits(t *testing.T) {
 		pass(5 * time.Second)
 		k.reading.Store(int64(100 * time.Millisecond))
 		for scanning := false; !scanning; pass(10 * time.Millisecond) {
-			if err := a.call(t.Context(), func() { scanning = a.maps.all[0].scan.running }); err != nil {
+			if err := a.call(t.Context(), func() { scanning = a.maps.all[0].scan.Scanning() }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -195,7 +196,7 @@ func TestScanFails(t *testing.T) {
 		}()
 		synctest.Wait()
 		a.replace(mapwatch.Shape{})
-		if err := <-failed; !errors.Is(err, errReplaced) {
+		if err := <-failed; !errors.Is(err, feature.ErrReplaced) {
 			t.Error(err)
 		}
 		k.reading.Store(0)

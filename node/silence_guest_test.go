@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -31,7 +32,7 @@ func TestKernelSilentHooks(t *testing.T) {
 			if time.Since(began) > kernelPatience {
 				t.Fatalf("after %v not %s: capture by %s, because %q", kernelPatience, what, s.Capture, s.CaptureReason)
 			}
-			time.Sleep(settleTick)
+			time.Sleep(feature.SettleTick)
 		}
 		t.Logf("%s after %v", what, time.Since(began))
 	}
@@ -46,7 +47,7 @@ func TestKernelSilentHooks(t *testing.T) {
 	})
 	p.equal()
 	write(2)
-	for began = time.Now(); p.far.Len() < 2; time.Sleep(settleTick) {
+	for began = time.Now(); p.far.Len() < 2; time.Sleep(feature.SettleTick) {
 		if time.Since(began) > kernelPatience {
 			t.Fatal("no scan finds changes")
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 const (
@@ -30,12 +31,12 @@ type stalePins struct {
 	running bool
 }
 
-func (sp *stalePins) subscribe(on *hooks) {
+func (sp *stalePins) Subscribe(on *feature.Hooks) {
 	if sp.capture == mapwatch.ModeScan { // Such an agent drops CAP_PERFMON after New, and only the first listing needs it.
 		_, _ = sp.kernel.Programs() // The first check logs the error.
 	}
-	on.rebound.add(func(b *binding) { b.staleBy = 0 })
-	on.tick.add(sp.check)
+	on.Rebound.Add(func(m *feature.Map) { sp.maps.bindingOf(m).staleBy = 0 })
+	on.Tick.Add(sp.check)
 }
 
 // check lists the programs beside the event loop, if that is due.
@@ -85,7 +86,7 @@ func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 
 // writtenShape returns the shape of the kernel map at the target. With the option into, hostShape has an ID that no kernel knows.
 func writtenShape(b *binding) mapwatch.Shape {
-	s := b.hostShape()
-	s.ID, s.Target = b.kernel.IDs()[0], b.Target
+	s := b.HostShape()
+	s.ID, s.Target = b.Kernel.IDs()[0], b.Target
 	return s
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // If tombstones are older than necessary by this many rounds of anti-entropy,
@@ -78,44 +79,44 @@ func (a absentMap) status() MapStatus {
 }
 
 func (n *Node) mapStatus(b *binding) MapStatus {
-	shape := b.hostShape()
+	shape := b.HostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, OtherID: b.staleBy, Type: shape.Type,
-		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
-		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.translation().TimerIdle().Seconds(),
+		Fields: b.fields, NeedsFields: n.sampling.missing(&b.Map), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
+		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.Translation().TimerIdle().Seconds(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
-		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
-		Role: n.maps.role(b.MapConfig), Held: b.state.Backlog.Held(), LastScan: b.scan.lastScan, Unsettled: b.state.Unsettled.Len(), Doubt: b.state.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.state.Backlog.Evicted() + b.state.Cache.FallbackExcess(),
+		Digest: b.State.Store.Digest().String(), Bound: b.gone == nil && b.Stage == feature.Live,
+		Role: n.maps.role(b.MapConfig), Held: b.State.Backlog.Held(), LastScan: b.scan.LastScan, Unsettled: b.State.Unsettled.Len(), Doubt: b.State.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.State.Backlog.Evicted() + b.State.Cache.FallbackExcess(),
 	}
 	s.Layouts = inspect.Layouts(n.cluster.Layouts(b.Name))
 	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
-	insert, inPlace := b.noticeDelays(mode, n.clock.now())
+	insert, inPlace := b.scan.NoticeDelays(mode, n.clock.now())
 	s.NoticeDelay, s.PointerDelay = status.Milliseconds(insert)/1000, status.Milliseconds(inPlace)/1000
-	if b.shape.Evicts() {
+	if b.Shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
-	s.Entries, s.Tombstones = b.state.Store.Len()
-	s.Entries += b.counts.withoutEntry() - b.state.Deadlines.Lapsed()
-	wall, p := n.clock.wall(n.clock.now()), b.state.Store.Progress()
+	s.Entries, s.Tombstones = b.State.Store.Len()
+	s.Entries += b.counts.withoutEntry() - b.State.Deadlines.Lapsed()
+	wall, p := n.clock.wall(n.clock.now()), b.State.Store.Progress()
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
-	s.UndoingFor = b.state.Undone.Owner(n.clock.now())
-	s.Purged, s.MissesRenewals = n.lists.maps[b].purged, n.lists.maps[b].missesRenewals
-	if d := b.declared(); d.Implied {
+	s.UndoingFor = b.State.Undone.Owner(n.clock.now())
+	s.Purged, s.MissesRenewals = n.lists.maps[&b.Map].purged, n.lists.maps[&b.Map].missesRenewals
+	if d := b.DeclaredKey(); d.Implied {
 		s.ProfileKey = d.Kind
 	} else {
 		s.Key = d.Kind
 	}
-	s.LoadRefused = n.lists.maps[b].loadRefused
+	s.LoadRefused = n.lists.maps[&b.Map].loadRefused
 	s.HeldBackBy = n.progress.heldBackBy(b, wall)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
-		Collected: b.state.Store.Collected(), Deleted: b.state.Store.Refused(), Counters: b.state.Counters}
-	s.PendingApply, _ = b.state.Backlog.Pending()
-	s.Unresolved, s.MissingRow = b.survey.Obstacles(b.state).Unresolved()
+		Collected: b.State.Store.Collected(), Deleted: b.State.Store.Refused(), Counters: b.State.Counters}
+	s.PendingApply, _ = b.State.Backlog.Pending()
+	s.Unresolved, s.MissingRow = b.survey.Obstacles(b.State).Unresolved()
 	s.Error = n.health.problem(b)
 	return s
 }
@@ -167,14 +168,14 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			}
 			f.Readiness[b.Name] = n.health.readiness(b)
 			switch {
-			case b.stage != live || b.refusal != nil: // its status has the reason
+			case b.Stage != feature.Live || b.refusal != nil: // its status has the reason
 			case b.pinMoved():
 				waits = append(waits, fmt.Sprintf("map %s: its pin has just changed", b.Name))
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
-			case b.state.Found.Watching() > 0:
-				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.state.Found.Watching()))
-			case b.state.Leftovers.Undecided():
+			case b.State.Found.Watching() > 0:
+				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.State.Found.Watching()))
+			case b.State.Leftovers.Undecided():
 				waits = append(waits, fmt.Sprintf("map %s: some connections may have ended; the agent checks which host carries the traffic", b.Name))
 			case joined:
 				filling = append(filling, b.Name)
@@ -195,7 +196,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 
 // pinMoved reports whether the pin has changed since the binder last looked. A probe must not pass on the map that a loader has just replaced.
 func (b *binding) pinMoved() bool {
-	return b.gone == nil && b.kernel != nil && strings.HasPrefix(b.Target, "/") && errors.Is(b.kernel.Current(), mapwatch.ErrGone)
+	return b.gone == nil && b.Kernel != nil && strings.HasPrefix(b.Target, "/") && errors.Is(b.Kernel.Current(), mapwatch.ErrGone)
 }
 
 // Status returns all of Maps, Members, Ready and Healthy, and more. It fails like Maps.

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 	"github.com/mapgossip/mapgossip/test/need"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
@@ -307,7 +308,7 @@ func TestOnlyWrongLink(t *testing.T) {
 			a.config.Maps[0].Keeps = keeps
 			a.open(1000, flowOf(1, 1))
 			startEgresses(a)
-			for key := range 2 * vainUses {
+			for key := range 2 * lifetime.MaxMisses {
 				a.open(key, flowOf(sharedAddress, 1))
 			}
 			pass(4 * time.Second)

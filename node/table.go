@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // table is the maps of this member. It is plain data, which every part reads on the event loop. The binder changes it.
@@ -21,17 +22,36 @@ type table struct {
 	local      option.Local
 	all        []*binding // those whose type and sizes are known, and those that are leaving
 	byName     map[string]*binding
-	absent     []absentMap // the others
+	views      []*feature.Map           // views are what features see of all, in the same order.
+	counts     map[*feature.Map]*counts // counts has the maps with count fields, so that other maps skip the hooks of counts cheaply.
+	absent     []absentMap              // the others
 	roles      roles
 	namesAt    int64 // wall: when the interfaces and tables in force were last found to be right; 0: not known
 	imported   bool  // every map that was there at the start has been read
 }
 
+func (tb *table) add(b *binding) {
+	tb.all, tb.views = append(tb.all, b), append(tb.views, &b.Map)
+	tb.byName[b.Name] = b
+}
+
+// remove removes a map, and the store of its counts.
+func (tb *table) remove(b *binding) {
+	tb.all = slices.DeleteFunc(tb.all, func(other *binding) bool { return other == b })
+	tb.views = slices.DeleteFunc(tb.views, func(other *feature.Map) bool { return other == &b.Map })
+	delete(tb.byName, b.Name)
+	delete(tb.byName, b.Name+option.CountsSuffix)
+	delete(tb.counts, &b.Map)
+}
+
+// bindingOf returns the binding behind a feature's view of a map. The map must not have been removed.
+func (tb *table) bindingOf(m *feature.Map) *binding { return tb.byName[m.Name] }
+
 // withKernel returns the bindings that have a kernel map.
 func (tb *table) withKernel() iter.Seq[*binding] {
 	return func(yield func(*binding) bool) {
 		for _, b := range tb.all {
-			if b.kernel != nil && !yield(b) {
+			if b.Kernel != nil && !yield(b) {
 				return
 			}
 		}
@@ -70,7 +90,7 @@ func (tb *table) role(c MapConfig) Role {
 func (tb *table) kernelMaps() map[uint32]string {
 	names := make(map[uint32]string)
 	for b := range tb.withKernel() {
-		for _, id := range b.kernel.IDs() {
+		for _, id := range b.Kernel.IDs() {
 			names[id] = b.Name
 		}
 	}
@@ -80,21 +100,11 @@ func (tb *table) kernelMaps() map[uint32]string {
 // allLive reports whether the first scan of each kernel map is over.
 func (tb *table) allLive() bool {
 	for b := range tb.withKernel() {
-		if b.stage != live {
+		if b.Stage != feature.Live {
 			return false
 		}
 	}
 	return true
-}
-
-// unsettled reports whether any of some maps has an unsettled key that a program may have changed.
-func (tb *table) unsettled(some func(*binding) bool) bool {
-	for _, b := range tb.all {
-		if b.kernel != nil && some(b) && b.state.Unsettled.HidesChanges() {
-			return true
-		}
-	}
-	return false
 }
 
 // withMap runs f on the event loop with the map of that name and returns its error. It returns

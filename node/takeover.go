@@ -10,6 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -58,8 +60,8 @@ func (bd *binder) setHandover(b *binding) {
 	if b.Apply != ApplyTakeover || r.of(b.Name) != r.of("") {
 		r = roles{}
 	}
-	b.state.Standby.SetHandover(r.To, r.From != "")
-	b.state.SetOptions(bd.rules(&b.Parsed))
+	b.State.Standby.SetHandover(r.To, r.From != "")
+	b.State.SetOptions(bd.rules(&b.Parsed))
 }
 
 func (r roles) of(name string) Role {
@@ -82,10 +84,10 @@ func (r roles) give(name string, role Role) roles {
 func (bd *binder) assignRole(b *binding) {
 	now, wall := bd.clock.now(), bd.clock.time().UnixNano()
 	if bd.maps.role(b.MapConfig) == RoleStandby {
-		b.state.StandBy(now, wall)
-	} else if b.state.Standby.On() {
-		b.state.TakeOver(now, wall)
-		b.state.Standby.Filled(now)
+		b.State.StandBy(now, wall)
+	} else if b.State.Standby.On() {
+		b.State.TakeOver(now, wall)
+		b.State.Standby.Filled(now)
 	}
 	bd.setHandover(b)
 }
@@ -190,13 +192,13 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 				continue
 			}
 			if now := n.clock.now(); role == RoleActive {
-				held[i] = maps[i].state.TakeOver(now, n.clock.wall(now))
+				held[i] = maps[i].State.TakeOver(now, n.clock.wall(now))
 				n.binder.setHandover(maps[i])
-				for _, f := range n.on.takenOver { // at first what new connections need
-					f(maps[i])
+				for _, f := range n.on.TakenOver { // at first what new connections need
+					f(&maps[i].Map)
 				}
 			} else {
-				maps[i].state.StandBy(now, n.clock.wall(now))
+				maps[i].State.StandBy(now, n.clock.wall(now))
 				n.binder.setHandover(maps[i])
 			}
 		}
@@ -259,22 +261,24 @@ func (n *Node) withRoles(names []string) ([]string, error) {
 
 // lastChanges merges what programs have changed in active maps so far, also in place.
 func (n *Node) lastChanges(ctx context.Context, names []string) error {
-	var active []*binding
+	var active []*detect.Map
 	if err := n.loop.Call(ctx, func() {
 		for _, name := range names {
-			if b := n.maps.byName[name]; b != nil && b.stage == live && !b.state.Standby.Idle() {
-				active = append(active, b)
+			if b := n.maps.byName[name]; b != nil && b.Stage == feature.Live && !b.State.Standby.Idle() {
+				active = append(active, b.scan)
 			}
 		}
 	}); err != nil || len(active) == 0 {
 		return err
 	}
 	for _, b := range active {
-		if err := n.scanner.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, errReplaced) {
+		if err := n.scanner.ScanNow(ctx, b); err != nil && !errors.Is(err, feature.ErrReplaced) {
 			return err
 		}
 	}
-	return n.scanner.flush(ctx, func(b *binding) bool { return slices.Contains(active, b) })
+	return n.scanner.Flush(ctx, func(m *feature.Map) bool {
+		return slices.ContainsFunc(active, func(b *detect.Map) bool { return b.Map == m })
+	})
 }
 
 // awaitPorts waits until the ports in use have left the pools of some maps.
@@ -286,11 +290,11 @@ func (n *Node) awaitPorts(maps ...*binding) error {
 func (n *Node) fill(b *binding, held []crdt.Slot) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
 	for step := range slices.Chunk(held, fillStep) {
-		if err := n.loop.Call(ctx, func() { b.state.Backlog.Fill(step) }); err != nil {
+		if err := n.loop.Call(ctx, func() { b.State.Backlog.Fill(step) }); err != nil {
 			return err
 		}
 	}
-	return n.loop.Call(ctx, func() { b.state.Standby.Filled(n.clock.now()) })
+	return n.loop.Call(ctx, func() { b.State.Standby.Filled(n.clock.now()) })
 }
 
 // reportFilled waits until all keys of a map are settled after fill, and reports what it has. b is nil
@@ -299,26 +303,26 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 	ctx := context.Background()
 	if b != nil {
 		// Programs may have removed keys a moment before the takeover.
-		if err := n.scanner.flush(ctx, func(o *binding) bool { return o == b }); errors.Is(err, ErrStopped) {
+		if err := n.scanner.Flush(ctx, func(o *feature.Map) bool { return o == &b.Map }); errors.Is(err, ErrStopped) {
 			return err
 		}
 	}
 	err := n.loop.Call(ctx, func() {
-		if b == nil || b.kernel == nil {
+		if b == nil || b.Kernel == nil {
 			report.Error = "the map is not there; its entries are written as soon as it is"
 			return
 		}
-		for _, f := range n.on.takenOver {
-			f(b)
+		for _, f := range n.on.TakenOver {
+			f(&b.Map)
 		}
-		b.scan.lost = true // programs may have removed keys on standby without a record
+		b.scan.Lost = true // programs may have removed keys on standby without a record
 		for _, slot := range held {
-			if pending, _ := b.state.Backlog.Lacks(slot); !pending {
+			if pending, _ := b.State.Backlog.Lacks(slot); !pending {
 				report.Written++
 			}
 		}
 		report.Error = n.health.problem(b)
-		if o := b.survey.Obstacles(b.state); report.Error == "" && o.Excused.Entries > 0 {
+		if o := b.survey.Obstacles(b.State); report.Error == "" && o.Excused.Entries > 0 {
 			entries, row := o.Unresolved()
 			report.Error = fmt.Sprintf("%d entries are not in the kernel map: %s", entries, row)
 		}

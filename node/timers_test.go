@@ -238,7 +238,7 @@ func TestTimersWithoutMemory(t *testing.T) {
 			}
 		}
 		if err := b.call(t.Context(), func() {
-			of = b.maps.byName["flows"].translation().ManagedTimers()
+			of = b.maps.byName["flows"].Translation().ManagedTimers()
 			of.Timers = busyTimers{of.Timers}
 		}); err != nil {
 			t.Fatal(err)

@@ -7,6 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -23,36 +25,36 @@ const (
 
 // report passes an entry that has arrived to the window of its element.
 func (x *countsFeature) report(c *counts, slot crdt.Slot) {
-	t := c.of.translation()
+	t := c.of.Translation()
 	if t == nil || t.Windows() == nil || c.of.Direction == DirectionSend {
 		return
 	}
-	e, _ := c.store.state.Store.At(slot)
+	e, _ := c.store.State.Store.At(slot)
 	element, author, totals := reconcile.SplitCounts(e)
 	if key, err := t.HostKey(element); err == nil && !e.Deleted && author != reconcile.AuthorOf(t.Author()) {
-		t.Windows().Report(key, author, min(c.clocks.Earliest(e.Version.Member, e.Version.Time.Wall), x.now()), totals)
+		t.Windows().Report(key, author, min(c.clocks.Earliest(e.Version.Member, e.Version.Time.Wall), x.host.Now()), totals)
 	}
 }
 
 // watchWindows reads and publishes the elements in which several hosts count, until the map is bound anew.
-func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *hostmap.Windows) {
-	rest := throttle.Throttle{Factor: windowRest, MaxWork: pollInterval}
+func (x *countsFeature) watchWindows(ctx context.Context, m feature.Lease, c *counts, w *hostmap.Windows) {
+	rest := throttle.Throttle{Factor: windowRest, MaxWork: detect.PollInterval}
 	for {
-		clocks, measuredAt := x.clocks(), x.now()
-		if m.call(ctx, func() { m.b.counts.clocks = clocks }) != nil {
+		clocks, measuredAt := x.clocks(), x.host.Now()
+		if m.Call(ctx, func() { c.clocks = clocks }) != nil {
 			return
 		}
-		for began := measuredAt; began-measuredAt < int64(pollInterval); began = x.now() {
-			pause := pollInterval / 4
+		for began := measuredAt; began-measuredAt < int64(detect.PollInterval); began = x.host.Now() {
+			pause := detect.PollInterval / 4
 			if keys := w.Urgent(max(1, windowBudget/(1+clocks.Len()))); len(keys) > 0 {
-				if m.call(ctx, func() {
+				if m.Call(ctx, func() {
 					for _, key := range keys {
-						m.b.counts.sums.Read(m.kernel.Fields().SharedKey([]byte(key)))
+						c.sums.Read(m.Kernel.Fields().SharedKey([]byte(key)))
 					}
 				}) != nil {
 					return
 				}
-				took := time.Duration(x.now() - began)
+				took := time.Duration(x.host.Now() - began)
 				pause = max(windowStep-took, rest.Cost(took))
 			}
 			if throttle.Sleep(ctx, pause) != nil {

@@ -60,8 +60,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "an emptied replaced map is believed",
 		file:  "../../node/disk.go",
-		old:   "same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != \"\"",
-		new:   "same := b.kernel != nil && was.Boot != \"\"",
+		old:   "same := b.Kernel != nil && was.ID == b.Shape.ID && was.Boot != \"\"",
+		new:   "same := b.Kernel != nil && was.Boot != \"\"",
 		story: "map-replaced-while-the-agent-is-down.txt",
 		rule:  "invented",
 	},
@@ -75,7 +75,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an idle scan overlooks a change in place",
-		file:  "../../node/scan.go",
+		file:  "../../node/internal/detect/scan.go",
 		old:   "left[0] != sc.hashChunk(c)",
 		new:   "left[0].keys != sc.hashChunk(c).keys",
 		story: "changes-that-only-scans-find.txt",
@@ -83,9 +83,9 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an idle scan believes in a store that has changed",
-		file:  "../../node/scan.go",
-		old:   "b.scan.equal != nil && b.scan.equal.store == b.state.Store.Digest()",
-		new:   "b.scan.equal != nil",
+		file:  "../../node/internal/detect/scan.go",
+		old:   "b.equal != nil && b.equal.store == b.State.Store.Digest()",
+		new:   "b.equal != nil",
 		story: "changes-that-only-scans-find.txt",
 		rule:  "false green",
 	},

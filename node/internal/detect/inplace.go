@@ -1,0 +1,63 @@
+package detect
+
+import (
+	"context"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// Programs change elements in place, through the pointer that a lookup gave: a connection
+// tracker notes so that a connection is established. No hook sees that. So each second the
+// Node reads the maps with fields, and compares only what changed since the last time with
+// the store. Times and local fields, which change with each packet, do not count.
+//
+// A BPF program could compare the elements inside the kernel. That would not be faster: most
+// of the time goes into cache misses at the elements (200 ns an element in both ways, on
+// Linux 6.18, with a program that changes all of them).
+
+// inPlace is the feature that finds these changes.
+type inPlace struct{ sc *Scanner }
+
+func (p inPlace) Subscribe(on *feature.Hooks) { on.Polling.Add(p.poll) }
+
+// poll passes the elements whose contents have changed to the map, like a scan, unless scans come as
+// often. It does not look for keys that are missing.
+func (p inPlace) poll(ctx context.Context, m feature.Lease) feature.Poller {
+	b, t := p.sc.byView[m.Map], m.Kernel.Fields()
+	if b.Scans.Interval <= PollInterval {
+		return nil
+	}
+	var changes []*hostmap.Changes // changes is empty before the first poll, and while polls are skipped.
+	return func(index int) feature.PollHooks {
+		if index == 0 {
+			if changes != nil { // The last round is over, and so is its pause.
+				b.delays.compared(p.sc.host.Now())
+			}
+			if b.scansOutpacePolls() {
+				changes = nil
+			} else if changes == nil {
+				for _, one := range m.Kernel.Watched() {
+					changes = append(changes, t.NewChanges(one.Shape()))
+				}
+			}
+		}
+		if changes == nil {
+			return feature.PollHooks{}
+		}
+		s, changed := b.State.BeginScan(p.sc.host.Now(), nil, false), changes[index]
+		changed.Begin()
+		return feature.PollHooks{Read: func(c scan.Chunk) error {
+			keys, values, count := changed.In(c)
+			if count == 0 {
+				return nil
+			}
+			return m.Call(ctx, func() { b.State.Scanned(s, keys, values, count, false, c.ReadAt, p.sc.host.Now()) })
+		}}
+	}
+}
+
+// scansOutpacePolls reports whether a map is so large that its next scan comes before a throttled poll could end.
+// A poll does about half of the work of a full scan.
+func (b *Map) scansOutpacePolls() bool { return b.work.Typical()/2*pollRest > b.ScansEvery() }

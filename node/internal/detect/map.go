@@ -1,0 +1,71 @@
+package detect
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// Map is what the readers know about one replicated map. Only the event loop uses it.
+type Map struct {
+	*feature.Map
+
+	Lost     bool      // Lost means that records are missing, so a scan is due as soon as none is running.
+	Drained  bool      // Drained means that many keys were deleted at once, without a record for each.
+	LastScan time.Time // LastScan is when the latest regular scan ended.
+
+	running    bool     // A regular scan is running.
+	recovering bool     // The running scan makes up for lost records.
+	polled     bool     // A goroutine is polling the map.
+	requested  *Request // The next scan serves this request, unless it is nil.
+
+	scanBegan int64 // The latest scan began at this time, and may have missed later changes.
+	regular   int64 // The latest scan that was not early began at this time.
+	fullFrom  int64 // The latest complete full scan began at this time.
+	awaited   int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
+
+	took      int64 // The latest complete scan took this many nanoseconds, including its rests.
+	work      Work  // The latest full scans took this long, without their rests.
+	quickWork Work  // The latest quick scans took this long.
+
+	equal *equality        // equal is nil unless the last scan found the kernel map and the store equal.
+	uses  *hostmap.Changes // uses remembers what the latest use scan read. It may be nil.
+
+	delays delays
+}
+
+// Scanning reports whether a regular scan is running.
+func (b *Map) Scanning() bool { return b.running }
+
+// Rebind ends the running scans, and forgets what scans have shown, because the map has another kernel map.
+func (b *Map) Rebind() {
+	b.EndLeases()
+	b.equal, b.uses, b.Scans.Count = nil, nil, 0
+}
+
+// EndScans ends the scans that are running. The first one of a kernel map will begin anew.
+func (b *Map) EndScans() {
+	b.EndLeases()
+	b.equal, b.uses = nil, nil
+	if b.Stage == feature.Importing {
+		b.Stage = feature.Bound
+	}
+}
+
+// noteScanned notes that a scan of any kind has read the whole map between two boot times.
+func (b *Map) noteScanned(began, ended int64) {
+	b.Scans.ReadFrom = began
+	b.delays.compared(ended)
+	b.State.Counters.Scans++
+}
+
+// outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
+// less will do: else a tick of StartDue that comes a little early would be left out.
+func (b *Map) outdated(now int64) bool {
+	interval := b.ScansEvery()
+	if b.awaited > b.scanBegan {
+		interval = min(interval, hurryShare*time.Duration(b.took))
+	}
+	return now-b.scanBegan >= int64(interval-interval/10)
+}

@@ -1,0 +1,42 @@
+package detect
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+const (
+	// scanBudget is the share of a core for all scans of the maps to which programs add keys.
+	scanBudget = 0.15
+	// More frequent scans than minPeriod would gain little, because it takes about as long to confirm and send a key.
+	minPeriod = 10 * time.Millisecond
+	// The period is at least the time since the last insert, divided by slowDown. So quick scans fade out when inserts stop.
+	slowDown = 16
+)
+
+// Pace is what decides how often one map gets a quick scan.
+type Pace struct {
+	Maps    int           // This many maps share the budget equally, so that a large map cannot slow down a small one.
+	Regular float64       // The map's regular scans take this share of a core.
+	Work    time.Duration // One quick scan takes this long.
+	Idle    time.Duration // No program has added a key for this long.
+}
+
+// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans take the whole budget.
+func (p Pace) Period() time.Duration {
+	share := scanBudget/float64(p.Maps) - p.Regular
+	if share <= 0 || float64(p.Work)/share >= math.MaxInt64 {
+		return math.MaxInt64
+	}
+	return max(minPeriod, p.Idle/slowDown, time.Duration(float64(p.Work)/share))
+}
+
+// Work is how long the last two scans of one kind took.
+type Work [2]time.Duration
+
+// Add notes the latest scan.
+func (w *Work) Add(took time.Duration) { *w = Work{took, cmp.Or(w[0], took)} }
+
+// Typical returns the shorter time, because a single slow scan has probably waited for the CPU. It is 0 before the first scan.
+func (w *Work) Typical() time.Duration { return min(w[0], w[1]) }

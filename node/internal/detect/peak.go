@@ -1,0 +1,61 @@
+package detect
+
+import "time"
+
+// A Peak remembers a delay for one to two windows.
+const window = int64(5 * time.Second)
+
+// Peak is the longest delay of the last few seconds. The zero value has none.
+type Peak struct {
+	index             int64 // This is the number of the current window.
+	current, previous time.Duration
+}
+
+// Observe notes a delay that has ended now.
+func (p *Peak) Observe(delay time.Duration, now int64) {
+	p.advance(now)
+	p.current = max(p.current, delay)
+}
+
+// Longest returns the longest recent delay, or 0.
+func (p *Peak) Longest(now int64) time.Duration {
+	p.advance(now)
+	return max(p.current, p.previous)
+}
+
+func (p *Peak) advance(now int64) {
+	switch index := now / window; {
+	case index == p.index+1:
+		*p = Peak{index: index, previous: p.current}
+	case index > p.index:
+		*p = Peak{index: index}
+	}
+}
+
+// Gaps measures the time between the ends of whole reads of a map. Each read visits the elements in the same order, so no
+// element stays unread for much longer.
+type Gaps struct {
+	ended int64
+	last  time.Duration
+	peak  Peak
+}
+
+// Read notes that a read has ended now.
+func (g *Gaps) Read(now int64) {
+	if g.ended != 0 {
+		g.last = time.Duration(now - g.ended)
+		g.peak.Observe(g.last, now)
+	}
+	g.ended = now
+}
+
+// Longest returns the longest recent gap, including the present one. Until two reads have ended, it is at least expected.
+func (g *Gaps) Longest(expected time.Duration, now int64) time.Duration {
+	switch {
+	case g.ended == 0:
+		return expected
+	case g.last != 0:
+		expected = g.last
+	}
+	return max(expected, g.peak.Longest(now), time.Duration(now-g.ended))
+}

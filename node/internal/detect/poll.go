@@ -1,0 +1,110 @@
+package detect
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// Programs change elements in place, and no hook sees that. For the features that must know of it (hooks.polling),
+// the scanner polls a map: it reads the kernel maps once a second, and all these features share the read.
+
+const (
+	PollInterval = time.Second // between the beginnings of two reads of a map
+	// A read takes pollRest times as long as its work, once that is more than an interval. So it uses
+	// 3 % of one CPU, and that much again for each further feature.
+	pollRest = 40
+)
+
+// startPolling starts to poll a live map, if a feature wants that.
+func (sc *Scanner) startPolling(ctx context.Context, b *Map) {
+	if b.polled || b.Stage != feature.Live || b.Translation() == nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	p := &poll{m: b.Lease(sc.host.Loop.Call), visit: b.Lease(sc.host.Loop.Visit), now: sc.host.Now, wanted: sc.on.Polling, pollers: make([]feature.Poller, len(sc.on.Polling))}
+	if b.polled = p.join(ctx); !b.polled {
+		cancel()
+		return
+	}
+	sc.host.Loop.Go(func() {
+		defer cancel()
+		p.run(ctx)
+		_ = sc.host.Loop.Call(ctx, func() { b.polled = false })
+	})
+}
+
+// poll is the polling of one map.
+type poll struct {
+	m       feature.Lease
+	visit   feature.Lease // to begin a read: with m, each map would cost a visit of all maps each second
+	now     func() int64
+	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]
+	pollers []feature.Poller // one for each of wanted; nil: not so far
+}
+
+// join asks the features that have no poller yet, and reports whether any has one.
+func (p *poll) join(ctx context.Context) (some bool) {
+	for i, f := range p.wanted {
+		if p.pollers[i] == nil {
+			p.pollers[i] = f(ctx, p.m)
+		}
+		some = some || p.pollers[i] != nil
+	}
+	return some
+}
+
+// run polls until the map is bound anew or cannot be read. Then its next scan says why.
+func (p *poll) run(ctx context.Context) {
+	maps := p.m.Kernel.Watched()
+	for {
+		began := p.now()
+		for i, m := range maps {
+			if p.read(ctx, i, m) != nil {
+				return
+			}
+		}
+		if throttle.Sleep(ctx, PollInterval-time.Duration(p.now()-began)) != nil {
+			return
+		}
+	}
+}
+
+// read reads one of the watched maps.
+func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
+	began := p.now()
+	var features []feature.PollHooks
+	if err := p.visit.Call(ctx, func() {
+		p.join(ctx)
+		for _, begin := range p.pollers {
+			if begin == nil {
+				continue
+			}
+			if f := begin(index); f.Read != nil {
+				features = append(features, f)
+			}
+		}
+	}); err != nil || len(features) == 0 {
+		return err
+	}
+	share := throttle.Throttle{Factor: pollRest / len(features), MaxWork: maxScanRest / pollRest}
+	return ReadFor(ctx, scan.Reader{Now: p.now, Rest: scan.RestWhenBehind(share, began, PollInterval)}, m, features...)
+}
+
+// ReadFor reads a kernel map once for some features.
+func ReadFor(ctx context.Context, reader scan.Reader, m scan.Map, features ...feature.PollHooks) error {
+	consumers := make([]func(scan.Chunk) error, len(features))
+	for i, f := range features {
+		consumers[i] = f.Read
+	}
+	err := reader.Read(ctx, m, consumers...)
+	for _, f := range features {
+		if err == nil && f.Done != nil {
+			err = f.Done()
+		}
+	}
+	return err
+}

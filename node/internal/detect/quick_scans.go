@@ -1,0 +1,159 @@
+package detect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// quickScans is the feature that finds new keys between two regular scans of a map without hooks, while programs add keys.
+//
+// A quick scan ignores old keys and deletes, and no other feature sees it. So counters are not sent more often, a list that is
+// flushed and refilled is not seen empty more often, and a rule that waits for some scans waits no shorter.
+type quickScans struct {
+	host    feature.Host
+	sc      *Scanner
+	running map[*Map]*quickScanner
+}
+
+// quickScanner scans one map. Only the event loop uses inserted.
+type quickScanner struct {
+	inserted int64         // At this boot time, the agent last found a new key.
+	wake     chan struct{} // A new key ends a pause that has grown while the map was idle.
+}
+
+func (f *quickScans) Subscribe(on *feature.Hooks) { on.Executed.Add(f.noteInserts) }
+
+// noteInserts starts or speeds up the quick scans of a map to which a program has added keys.
+func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
+	inserted := func(k reconcile.YoungKey) bool { return k.Birth == reconcile.Inserted }
+	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) {
+		return
+	}
+	b := f.sc.byView[view]
+	if !f.needed(b) {
+		return
+	}
+	q := f.running[b]
+	if q == nil {
+		q = &quickScanner{wake: make(chan struct{}, 1)}
+		f.running[b] = q
+		m, visit := b.Lease(f.host.Loop.Call), b.Lease(f.host.Loop.Visit)
+		f.host.Loop.Go(func() {
+			ctx := context.Background() // The end of the event loop ends the scans.
+			f.run(ctx, b, q, m, visit)
+			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, b) })
+		})
+	}
+	q.inserted = f.host.Now()
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// needed reports whether nothing else finds the new keys of a map as soon.
+func (f *quickScans) needed(b *Map) bool {
+	for keeper := range f.running {
+		if travelsWith(b, keeper) {
+			return false
+		}
+	}
+	return b.Stage == feature.Live && f.sc.Capture.ScansByDefault(b.Map)
+}
+
+// travelsWith reports whether the agent looks up the new elements of a map as soon as it finds their keepers. The keepers' map
+// can then have the budget of both. A map with links of its own may also have connections of its own.
+func travelsWith(kept, keeper *Map) bool {
+	return kept.IdleTimeout > 0 && len(kept.Links) == 0 && keeper.KeepsMap(kept.Name)
+}
+
+// noteRead notes that a quick scan has found all new keys of a map, and so of the maps that travel with it.
+func (f *quickScans) noteRead(scanned *Map, now int64) {
+	for _, b := range f.sc.maps {
+		if b == scanned || travelsWith(b, scanned) {
+			b.delays.inserts.Read(now)
+		}
+	}
+}
+
+// period returns the time between two quick scans, or 0 if the regular scans come as often.
+func (f *quickScans) period(b *Map, q *quickScanner) time.Duration {
+	regular := max(b.ScansEvery(), time.Duration(b.took))
+	period := Pace{
+		Maps:    len(f.running),
+		Regular: float64(b.work.Typical()) / float64(regular),
+		Work:    min(b.quickWork.Typical(), b.work.Typical()), // The map may have shrunk since its last quick scan.
+		Idle:    time.Duration(f.host.Now() - q.inserted),
+	}.Period()
+	if period >= regular || !f.needed(b) {
+		return 0
+	}
+	return period
+}
+
+// run scans a map until that gains nothing, or the map is bound anew or cannot be read.
+// Both leases are of that map; visit is the cheaper one, for calls that change no entry.
+func (f *quickScans) run(ctx context.Context, b *Map, q *quickScanner, m, visit feature.Lease) {
+	inserts := hostmap.NewInserts(m.Kernel)
+	for began := f.host.Now(); ; {
+		var period time.Duration
+		if visit.Call(ctx, func() { period = f.period(b, q) }) != nil || period == 0 {
+			return
+		}
+		select {
+		case <-f.host.Loop.Done():
+			return
+		case <-q.wake:
+			if time.Duration(f.host.Now()-began) < period {
+				continue
+			}
+		case <-time.After(period - time.Duration(f.host.Now()-began)):
+		}
+		began = f.host.Now()
+		waited, err := f.scan(ctx, m, inserts)
+		ended := f.host.Now()
+		_ = visit.Call(ctx, func() {
+			if b.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
+				f.noteRead(b, f.host.Now())
+			}
+		})
+		if err != nil {
+			return
+		}
+	}
+}
+
+// errLeftKeys ends the quick scans of a map until a regular scan has taken its new keys.
+var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
+
+// scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
+func (f *quickScans) scan(ctx context.Context, m feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
+	for i, kernel := range m.Kernel.Watched() {
+		inserts[i].Begin()
+		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
+			keys, values, n := inserts[i].In(c)
+			hostmap.Sighted(m.Kernel, i, keys, n)
+			if n == 0 {
+				return nil
+			}
+			err := m.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
+				if !m.Map.State.Young.Scanned(keys, values, n, c.ReadAt, now) {
+					left = errLeftKeys
+				}
+			})
+			return cmp.Or(err, left)
+		})
+		if err != nil {
+			return waited, err
+		}
+	}
+	return waited, nil
+}

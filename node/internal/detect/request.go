@@ -1,0 +1,48 @@
+package detect
+
+import (
+	"context"
+
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Request is a scan that one or more callers of Node.Scan wait for. Its methods do
+// nothing on nil.
+type Request struct {
+	Findings reconcile.Findings
+	Done     chan struct{} // closed when the whole map was read; keys may still be unsettled
+	Err      error         // why it was not read; set before done is closed
+}
+
+// report returns where the scan counts its findings.
+func (a *Request) report() *reconcile.Findings {
+	if a == nil {
+		return nil
+	}
+	return &a.Findings
+}
+
+// end reports the end of the scan to the callers that wait.
+func (a *Request) end(err error) {
+	if a != nil {
+		a.Err = err
+		close(a.Done)
+	}
+}
+
+// Request asks for a full scan without rests. If a scan is running, its end starts the requested one, which all callers
+// until then share. The map must have a kernel map.
+func (sc *Scanner) Request(ctx context.Context, b *Map) *Request {
+	if b.requested == nil {
+		b.requested = &Request{Done: make(chan struct{})}
+	}
+	request := b.requested
+	sc.start(ctx, b)
+	return request
+}
+
+// RefuseRequest ends a Request whose scan has not begun, because the map has lost its kernel map.
+func (b *Map) RefuseRequest(why error) {
+	b.requested.end(why)
+	b.requested = nil
+}

@@ -1,0 +1,121 @@
+package detect
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+const (
+	// youngLimit is how many keys of a map are read in one round. Rounds are at least settleTick apart.
+	youngLimit = 512
+	// An iteration with bulkKeys new keys is a part of a bulk fill, or of a backlog. These keys are not read again.
+	bulkKeys = feature.MergeLimit
+)
+
+// rereads is the feature that reads young keys again. A connection tracker inserts an element for the first packet, and notes the
+// reply through a pointer, which no hook sees. Until the agent finds that change, another host would drop the connection's data.
+type rereads struct {
+	host     feature.Host
+	sc       *Scanner
+	ofMap    map[*feature.Map]*youngKeys
+	timer    *time.Timer
+	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
+}
+
+// youngKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the keys
+// that it receives, but must read all keys that its program inserts after a failover.
+type youngKeys [reconcile.Births]Rereads
+
+func (f *rereads) Subscribe(on *feature.Hooks) {
+	reset := func(b *feature.Map) { delete(f.ofMap, b) }
+	on.Rebound.Add(reset)
+	on.Removed.Add(reset)
+	on.Executed.Add(f.add)
+}
+
+// add schedules the young keys of an iteration.
+func (f *rereads) add(b *feature.Map, r reconcile.Ready) {
+	if len(r.Young) == 0 || len(r.Young) >= bulkKeys || b.Stage != feature.Live {
+		return
+	}
+	young := f.ofMap[b]
+	if young == nil {
+		young = new(youngKeys)
+		f.ofMap[b] = young
+	}
+	now := f.host.Now()
+	old := f.host.Wall(now) - int64(Youth+f.sc.MaxClockSkew)
+	for _, k := range r.Young {
+		if k.Birth != reconcile.Received || b.State.Store.VersionAt(k.Slot).Time.Wall > old {
+			young[k.Birth].Add(k.Slot, now)
+		}
+	}
+	f.schedule(young, now)
+}
+
+// schedule makes the timer fire no later than the next due read of one map's young keys.
+func (f *rereads) schedule(young *youngKeys, now int64) {
+	due := int64(math.MaxInt64)
+	for i := range young {
+		due = min(due, max(young[i].Next(), now+int64(feature.SettleTick)))
+	}
+	if due == math.MaxInt64 || f.timerDue != 0 && f.timerDue <= due {
+		return
+	}
+	if f.timerDue = due; f.timer != nil {
+		f.timer.Reset(time.Duration(due - now))
+		return
+	}
+	f.timer = time.AfterFunc(time.Duration(due-now), func() { _ = f.host.Loop.CallSoon(context.Background(), func() {}, f.round) })
+}
+
+// round reads the keys that are due. Replication comes first: while records or lookups wait, the keys wait, too.
+func (f *rereads) round() {
+	f.timerDue = 0
+	changed, now := false, f.host.Now()
+	for _, b := range f.sc.maps {
+		young := f.ofMap[b.Map]
+		if young == nil || b.Stage != feature.Live || b.Replaced {
+			continue
+		}
+		left := youngLimit
+		if f.sc.Capture.Backlog() || b.State.Unsettled.Len() >= feature.LookupLimit && b.State.Unsettled.Behind(now) > 0 {
+			left = 0
+		}
+		for i := range young {
+			if due := young[i].Due(left, now); len(due) > 0 {
+				left -= len(due)
+				changed = reread(b, &young[i], due, now) || changed
+			}
+		}
+		f.schedule(young, now)
+	}
+	if changed {
+		f.sc.LookUp()
+	}
+}
+
+// reread reads some keys of a schedule, and reports whether any has changed. Only plain hash maps are read in batches: a
+// lookup by a BPF program would mark the element of an LRU map as used.
+func reread(b *Map, schedule *Rereads, due []Key, now int64) (some bool) {
+	keys, living := make([]string, 0, len(due)), due[:0]
+	for _, k := range due {
+		if key := b.State.Young.Key(k.Slot); key != nil {
+			keys, living = append(keys, string(key)), append(living, k)
+		}
+	}
+	for i, found := range hostmap.ContentsOf(b.Kernel, keys) {
+		if found == nil {
+			found, _ = b.Kernel.Contents([]byte(keys[i])) // The next scan reports an unreadable map.
+		}
+		changed := b.State.Young.Reread(living[i].Slot, found, now)
+		b.delays.hooked.Observe(schedule.Read(living[i], changed, now), now)
+		some = some || changed
+	}
+	return some
+}

@@ -1,0 +1,36 @@
+package detect
+
+import (
+	"hash/maphash"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// A reload can drop a map between the start of a scan and the scan's first step. The map has no kernel map then, although
+// the last scan found it equal to the store.
+func TestScanOfDroppedMap(t *testing.T) {
+	events := loop.New()
+	go events.Run(func() (event func()) {
+		select {
+		case event = <-events.Calls():
+		case <-t.Context().Done():
+		}
+		return event
+	}, func() {})
+	t.Cleanup(events.Wait)
+
+	sc := NewScanner(feature.Host{Loop: events, Now: func() int64 { return 1 }}, new(feature.Hooks), Config{})
+	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	m := sc.Add(&feature.Map{State: state, Stage: feature.Leaving})
+	m.equal = &equality{store: state.Store.Digest()}
+	sc.Remove(m)
+	if same, err := sc.unchanged(t.Context(), m); same || err != nil {
+		t.Errorf("unchanged is %t, %v, want false", same, err)
+	}
+}

@@ -1,0 +1,104 @@
+package detect
+
+import (
+	"context"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// Config is what a Scanner needs of the Node, besides a feature.Host.
+type Config struct {
+	Capture      Capture
+	Seed         maphash.Seed     // Seed is for the hashes of chunks.
+	MaxClockSkew time.Duration    // A received key still counts as recently inserted if its time is off by MaxClockSkew.
+	Time         func() time.Time // Time reads the wall clock, for the status.
+
+	SyncClocks func()                              // SyncClocks must precede Host.Wall, because the wall clock may have been set.
+	LookUp     func()                              // LookUp looks up the unsettled keys that are due.
+	Imported   func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
+	Vouched    func()                              // Vouched runs when a scan has ended a standby's doubt about a kernel map.
+}
+
+// Capture is what a Scanner knows about the records of the kernel hooks.
+type Capture interface {
+	// Mode returns how the changes of a map are captured, or "" if they are not.
+	Mode(*feature.Map) mapwatch.Mode
+	// ScansByDefault reports whether scans are a map's only capture, and the operator has not set their interval.
+	ScansByDefault(*feature.Map) bool
+	// Barrier asks for a batch of records that covers this moment.
+	Barrier()
+	// Watermark returns the boot time before which all records have arrived.
+	Watermark() int64
+	// Reached reports whether all records from before a boot time have arrived.
+	Reached(at int64) bool
+	// Reopening reports whether the hooks are being attached anew.
+	Reopening() bool
+	// Backlog reports whether records wait for the event loop.
+	Backlog() bool
+}
+
+// Scanner runs all readers of the kernel maps. Only the event loop may call its methods, unless a method says that it blocks.
+type Scanner struct {
+	Config
+	host   feature.Host
+	on     *feature.Hooks
+	maps   []*Map // maps are in the order of Host.Maps.
+	byView map[*feature.Map]*Map
+}
+
+// NewScanner returns a Scanner without maps. Its scans serve the features that have subscribed to on.
+func NewScanner(host feature.Host, on *feature.Hooks, c Config) *Scanner {
+	return &Scanner{Config: c, host: host, on: on, byView: make(map[*feature.Map]*Map)}
+}
+
+// Subscribe adds the readers that work between two regular scans.
+func (sc *Scanner) Subscribe(on *feature.Hooks) {
+	inPlace{sc}.Subscribe(on)
+	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*youngKeys)}).Subscribe(on)
+	(&quickScans{host: sc.host, sc: sc, running: make(map[*Map]*quickScanner)}).Subscribe(on)
+}
+
+// Add begins to track a new map.
+func (sc *Scanner) Add(m *feature.Map) *Map {
+	b := &Map{Map: m}
+	sc.maps, sc.byView[m] = append(sc.maps, b), b
+	return b
+}
+
+// Remove forgets a map. Its running scans end by themselves, because the map has lost its kernel map.
+func (sc *Scanner) Remove(b *Map) {
+	sc.maps = slices.DeleteFunc(sc.maps, func(other *Map) bool { return other == b })
+	delete(sc.byView, b.Map)
+}
+
+// Start starts a regular scan of a live map, unless one is running.
+func (sc *Scanner) Start(ctx context.Context, m *feature.Map) { sc.start(ctx, sc.byView[m]) }
+
+// ScanNow compares a whole kernel map with the store, without rests and whether or not another scan is running. It blocks.
+func (sc *Scanner) ScanNow(ctx context.Context, b *Map) error {
+	return sc.scan(ctx, b, nil, scanLast, nil)
+}
+
+// Watermark returns the boot time before which the agent has seen every insert into a map.
+func (sc *Scanner) Watermark(m *feature.Map) int64 {
+	if b := sc.byView[m]; sc.Capture.Mode(m) == mapwatch.ModeScan || b.Lost || b.recovering {
+		return m.Scans.ReadFrom
+	}
+	return sc.Capture.Watermark()
+}
+
+// withKernel returns the maps that have a kernel map.
+func (sc *Scanner) withKernel() []*Map {
+	return slices.DeleteFunc(slices.Clone(sc.maps), func(b *Map) bool { return b.Kernel == nil })
+}
+
+// unsettled reports whether a selected map has an unsettled key that a program may have changed.
+func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
+	return slices.ContainsFunc(sc.maps, func(b *Map) bool {
+		return b.Kernel != nil && selected(b.Map) && b.State.Unsettled.HidesChanges()
+	})
+}

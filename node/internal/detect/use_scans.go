@@ -1,0 +1,78 @@
+package detect
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// MapOptions.Refresh needs frequent scans only to find the elements that packets have used. A use scan therefore reads the
+// whole kernel map, but translates and compares only the elements whose bytes have changed lately. Full scans still come as
+// often as the other options need them: they find missing keys and expire idle entries.
+
+// useRepeats is how many further use scans compare an element after its last change. A use gets its version only once the
+// entry is one Refresh old, which is two scans later at most. The third scan allows for scans that come a little early.
+const useRepeats = 3
+
+// useScanSuffices reports whether the scan that is due at now (boot) can be a use scan.
+func (sc *Scanner) useScanSuffices(b *Map, now int64) bool {
+	t := b.Translation()
+	switch mode := sc.Capture.Mode(b.Map); {
+	case !t.HasTimes(), t.ManagedTimers() != nil, len(b.Kernel.Watched()) != 1, b.Into != "":
+		return false // The bytes of one element do not show each use.
+	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, b.recovering, b.Drained, !b.State.Standby.Vouches():
+		return false // Keys may be missing without a record.
+	case b.Scans.Count < advisor.SampledScans:
+		return false // The first scans provide the advisor's samples.
+	}
+	// The next full scan is the one that is nearest to its due time.
+	return time.Duration(now-b.fullFrom)+b.ScansEvery()/2 < min(b.Scans.Interval, b.ExpiryScanLimit())
+}
+
+// scanUses runs a use scan, and reports false if the map needs a full scan instead.
+func (sc *Scanner) scanUses(ctx context.Context, b *Map) (scanned bool, err error) {
+	var s *reconcile.Scan
+	var m feature.Lease
+	var uses *hostmap.Changes
+	began := sc.host.Now()
+	if err := sc.host.Loop.Call(ctx, func() {
+		if b.Stage != feature.Live || !sc.useScanSuffices(b, began) {
+			return
+		}
+		if uses, b.uses = b.uses, nil; uses == nil { // Only a complete read is worth remembering.
+			uses = b.Translation().NewUses(useRepeats)
+		}
+		s, m, b.scanBegan = b.State.BeginScan(began, nil, false), b.Lease(sc.host.Loop.Call), began
+	}); err != nil || s == nil {
+		return false, err
+	}
+	uses.Begin()
+	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, m.Kernel.Watched()[0], func(c scan.Chunk) error {
+		keys, values, n := uses.In(c)
+		if n == 0 {
+			return nil
+		}
+		return m.Call(ctx, func() {
+			now := sc.host.Now()
+			b.State.Scanned(s, keys, values, n, false, c.ReadAt, now)
+			sc.SyncClocks()
+			b.State.Age(keys, values, n, c.ReadAt, sc.host.Wall(c.ReadAt), now)
+			if b.State.Unsettled.Settling() {
+				sc.Capture.Barrier()
+			}
+		})
+	})
+	if err != nil {
+		return false, ctx.Err() // The full scan that follows reports the cause.
+	}
+	return true, m.Call(ctx, func() {
+		b.uses = uses
+		b.noteScanned(began, sc.host.Now())
+	})
+}

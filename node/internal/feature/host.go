@@ -1,0 +1,36 @@
+package feature
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// Host is what every feature sees of the Node. Only the event loop may call Maps, Targets and Wall.
+type Host struct {
+	Self string // Self is this member's node ID.
+	Loop *loop.Loop
+	Log  *slog.Logger
+
+	Maps    func() []*Map          // Maps returns the maps whose layout is known, including those that are Leaving.
+	Targets func() option.Set      // Targets returns the maps that this member should have, including absent ones.
+	Filled  func(name string) bool // Filled reports whether the initial sync of the named map is done.
+	Now     func() int64           // Now reads the boot clock.
+	Wall    func(boot int64) int64 // Wall converts a boot time to the wall time that versions have.
+}
+
+// These constants set the pace of the event loop. Features size their own work by them.
+const (
+	Tick       = time.Second          // Tick is the time between two rounds of housekeeping.
+	SettleTick = 2 * time.Millisecond // SettleTick is the time between two rounds of lookups while keys are unsettled.
+
+	// MergeLimit is how many remote entries one iteration merges. More would leave the CPU's cache before they are written.
+	MergeLimit = 512
+	// LookupLimit is how many keys of a map one iteration looks up.
+	LookupLimit = 1024
+)
+
+// TombstoneLimit returns how many tombstones a map of that size keeps for members that are absent.
+func TombstoneLimit(maxEntries int) int { return max(64<<10, 2*maxEntries) }

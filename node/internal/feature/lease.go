@@ -1,0 +1,58 @@
+package feature
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+)
+
+// ErrReplaced means that a Lease has ended, because its map was bound anew.
+var ErrReplaced = errors.New("the map was replaced or got other options meanwhile; try again")
+
+// Lease lets background work use a map for as long as the map keeps its kernel map and its meaning. The work may read
+// Kernel at any time, and may use Map only inside Call.
+type Lease struct {
+	Map    *Map
+	Kernel hostmap.Map
+
+	run        func(context.Context, func()) error
+	generation uint64
+}
+
+// Lease returns a lease of the map as it is bound now. Call it on the event loop. run is loop.Loop.Call, or the cheaper
+// Visit for work that changes no entry.
+func (m *Map) Lease(run func(context.Context, func()) error) Lease {
+	return Lease{Map: m, Kernel: m.Kernel, run: run, generation: m.generation}
+}
+
+// EndLeases makes all leases of the map fail from now on, even if the map keeps its kernel map.
+func (m *Map) EndLeases() { m.generation++ }
+
+// Call runs f on the event loop. If the map was bound anew since the lease began, or is about to be, Call returns
+// ErrReplaced instead.
+func (l Lease) Call(ctx context.Context, f func()) error {
+	replaced := ErrReplaced
+	err := l.run(ctx, func() {
+		if !l.Map.Replaced && l.Map.Kernel == l.Kernel && l.Map.generation == l.generation {
+			replaced = nil
+			f()
+		}
+	})
+	return cmp.Or(err, replaced)
+}
+
+// CallTimed is Call for work with a CPU budget. It passes the time to f, and adds to waited how long it has waited for
+// the event loop.
+func (l Lease) CallTimed(ctx context.Context, now func() int64, waited *time.Duration, f func(now int64)) error {
+	began, ran := now(), int64(0)
+	err := l.Call(ctx, func() {
+		start := now()
+		f(start)
+		ran = now() - start
+	})
+	*waited += time.Duration(now() - began - ran)
+	return err
+}

@@ -1,0 +1,100 @@
+package feature
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Map is one replicated map: its options, its store and its kernel map. Features call the methods of State and Kernel,
+// and only read the fields. The address of a Map identifies it from the hook Added to the hook Removed.
+type Map struct {
+	option.Parsed
+	State  *reconcile.Map // State has the store, and knows what the kernel map needs.
+	Kernel hostmap.Map    // Kernel is nil while there is no kernel map.
+	Shape  mapwatch.Shape // Shape has the sizes of the shared form, see hostmap.Translated.
+	Stage  Stage
+	Scans  Scans
+	Hooks  KeyHooks
+
+	// Replaced means that the target leads to another kernel map, which cannot be bound yet. The Node ignores Kernel
+	// meanwhile.
+	Replaced bool
+
+	generation uint64 // EndLeases increments generation.
+}
+
+// Stage says how far the replication of a Map has come:
+//
+//	from                    what happens                                          to
+//	                        the target leads to no map                            Waiting
+//	                        the target leads to a map                             Bound
+//	Waiting                 the target leads to a map of the same layout          Bound
+//	Bound                   capture has begun, and the first scan begins          Importing
+//	Importing               the first scan has read the whole map                 Live
+//	Importing               the first scan failed                                 Bound
+//	Bound, Importing, Live  the target leads to another such map                  Bound
+//	Bound, Importing, Live  the map cannot be captured                            Waiting
+//	any                     the target leads to a map of another layout           Leaving
+//	any                     the configuration no longer has the map               Leaving
+//
+// Each map that is there at the start is Live before the member joins the cluster. reconcile.Map.Rebind decides
+// whether the store or a new kernel map wins.
+type Stage uint8
+
+// These are the stages of a Map.
+const (
+	Waiting   Stage = iota // There is no kernel map.
+	Bound                  // There is a kernel map, and its contents are unknown.
+	Importing              // The first scan is reading the kernel map.
+	Live                   // Changes go both ways.
+	Leaving                // The Node hands the entries over to other members, and then forgets the map.
+)
+
+// Scans is what features know about the regular scans of a Map.
+type Scans struct {
+	Interval time.Duration // Interval is the time between two scans that the capture mode asks for, see Map.ScansEvery.
+	ReadFrom int64         // The latest complete scan began at ReadFrom, which is 0 until the first one has ended.
+	Early    bool          // The latest scan ran before its time, so it must not count as a sample.
+	Count    int           // Count is how many regular scans the kernel map has had, up to advisor.SampledScans+1.
+}
+
+// ScansEvery returns the time between two regular scans. Some options need them more often than the capture mode does.
+func (m *Map) ScansEvery() time.Duration {
+	limit, _ := m.ScanLimit()
+	return min(m.Scans.Interval, limit)
+}
+
+// Translation returns how keys and values are translated between host form and shared form. It returns nil if the map
+// has no fields, or no kernel map.
+func (m *Map) Translation() *hostmap.Translated {
+	if m.Kernel == nil {
+		return nil
+	}
+	return m.Kernel.Fields()
+}
+
+// HostShape returns the shape of the kernel map as programs see it. Without a kernel map, it returns Shape.
+func (m *Map) HostShape() mapwatch.Shape {
+	if m.Kernel == nil {
+		return m.Shape
+	}
+	shape := m.Kernel.Shape()
+	host := m.Kernel.Watched()[0].Shape()
+	shape.KeyBytes, shape.ValueBytes, shape.MaxEntries = host.KeyBytes, host.ValueBytes, hostmap.MaxEntries(m.Kernel)
+	return shape
+}
+
+// DeclaredKey returns what the option key, or a profile, says that the keys are. It ignores a declaration that does not fit
+// the kernel map, because a map may share only its name with a map of a profile.
+func (m *Map) DeclaredKey() keytext.Declaration {
+	d := keytext.Declare(m.Key, m.ProfileKey)
+	if d.Kind == "" || d.Fits(new(m.HostShape())) != nil {
+		return keytext.Declaration{}
+	}
+	return d
+}

@@ -1,0 +1,127 @@
+package lifetime
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// MapOptions.Expire deletes entries at their age, unless there is evidence that the elements are connections and nothing
+// shows their use. The configuration cannot tell that for sure: a program may write its elements anew, or never change a
+// time in them. So the agent starts, and goes by what it sees: reconcile.Signs.
+//
+// HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
+// blocklists, and Expire ends connections at their age.
+
+// activity is the feature that tells each map what the other maps suggest about the use of its elements.
+type activity struct {
+	host         feature.Host
+	scanInterval time.Duration
+	timed        map[string]bool // by name: the values of the kernel map have a bpf_timer
+}
+
+func newActivity(host feature.Host, scanInterval time.Duration) *activity {
+	return &activity{host: host, scanInterval: scanInterval, timed: make(map[string]bool)}
+}
+
+func (a *activity) Subscribe(on *feature.Hooks) {
+	on.Added.Add(a.findTimer)
+	on.Rebound.Add(a.findTimer)
+	on.Removed.Add(func(b *feature.Map) { delete(a.timed, b.Name) })
+}
+
+// rules returns the options of a map in the form that reconcile.Map takes.
+func (a *activity) rules(c *option.Parsed) reconcile.Options {
+	o := a.host.Targets().Rules(c, a.scanInterval, a.hasTimer)
+	o.HasTimer, o.Static = a.hasTimer(c.Name), !c.HasVolatileField()
+	for _, b := range a.host.Maps() {
+		if b.Name == c.Name && c.ImpliedTimer() > 0 {
+			o.Timer = b.Translation().TimerIdle()
+		}
+	}
+	return o
+}
+
+// hasTimer reports whether the values of the named map are known to have a bpf_timer.
+func (a *activity) hasTimer(name string) bool { return a.timed[name] }
+
+// findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
+func (a *activity) findTimer(b *feature.Map) {
+	if b.Kernel == nil {
+		return
+	}
+	_, value, err := option.HostTypes(b.MapConfig, b.Kernel.Watched()[0])
+	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[b.Name] { // checkTarget has returned the error, if it matters
+		a.timed[b.Name] = timed
+		for _, b := range a.host.Maps() {
+			b.State.SetOptions(a.rules(&b.Parsed))
+		}
+	}
+}
+
+// areBeside is option.Set.AreBeside for bound maps. Two lists without a group hold no connection together.
+func (a *activity) areBeside(b, other *feature.Map) bool {
+	return a.host.Targets().AreBeside(&b.Parsed, &other.Parsed) && (b.Group != "" || !isList(b) || !isList(other))
+}
+
+// isList reports whether the map holds rules about addresses or ports. The option key alone does not show that, because
+// a NAT's tables have such keys, too. A value of one byte is too small for a translation.
+func isList(b *feature.Map) bool {
+	s, declared := b.Shape, b.DeclaredKey().Kind != ""
+	return s.Type == mapwatch.TypeLPMTrie || declared && b.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
+}
+
+// changedBeside returns the map beside b whose elements changed last, or nil if none have.
+func (a *activity) changedBeside(b *feature.Map) (latest *feature.Map) {
+	at := int64(0)
+	for _, other := range a.host.Maps() {
+		if other.State.Signs.Changed() > at && a.areBeside(b, other) {
+			latest, at = other, other.State.Signs.Changed()
+		}
+	}
+	return latest
+}
+
+// updateBeside tells a map when the maps beside it last changed.
+func (a *activity) updateBeside(b *feature.Map) {
+	if b.Expire == 0 || b.State.Signs.Last() != 0 {
+		return
+	}
+	at := int64(0)
+	if other := a.changedBeside(b); other != nil {
+		at = other.State.Signs.Changed()
+	}
+	b.State.Signs.SetBeside(at)
+	b.State.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(a.host.Maps(), func(other *feature.Map) bool {
+		return (other.DeclaresActivity() || !other.State.Signs.WasUnused()) && a.areBeside(b, other)
+	}))
+}
+
+// expireProblem says why entries stay that are old enough to expire, or returns "".
+func (a *activity) expireProblem(b *feature.Map) string {
+	switch now := a.host.Now(); {
+	case b.State.Signs.Holds(now):
+		evidence := a.host.Targets().ConnectionEvidence(&b.Parsed, a.hasTimer)
+		if other := a.changedBeside(b); other != nil {
+			evidence = fmt.Sprintf("elements of map %s change", other.Name)
+		}
+		declared := b.Parsed
+		if b.State.Signs.Mute() { // these show no packet, so the advice must not rely on them
+			declared.Refresh, declared.FieldList = 0, nil
+		}
+		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
+	case b.State.Uses.ExpireWaits(now):
+		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
+			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
+	case b.State.Signs.Orphans(now):
+		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
+	}
+	return ""
+}

@@ -1,0 +1,132 @@
+package lifetime
+
+import (
+	"context"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+const (
+	sweepSlots = 1024 // A sweep reads so many slots in one iteration, which takes some milliseconds.
+	sweepPause = 9    // The next sweep waits so many times as long as the last one has occupied the event loop.
+)
+
+// deadlines is the feature that keeps expired connections from being restored. The rules are in node/reconcile/deadlines.go.
+type deadlines struct {
+	host feature.Host
+
+	restorer  reconcile.Restorer
+	sweeping  bool
+	nextSweep int64 // boot
+}
+
+func (f *deadlines) Subscribe(on *feature.Hooks) {
+	f.restorer.Lookup = f.lookUp
+	on.Finished.Add(f.restore)
+	on.Maintain.Add(f.startSweep)
+	on.Scanning.Add(func(b *feature.Map) feature.ScanHooks {
+		if b.State.Deadlines.Refills() {
+			f.sweepBeforeRefill(b)
+		}
+		return feature.ScanHooks{}
+	})
+}
+
+// lookUp implements reconcile.Restorer.Lookup.
+func (f *deadlines) lookUp(m *reconcile.Map, key []byte) (reconcile.Content, bool) {
+	f.host.Loop.Step()
+	for _, b := range f.host.Maps() {
+		if b.State == m && b.Kernel != nil {
+			if found, err := b.Kernel.Contents(key); err == nil && len(found) == 1 {
+				return found[0], true
+			}
+		}
+	}
+	return reconcile.Content{}, false
+}
+
+// restore advances the connections that are being restored, and reports whether that has queued writes.
+func (f *deadlines) restore() bool {
+	for _, b := range f.host.Maps() {
+		f.restorer.Take(b.State)
+	}
+	if !f.restorer.Due() {
+		return false
+	}
+	now := f.host.Now()
+	return f.restorer.Step(f.host.Wall(now), now)
+}
+
+// governed returns the maps whose entries deadlines govern.
+func (f *deadlines) governed() []*feature.Map {
+	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(b *feature.Map) bool { return !b.State.Deadlines.Applies() })
+}
+
+// sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed
+// maps are new: no collector finds kept elements whose keeper is left out.
+func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
+	maps, now := f.governed(), f.host.Now()
+	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(b *feature.Map) bool { return !b.State.Deadlines.Refills() }) {
+		return
+	}
+	for _, b := range maps {
+		for slot := crdt.Slot(0); slot < b.State.Store.Slots(); slot += sweepSlots {
+			f.host.Loop.Step()
+			f.restorer.Sweep(b.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+		}
+	}
+	for _, b := range maps {
+		b.State.Deadlines.EndSweep(now, now)
+	}
+}
+
+// startSweep begins a sweep if b wants one. A sweep serves all maps.
+func (f *deadlines) startSweep(ctx context.Context, b *feature.Map, now int64) {
+	if f.sweeping || now < f.nextSweep || b.Kernel == nil || !b.State.Deadlines.WantsSweep() {
+		return
+	}
+	f.sweeping = true
+	f.host.Loop.Go(func() {
+		_ = f.sweep(ctx) // Both calls fail only if the node stops.
+		_ = f.host.Loop.Call(ctx, func() { f.sweeping = false })
+	})
+}
+
+// sweep finds out which entries belong only to expired connections. It runs beside the event loop.
+func (f *deadlines) sweep(ctx context.Context) error {
+	var maps []*feature.Map
+	var began, busy int64
+	err := f.host.Loop.Call(ctx, func() {
+		maps, began = f.governed(), f.host.Now()
+		for _, b := range maps {
+			b.State.Deadlines.BeginSweep()
+		}
+	})
+	if err != nil || len(maps) == 0 {
+		return err
+	}
+	for _, b := range maps {
+		for slot, more := crdt.Slot(0), true; more; slot += sweepSlots {
+			if err := f.host.Loop.Call(ctx, func() {
+				now := f.host.Now()
+				if more = b.Kernel != nil && b.State.Deadlines.Of != nil && slot < b.State.Store.Slots(); more {
+					f.restorer.Sweep(b.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+				}
+				busy += f.host.Now() - now
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	return f.host.Loop.Call(ctx, func() {
+		for _, b := range maps {
+			if b.Kernel != nil {
+				b.State.Deadlines.EndSweep(began, f.host.Now())
+			}
+		}
+		f.nextSweep = f.host.Now() + sweepPause*busy
+	})
+}

@@ -1,0 +1,95 @@
+package lifetime
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Config is what the features of this package need of the Node, besides a feature.Host.
+type Config struct {
+	Kernel  mapwatch.Kernel
+	Cluster func() *gossip.Cluster // Cluster returns nil until the Node has opened the cluster.
+	Scanner Scanner
+
+	StartedAt    int64         // The agent started at this boot time.
+	ScanInterval time.Duration // ScanInterval is the default time between two scans of a map with hooks.
+	ForgetAfter  time.Duration // An owner that is absent for ForgetAfter counts as gone.
+	Stateless    bool          // The agent has no state directory.
+
+	// Active reports whether this host has the active role for a map with apply=takeover.
+	Active func(*feature.Map) bool
+	// WasStandby reports whether the agent's last run had the same kernel map, and was on standby for it.
+	WasStandby func(*feature.Map) bool
+}
+
+// Scanner is the part of detect.Scanner that connections need.
+type Scanner interface {
+	Start(ctx context.Context, m *feature.Map)
+	Hurry(m *feature.Map, until int64)
+	Watermark(m *feature.Map) int64
+}
+
+// Lifetime has the features that govern connections, and answers the Node's questions about them. Only the event loop may
+// call its methods, except for SweepDeadlines.
+type Lifetime struct {
+	// The Node subscribes these features in this order, and puts features of its own between them.
+	Expiry      []feature.Feature // Expiry follows activity and links, and decides when entries end.
+	Timers      feature.Feature   // Timers runs each bpf_timer on the host that has the packets.
+	References  feature.Feature   // References corrects reference counts in dependents.
+	Preexisting feature.Feature   // Preexisting decides about elements that are older than the agents.
+
+	activity  *activity
+	links     *keeps
+	deadlines *deadlines
+}
+
+// New returns the features, which do nothing until the Node has subscribed them.
+func New(host feature.Host, c Config) *Lifetime {
+	activity := newActivity(host, c.ScanInterval)
+	l := &Lifetime{activity: activity, links: newKeeps(host, activity), deadlines: &deadlines{host: host}}
+	l.Expiry = []feature.Feature{
+		activity,
+		newImpliedTimers(host, c.Kernel, activity),
+		&subsets{host: host, keeps: l.links},
+		l.links,
+		owners{host: host, cluster: c.Cluster, startedAt: c.StartedAt, forgetAfter: c.ForgetAfter},
+		l.deadlines,
+		&remnants{host: host, keeps: l.links},
+		&removed{host: host, watermark: c.Scanner.Watermark, hurry: c.Scanner.Hurry},
+	}
+	l.Timers = &timers{host, l.links, c.Active}
+	l.References = &referenceCounter{host, l.links, make(map[*feature.Map]*references)}
+	l.Preexisting = &foundFeature{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, stateless: c.Stateless,
+		taking: func(name string) map[string]int64 { alive, _ := c.Cluster().Taking(name); return alive }}
+	return l
+}
+
+// Rules returns the options of a map in the form that reconcile.Map takes. They also depend on the other maps, and on
+// whether the values have a bpf_timer.
+func (l *Lifetime) Rules(c *option.Parsed) reconcile.Options { return l.activity.rules(c) }
+
+// ExpireProblem says why a map keeps entries that are old enough to expire, or returns "".
+func (l *Lifetime) ExpireProblem(m *feature.Map) string { return l.activity.expireProblem(m) }
+
+// CheckLinks returns an error for each link of maps whose parts do not make up a key of the other map. It skips a link if
+// one of the two kernel maps is not bound yet; the status reports that link later.
+func (l *Lifetime) CheckLinks(maps option.Set) error { return l.links.check(maps) }
+
+// Links returns the compiled links of a map. It returns nil if the map has no links, or no kernel map.
+func (l *Lifetime) Links(m *feature.Map) []Link { return l.links.linksOf(m) }
+
+// Misled reports whether a link to the named map has been followed, and has never led to an element. Nothing expires in
+// that map meanwhile.
+func (l *Lifetime) Misled(name string) bool { return l.links.isMisled(name) }
+
+// Dependents returns the function by which package reconcile follows the links of a map.
+func (l *Lifetime) Dependents(m *feature.Map) reconcile.Referents { return l.links.referentsOf(m) }
+
+// SweepDeadlines finds out which entries belong only to expired connections. It blocks, and must not run on the event loop.
+func (l *Lifetime) SweepDeadlines(ctx context.Context) error { return l.deadlines.sweep(ctx) }

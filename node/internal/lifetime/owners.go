@@ -1,0 +1,54 @@
+package lifetime
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// owners is the feature that tells each map which owners of its entries are absent or gone. What follows from that is in
+// node/reconcile/owners.go.
+type owners struct {
+	host        feature.Host
+	cluster     func() *gossip.Cluster
+	startedAt   int64
+	forgetAfter time.Duration
+}
+
+func (o owners) Subscribe(on *feature.Hooks) {
+	on.Added.Add(func(b *feature.Map) { o.update(b, o.host.Now()) }) // entries can arrive before the first maintenance
+	on.Maintain.Add(func(_ context.Context, b *feature.Map, now int64) { o.update(b, now) })
+}
+
+// update gives a map the answers for the next second. A map's Progress is saved and exchanged, so it also knows members
+// that this run never met, and those that only other members reach.
+func (o owners) update(b *feature.Map, now int64) {
+	var alive map[string]int64
+	b.State.Owners.Update(func(member string) reconcile.Presence {
+		cluster := o.cluster()
+		if cluster == nil {
+			return reconcile.Presence{Unmet: true}
+		}
+		if alive == nil {
+			alive, _ = cluster.Taking(b.Name)
+		}
+		if _, is := alive[member]; is || cluster.ExpectsEarlier(member) {
+			return reconcile.Presence{}
+		}
+		// An agent that was down has seen nobody for long. It waits for what the others know.
+		ready, _ := cluster.Ready()
+		dismissed := cluster.Dismissed(member)
+		if !ready && !dismissed && now-o.startedAt < int64(gossip.RestartTime) {
+			return reconcile.Presence{Unmet: true}
+		}
+		progress, wall := b.State.Store.Progress(), o.host.Wall(now)
+		silence := max(wall-progress.Seen(member), 0)
+		return reconcile.Presence{
+			AbsentSince: max(now-silence, o.startedAt, 1), // uses on this host are unknown before this run
+			Gone:        dismissed || !progress.WaitsFor(member, wall, o.forgetAfter),
+		}
+	})
+}

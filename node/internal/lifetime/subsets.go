@@ -1,0 +1,83 @@
+package lifetime
+
+import (
+	"context"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// subsets is the feature for MapOptions.Only. It runs a hostmap.Holder for each such map, and for each link to one.
+type subsets struct {
+	host    feature.Host
+	keeps   *keeps
+	holders []holder
+	current bool // no map or link has changed since holders were made
+}
+
+type holder struct {
+	*hostmap.Holder
+	from, to *feature.Map
+	link     *Link
+}
+
+func (f *subsets) Subscribe(on *feature.Hooks) {
+	outdate := func(*feature.Map) { f.current = false }
+	on.Added.Add(outdate)
+	on.Rebound.Add(outdate)
+	on.Removed.Add(outdate)
+	on.Reloaded.Add(func(context.Context) { outdate(nil) })
+	on.Scanning.Add(func(*feature.Map) feature.ScanHooks { f.update(); return feature.ScanHooks{} })
+	on.Saved.Add(func(b *feature.Map, r reconcile.Ready) { f.each(b, func(h holder) { h.Saved(r.Save) }) })
+	on.Executed.Add(func(b *feature.Map, r reconcile.Ready) { f.each(b, func(h holder) { h.Written(r.Write) }) })
+	on.Maintain.Add(func(_ context.Context, b *feature.Map, _ int64) { f.each(b, holder.Maintain) })
+	on.Finished.Add(func() (again bool) {
+		for _, h := range f.update() {
+			if h.Reveal(f.host.Now) {
+				f.keeps.noteLed(f.keeps.byName[h.from.Name], h.link, true, h.to)
+				again = true
+			}
+		}
+		return again
+	})
+}
+
+// each calls do with the holders whose entries are those of b.
+func (f *subsets) each(b *feature.Map, do func(holder)) {
+	for _, h := range f.update() {
+		if h.from == b {
+			do(h)
+		}
+	}
+}
+
+// update returns the holders. It makes them anew if maps or links have changed.
+func (f *subsets) update() []holder {
+	if f.current {
+		return f.holders
+	}
+	for _, h := range f.holders {
+		defer h.End() // a running scan must not miss a hold in between
+	}
+	f.holders, f.current = nil, true
+	for _, b := range f.host.Maps() {
+		f.add(b, b, &Link{})
+		links := f.keeps.linksOf(b)
+		for i := range links {
+			if to := f.keeps.byName[links[i].To]; to != nil {
+				f.add(b, to.b, &links[i])
+			}
+		}
+	}
+	return f.holders
+}
+
+func (f *subsets) add(from, to *feature.Map, l *Link) {
+	if to.Translation().Subset() != nil {
+		h := &hostmap.Holder{From: hostmap.Bound{Map: from.Kernel, State: from.State}, To: hostmap.Bound{Map: to.Kernel, State: to.State},
+			Link: l.Key, Back: len(to.Selected) > 0 && f.host.Targets().Reaches(to.Name, from.Parsed), Member: f.host.Self}
+		h.Begin()
+		f.holders = append(f.holders, holder{h, from, to, l})
+	}
+}

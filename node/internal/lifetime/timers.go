@@ -1,0 +1,173 @@
+package lifetime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Some programs start a bpf_timer when they insert an element, and it ends the element. A host without the packets of a
+// connection must not end it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. It runs again
+// when the packets come here:
+//
+//   - when a program of this host starts it, which a scan then sees (poll),
+//   - when a program of this host changes the element in place,
+//   - with ApplyTakeover, when this host carries all traffic.
+//
+// The kernel knows which timers run, so nothing has to be remembered. What a timer does is in mapwatch.Timers.
+
+// timers is the feature that does this.
+type timers struct {
+	host   feature.Host
+	keeps  *keeps
+	active func(b *feature.Map) bool // this host carries all traffic of the map
+}
+
+func (f *timers) Subscribe(on *feature.Hooks) {
+	on.Executed.Add(f.follow)
+	on.LookingUp.Add(func(b *feature.Map, keys []string) {
+		// A delete of these elements is due unless they are in use, so a mark in an LRU map does no harm.
+		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
+	})
+	on.Scanning.Add(f.scanning)
+	on.Fault.Add(f.fault)
+}
+
+// scanning polls the timers during a scan.
+func (f *timers) scanning(b *feature.Map) feature.ScanHooks {
+	t := b.Translation().ManagedTimers()
+	if t == nil {
+		return feature.ScanHooks{}
+	}
+	var armed func(key []byte) bool
+	var err error
+	first := !t.Scanned && b.IdleTimeout > 0
+	var stopped [][]byte
+	hooks := feature.ScanHooks{Compared: func(c scan.Chunk) {
+		if t.Unread = err; armed != nil {
+			if first {
+				stopped = append(stopped, b.Translation().FindStopped(b.State, c, armed, f.host.Now())...)
+			}
+			f.poll(b, c.Len, c.Key, armed)
+		}
+		f.keeps.noteTimed(b, c)
+	}, Done: func() {
+		t.Scanned = true
+		b.Translation().ConfirmStopped(b.State, stopped)
+	}}
+	switch {
+	case b.Apply == option.ApplyTakeover: // the role says where timers run
+	case first || b.Shape.Evicts():
+		hooks.Read = func(context.Context, scan.Chunk) {
+			if armed == nil && err == nil {
+				armed, err = t.Armed()
+			}
+		}
+	default: // to ask about an element does no harm
+		armed = func([]byte) bool { return true }
+	}
+	return hooks
+}
+
+// follow stops and starts timers after r was carried out. Those that the kernel has no
+// memory for stay due.
+func (f *timers) follow(b *feature.Map, r reconcile.Ready) {
+	t := b.Translation().ManagedTimers()
+	if t == nil {
+		return
+	}
+	m, active := b.Translation(), f.active(b)
+	var stop [][]byte
+	for i := range r.Write {
+		op := &r.Write[i]
+		own, err := m.HostKey(op.Key)
+		switch {
+		case err != nil || op.Err != nil:
+		case op.Delete:
+			t.Forget(own)
+		case active:
+			t.Due[string(own)] = true
+		case b.Apply == option.ApplyTakeover:
+		case b.State.Owners.Owns(op.Key): // it came back after a reboot
+			t.Due[string(own)] = true
+		default:
+			stop = append(stop, own)
+			delete(t.Due, string(own))
+		}
+	}
+	if len(stop) > 0 {
+		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
+	}
+	for _, own := range m.HostKeysOf(b.State.Store, r.Used) {
+		t.Due[string(own)] = true
+	}
+	if adopted := m.HostKeysOf(b.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
+		for _, own := range adopted { // only those can have failed that had no timer
+			t.Due[string(own)] = true
+		}
+	}
+	if len(t.Due) > 0 {
+		keys := make([][]byte, 0, len(t.Due))
+		for key := range t.Due {
+			keys = append(keys, []byte(key))
+		}
+		if t.Err = t.Start(keys); t.Err == nil {
+			clear(t.Due)
+		}
+	}
+	for _, slot := range r.Save {
+		if e, known := b.State.Store.At(slot); known && e.Deleted {
+			if own, err := m.HostKey(e.Key); err == nil {
+				t.Forget(own)
+				delete(t.Due, string(own))
+			}
+		}
+	}
+	if len(t.Due) == 0 {
+		t.Err = nil
+	}
+}
+
+// poll finds the elements among some whose timers a program has started. It skips the keys, in host form, that are not armed.
+func (f *timers) poll(b *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
+	m := b.Translation()
+	t := m.ManagedTimers()
+	if t == nil {
+		return
+	}
+	now := f.host.Now()
+	wall := f.host.Wall(now)
+	var shared, host [][]byte
+	for i := range keys {
+		key := keyAt(i)
+		if !b.State.AsksTimer(key) {
+			continue
+		}
+		if own, err := m.HostKey(key); err == nil && armed(own) {
+			shared, host = append(shared, key), append(host, own)
+		}
+	}
+	if len(host) == 0 {
+		return
+	}
+	running, err := t.Running(host)
+	for _, i := range running {
+		b.State.TimerRuns(shared[i], wall, now)
+	}
+	t.Unasked = err
+}
+
+// fault says why elements have no timer that should have one.
+func (*timers) fault(b *feature.Map) error {
+	if t := b.Translation().ManagedTimers(); t != nil {
+		if err := cmp.Or(t.Err, t.Unasked, t.Unread); err != nil {
+			return fmt.Errorf("elements in use here may have no timer yet: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,58 @@
+package lru
+
+import (
+	"context"
+	"errors"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// sweeper is the feature that deletes what an earlier run has left in the maps of Into, and no entry stands for.
+// It does so once, when the store has all that the cluster knows. Keys that no member knows stay in
+// an LRU map, which evicts them by itself: an agent that lost its state may be the last one.
+type sweeper struct {
+	host  feature.Host
+	swept map[*feature.Map]*hostmap.Copies
+}
+
+// NewSweeper returns the feature that removes old elements from fallback maps.
+func NewSweeper(host feature.Host) feature.Feature {
+	return sweeper{host, make(map[*feature.Map]*hostmap.Copies)}
+}
+
+func (s sweeper) Subscribe(on *feature.Hooks) {
+	on.Maintain.Add(s.sweep)
+	on.Removed.Add(func(b *feature.Map) { delete(s.swept, b) })
+}
+
+func (s sweeper) sweep(ctx context.Context, b *feature.Map, _ int64) {
+	m, is := b.Kernel.(*hostmap.Copies)
+	if !is || s.swept[b] == m || b.Stage != feature.Live || !s.host.Filled(b.Name) {
+		return
+	}
+	s.swept[b] = m
+	bound, into := b.Lease(s.host.Loop.Call), b.Into
+	s.host.Loop.Go(func() {
+		for one, evicts := range m.Into() {
+			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
+				return bound.Call(ctx, func() {
+					var left []mapwatch.Op
+					for i := range c.Len {
+						if e, known := b.State.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
+							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
+						}
+					}
+					one.Apply(left)
+				})
+			})
+			if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
+				s.host.Log.Warn("old elements stay in a map", "map", b.Name, "into", into, "error", err)
+			}
+		}
+	})
+}
