@@ -1,7 +1,7 @@
 package wire
 
-// Capabilities is the set of what a member understands. A member announces its set in State. For a member that
-// announces none, or has not yet, ImpliedCapabilities gives the set. Unknown bits are ignored.
+// Capabilities is the set of protocol features that a member supports. A member announces its set in State. Until then, and
+// for releases that announce none, ImpliedCapabilities gives the set. Unknown bits are ignored.
 type Capabilities uint64
 
 // The bits are part of the protocol: add a new one before capEnd.
@@ -20,7 +20,7 @@ const (
 	CapUnresolved
 	// CapOptionalFields says that the member skips unknown fields at the end of any message or record.
 	CapOptionalFields
-	// CapFoldedDigests says that the member serves a folded session, see SyncStart.
+	// CapFoldedDigests says that the member accepts condensed bucket digests in a SyncStart.
 	CapFoldedDigests
 	capEnd
 

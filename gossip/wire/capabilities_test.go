@@ -2,7 +2,8 @@ package wire
 
 import "testing"
 
-// The numbers are on the wire. A new capability is announced, so it changes none of these sets.
+// The bit values are part of the protocol. A new capability is announced explicitly, so it must not change these implied
+// sets.
 func TestImpliedCapabilities(t *testing.T) {
 	for bit, c := range []Capabilities{CapMapTypes, CapGuests, CapDrops, CapPast, CapTickets, CapUnresolved, CapOptionalFields} {
 		if c != 1<<bit {
@@ -27,7 +28,7 @@ func TestStateAnnouncesCapabilities(t *testing.T) {
 	}
 }
 
-// TestUnresolvedNeedsCapability: release 54675af2 receives the count, and 7e80a18 does not.
+// Missing.Unresolved is sent to release 54675af2, which has CapUnresolved, but not to release 7e80a18.
 func TestUnresolvedNeedsCapability(t *testing.T) {
 	s := Roster{Holdings: Holdings{Maps: []Holding{{Name: "flows", Missing: Missing{1, 2, 3}}}}}
 	for name, want := range map[string]Missing{"a-o123456789abcdef": {1, 2, 3}, "a-m123456789abcdef": {1, 2, 0}} {

@@ -2,19 +2,19 @@ package wire
 
 import "net/netip"
 
-// MaxSeeds bounds the addresses and the members of one Card.
+// MaxSeeds limits the lengths of Card.Seeds and Card.Leads.
 const MaxSeeds = 1024
 
-// Card is what a member says of its seeds to a member of another cluster. It travels in the push/pull
-// of a join, there and back. Members of released versions send none, and skip it.
+// Card describes a member's seeds to a member of another cluster, so that both can decide whether the clusters merge. It
+// travels in both directions in the push/pull of a join. Earlier releases send no Card, and skip one that they receive.
 type Card struct {
-	Seeds    []netip.AddrPort // what its seeds resolve to now
-	Seedless bool             // it has no seeds
-	Leads    []string         // members of other clusters to which its seeds lead, by name in memberlist
-	BySeed   bool             // it calls, and the address is among those of its seeds
+	Seeds    []netip.AddrPort // Seeds lists the addresses to which the sender's seeds currently resolve.
+	Seedless bool             // The sender has no seeds.
+	Leads    []string         // Leads has the memberlist names of the members of other clusters that the sender's seeds lead to.
+	BySeed   bool             // The sender is joining, and the address that it dialled is one of its seeds.
 }
 
-// Encode returns the frame. Of more than MaxSeeds addresses or members, the first ones count.
+// Encode returns the frame. It truncates Seeds and Leads to MaxSeeds items each.
 func (c Card) Encode(sender string) []byte {
 	w := newFrame(KindCard, sender, 4, 256)
 	seeds, leads := c.Seeds[:min(len(c.Seeds), MaxSeeds)], c.Leads[:min(len(c.Leads), MaxSeeds)]

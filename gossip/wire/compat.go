@@ -1,17 +1,19 @@
 package wire
 
-// Releases up to 54675af2 announce no Capabilities, and reject a Meta with another field. Their sets follow
-// from the protocol and from the first letter of the BootID, which is hexadecimal in e4603e4 and 9fb8e93.
+// Releases up to 54675af2 announce no Capabilities, and reject a Meta with an additional field. So their capabilities are
+// derived from the protocol and from the first letter of the BootID, called the mark. In the releases e4603e4 and 9fb8e93,
+// that letter is a hexadecimal digit.
 const (
-	markGuests  = 'm' // 7e80a18
+	markGuests  = 'm' // Release 7e80a18 uses this mark.
 	markDrops   = 'n'
-	markTickets = 'o' // 54675af2
+	markTickets = 'o' // Release 54675af2 uses this mark.
 	// markOptionalFields is the last mark. It says that the member accepts the field that announces all later
 	// capabilities.
 	markOptionalFields = 'p'
 )
 
-// ImpliedCapabilities returns what a member understands at least, by its protocol and its name in memberlist.
+// ImpliedCapabilities returns the capabilities that follow from a member's protocol and its name in memberlist. The member
+// may announce more.
 func ImpliedCapabilities(protocol int, name string) (c Capabilities) {
 	if protocol != Protocol2 {
 		c |= CapMapTypes
@@ -35,6 +37,6 @@ func ImpliedCapabilities(protocol int, name string) (c Capabilities) {
 	return c
 }
 
-// KnowsGuests reports whether the member of that name has CapGuests. Membership needs the answer when it
-// knows only the name.
+// KnowsGuests reports whether the named member has CapGuests, so that it admits members of the first release. It works from
+// the name alone, because memberlist's callbacks often have nothing else.
 func KnowsGuests(name string) bool { return ImpliedCapabilities(Protocol, name).Has(CapGuests) }

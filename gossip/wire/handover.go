@@ -5,28 +5,28 @@ const (
 	maxRoleBytes      = 16
 )
 
-// HandoverStep says what an AskHandover asks for. A member refuses a step that it does not know.
+// HandoverStep is the action that an AskHandover requests. A member refuses a step that it does not know.
 type HandoverStep uint8
 
-// Steps of a handover. The outgoing member asks for all but HandoverAwait. Those from HandoverCheck to HandoverUndo
-// go on after the answer, while HandoverState.Busy.
+// These are the steps of a handover. The member that gives up the active role requests all steps except HandoverAwait. The
+// steps from HandoverCheck to HandoverUndo continue after the answer, for as long as HandoverState.Busy is set.
 const (
-	HandoverPoll   HandoverStep = iota + 1 // only tell the state
-	HandoverAwait                          // likewise; the asking member is incoming
-	HandoverCheck                          // could you take over these maps?
-	HandoverFill                           // fill your maps, and be the incoming member
-	HandoverRefill                         // likewise, but stay as you are if you have taken over
-	HandoverUndo                           // if you are the incoming member, go on standby
-	HandoverNotify                         // the asking member has another role: query its Roster
+	HandoverPoll   HandoverStep = iota + 1 // The receiver only reports its state.
+	HandoverAwait                          // This is like HandoverPoll, but the sender is the member that takes over.
+	HandoverCheck                          // The receiver checks whether it could take over the listed maps.
+	HandoverFill                           // The receiver fills its kernel maps, and becomes the member that takes over.
+	HandoverRefill                         // This is like HandoverFill, but a receiver that has already taken over stays as it is.
+	HandoverUndo                           // A receiver that is taking over returns to standby.
+	HandoverNotify                         // The sender's role has changed, so the receiver should query the sender's Roster.
 )
 
 // HandoverAsk is the body of an AskHandover.
 type HandoverAsk struct {
 	Step HandoverStep
-	Maps []string // of HandoverCheck
+	Maps []string // Maps lists the maps for HandoverCheck.
 }
 
-// Encode returns the body of an ask.
+// Encode returns the body of the query.
 func (a HandoverAsk) Encode() []byte {
 	w := newBody(2, 64)
 	w.number(int(a.Step))
@@ -44,14 +44,14 @@ func DecodeHandoverAsk(body []byte) (HandoverAsk, error) {
 
 // HandoverState answers an AskHandover.
 type HandoverState struct {
-	Role string // RoleActive if any map is active, else RoleStandby
-	To   string // the member to which it hands over, or is about to
-	From string // the member that hands over to it
+	Role string // Role is RoleActive if any map is active, else RoleStandby.
+	To   string // To is the member to which the sender hands over, or is about to.
+	From string // From is the member that hands over to the sender.
 
-	// Of the latest step that goes on after its answer.
+	// The remaining fields describe the latest step that continues in the background after its answer.
 	Busy    bool
-	Written int      // elements that it wrote to kernel maps
-	Faults  []string // why the step failed
+	Written int      // Written counts the elements that the step wrote to kernel maps.
+	Faults  []string // Faults says why the step failed.
 }
 
 // Encode returns the body of an answer.
@@ -70,7 +70,7 @@ func (s HandoverState) Encode() []byte {
 	return w.body()
 }
 
-// DecodeHandoverState is the reverse of HandoverState.Encode. Its texts are safe to show.
+// DecodeHandoverState is the reverse of HandoverState.Encode. The returned strings are safe to print.
 func DecodeHandoverState(body []byte) (HandoverState, error) {
 	return readBody(body, 6, func(r *reader, s *HandoverState) {
 		s.Role, s.To, s.From = r.name(maxRoleBytes), Readable(r.text(MaxNodeBytes)), Readable(r.text(MaxNodeBytes))

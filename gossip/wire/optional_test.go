@@ -12,12 +12,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// laterFields has a field of each type that a later version can write.
+// laterFields returns one value of each type that a later version may append to a message.
 func laterFields() []any {
 	return []any{true, -1, uint64(math.MaxUint64), "text", []byte{1}, []any{[]any{}, []any{"nested", false}}}
 }
 
-// extend appends fields to the array that the indexes of path lead to.
+// extend appends fields to a nested msgpack array in body. path has the indexes that lead to the array.
 func extend(t *testing.T, body []byte, fields []any, path ...int) []byte {
 	t.Helper()
 	var root any
@@ -36,7 +36,7 @@ func extend(t *testing.T, body []byte, fields []any, path ...int) []byte {
 	return body
 }
 
-// TestLaterFieldsAreSkipped: unknown fields at the end of a message or of a record do not change what is decoded.
+// Unknown fields at the end of a message or of a record do not change the decoded result.
 func TestLaterFieldsAreSkipped(t *testing.T) {
 	check := func(name string, body []byte, decode func([]byte) (any, error), path ...int) {
 		t.Helper()
@@ -60,21 +60,21 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 			body = extend(t, body, []any{AllCapabilities})
 		}
 		if Kind(frame[2]) == KindBatch {
-			body = extend(t, body, []any{7}) // OutlineID
+			body = extend(t, body, []any{7}) // This field is OutlineID.
 		}
 		if Kind(frame[2]) == KindSyncWant {
-			body = extend(t, body, []any{7}) // Size
+			body = extend(t, body, []any{7}) // This field is Size.
 		}
 		check(name, body, decode)
 		if name == "state" {
 			body = extend(t, body, []any{7, "value.port@0"}, 5, 0)
-			check(name, body, decode, 5, 0)          // a map
-			check(name, body, decode, 5, 0, 9, 1, 0) // a mark
+			check(name, body, decode, 5, 0)          // The path leads to a map's record.
+			check(name, body, decode, 5, 0, 9, 1, 0) // The path leads to a watermark's record.
 		}
 	}
 	for name, body := range sampleBodies() {
 		if name == "roster" {
-			body = extend(t, body, []any{7, []any{}}) // Clock and Equal
+			body = extend(t, body, []any{7, []any{}}) // These fields are Clock and Equal.
 		}
 		check(name, body, func(body []byte) (any, error) { return decodeBody(name, body) })
 	}
@@ -82,7 +82,7 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 	check("askbuckets", EncodeBucketsAsk(AllCapabilities, flows), func(body []byte) (any, error) { return DecodeBucketsAsk(body) })
 }
 
-// TestDeepFieldIsSkipped: the nesting of an unknown field costs no stack.
+// Skipping a deeply nested unknown field does not overflow the stack.
 func TestDeepFieldIsSkipped(t *testing.T) {
 	const arrayOfOne = 0x91
 	if _, err := DecodeNothing(append(bytes.Repeat([]byte{arrayOfOne}, MaxFrameBytes-1), 0)); err != nil {
@@ -90,7 +90,7 @@ func TestDeepFieldIsSkipped(t *testing.T) {
 	}
 }
 
-// FuzzSkip: what the reader skips is exactly one value for msgpack's own decoder.
+// FuzzSkip checks that the bytes which the reader skips are exactly one value for msgpack's own decoder.
 func FuzzSkip(f *testing.F) {
 	body, err := msgpack.Marshal(laterFields())
 	if err != nil {

@@ -2,24 +2,24 @@ package wire
 
 import "hash/fnv"
 
-// PastMember is the little that is kept of a member that no longer counts: enough to contradict a
-// member that still misses it.
+// PastMember is the minimal record of a forgotten member. It suffices to correct another member that still waits for the
+// forgotten member.
 type PastMember struct {
-	ID      uint64 // PastID of its node ID
-	Start   int64  // Meta.Start of its last run
-	Since   int64  // when it went, in seconds since the Unix epoch
-	Left    bool   // Gone.State is Left
-	Removed bool   // see Gone
+	ID      uint64 // ID is the PastID of the member's node ID.
+	Start   int64  // Start is the Meta.Start of the member's last instance.
+	Since   int64  // Since is when the member departed, in seconds since the Unix epoch.
+	Left    bool   // The member left cleanly, instead of failing.
+	Removed bool   // The member is not expected back, as in Gone.Removed.
 }
 
-// PastID returns what stands for a node ID in a PastMember. It is part of the protocol.
+// PastID hashes a node ID for PastMember.ID. The hash is part of the protocol.
 func PastID(node string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(node)) // it never fails
 	return h.Sum64()
 }
 
-// Past answers AskPast. State directories have the same bytes.
+// Past lists forgotten members, as the answer to AskPast. The state directory stores the list in the same encoding.
 type Past []PastMember
 
 // Encode returns the body of an answer, with the first MaxGone members.

@@ -15,7 +15,7 @@ const (
 // Summary is what a member of a large cluster publishes about itself. Neighbours relay its bytes unchanged.
 type Summary struct {
 	State  State    // State has neither digests nor progress.
-	Roster Roster   // Roster names no member that is gone.
+	Roster Roster   // Roster omits the departed members.
 	Links  [][]Link // Links has one list for each of Roster.Holdings.Maps.
 	Renew  bool     // Renew asks all members for new comparisons and a new Summary.
 }
@@ -26,7 +26,7 @@ type Link struct {
 	Age    time.Duration
 }
 
-// age writes a duration in milliseconds. It rounds up, so that evidence never gets younger.
+// age writes a duration in milliseconds. It rounds up, so that a comparison never looks more recent than it is.
 func (w *writer) age(d time.Duration) {
 	w.number(int(min((max(d, 0)+time.Millisecond-1)/time.Millisecond, math.MaxInt32)))
 }
@@ -84,7 +84,7 @@ func DecodeSummary(body []byte) (Summary, error) {
 	})
 }
 
-// SummaryID identifies one Summary of one run of a member. The greater Version is newer.
+// SummaryID identifies one Summary of one instance of a member. The greater Version is newer.
 type SummaryID struct{ Member, Version uint64 }
 
 // SummariesAsk is the body of an AskSummaries.

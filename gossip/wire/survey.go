@@ -7,14 +7,14 @@ const (
 	maxSums       = 4096
 )
 
-// SurveyAsk is the body of an AskSurvey. It asks for the digest of one kernel map or, without Pin and Name, for
-// what the member replicates. The member repeats it until the answer is not Busy.
+// SurveyAsk is the body of an AskSurvey, a remote audit. It requests the digest of one kernel map or, without Pin and Name,
+// the list of maps that the receiver replicates. The sender repeats the query until the answer is not Busy.
 type SurveyAsk struct {
-	ID        uint64 // the same in each repetition
-	Pin, Name string // of the map on the host that asks
+	ID        uint64 // ID stays the same when the query is repeated.
+	Pin, Name string // Pin and Name identify the map as it is known on the sender's host.
 }
 
-// Encode returns the body of an ask.
+// Encode returns the body of the query.
 func (a SurveyAsk) Encode() []byte {
 	w := newBody(3, 128)
 	w.uint(a.ID)
@@ -23,27 +23,27 @@ func (a SurveyAsk) Encode() []byte {
 	return w.body()
 }
 
-// DecodeSurveyAsk is the reverse of SurveyAsk.Encode. Its texts are safe to show.
+// DecodeSurveyAsk is the reverse of SurveyAsk.Encode. The returned strings are safe to print.
 func DecodeSurveyAsk(body []byte) (SurveyAsk, error) {
 	return readBody(body, 3, func(r *reader, a *SurveyAsk) {
 		a.ID, a.Pin, a.Name = r.uint(), r.surveyText(), r.surveyText()
 	})
 }
 
-// Survey answers an AskSurvey.
+// Survey is the result of a remote audit of a member's kernel maps, and answers an AskSurvey.
 type Survey struct {
-	Busy bool // the member is still reading, and the rest is empty
+	Busy bool // The member is still reading its maps, and the other fields are empty.
 
-	Shared   []string // the targets of the maps that it replicates
+	Shared   []string // Shared lists the targets, such as pin paths, of the maps that the member replicates.
 	Suspects []SuspectBytes
 	Digest   KernelDigest
 }
 
-// SuspectBytes is bytes of a replicated map that seem to be valid on the member's host only.
+// SuspectBytes describes bytes in a replicated map that seem to be valid only on the member's own host.
 type SuspectBytes struct {
 	Map      string
 	Evidence string
-	Settings []string // each of these lines settles it
+	Settings []string // Settings lists alternative configuration lines, each of which resolves the suspicion.
 }
 
 // KernelDigest describes the elements of a kernel map. Package audit defines the sums, which are part of the protocol.
@@ -54,7 +54,7 @@ type KernelDigest struct {
 	Sums       []uint64
 }
 
-// Encode returns the body of an answer. It leaves out what exceeds the limits of the decoder.
+// Encode returns the body of the answer. It truncates the lists and texts that would exceed the decoder's limits.
 func (s Survey) Encode() []byte {
 	w := newBody(7, 1024)
 	w.flag(s.Busy)
@@ -77,7 +77,7 @@ func (s Survey) Encode() []byte {
 	return w.body()
 }
 
-// DecodeSurvey is the reverse of Survey.Encode. Its texts are safe to show.
+// DecodeSurvey is the reverse of Survey.Encode. The returned strings are safe to print.
 func DecodeSurvey(body []byte) (Survey, error) {
 	return readBody(body, 7, func(r *reader, s *Survey) {
 		s.Busy = r.flag()
