@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// written is a connection that keeps what is written to it.
+// written is a fake connection that records the bytes written to it.
 type written struct {
 	net.Conn
 	bytes []byte
@@ -20,7 +20,7 @@ func (w *written) Write(b []byte) (int, error) {
 
 func (*written) SetWriteDeadline(time.Time) error { return nil }
 
-// TestHeadWaitsForItsData: only the head of a frame with data waits, and only for the next write.
+// guardedConn holds back only the header of a yamux data frame, and only until the next write.
 func TestHeadWaitsForItsData(t *testing.T) {
 	head := func(kind, length byte) []byte { return []byte{0, kind, 0, 0, 0, 0, 0, 1, 0, 0, 0, length} }
 	under := &written{}

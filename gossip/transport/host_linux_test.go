@@ -36,9 +36,9 @@ func TestUsableAddrs(t *testing.T) {
 		{LinkIndex: 6, IPNet: network("10.1.0.1/32"), Peer: network("10.1.0.2/30")},
 		{LinkIndex: 6, IPNet: network("fd00::1/64"), Flags: unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED},
 		{LinkIndex: 6, IPNet: network("fd00::2/64"), Flags: unix.IFA_F_DADFAILED},
-		{LinkIndex: 6, IPNet: &net.IPNet{IP: net.IP{8}}}, // of MCTP
+		{LinkIndex: 6, IPNet: &net.IPNet{IP: net.IP{8}}}, // MCTP addresses have one byte.
 		{LinkIndex: 6},
-		{LinkIndex: 8, IPNet: network("10.8.0.1/24")}, // its interface is newer than the list
+		{LinkIndex: 8, IPNet: network("10.8.0.1/24")}, // This interface appeared after the links were listed.
 		{LinkIndex: 9, IPNet: network("10.9.0.1/24")},
 		{LinkIndex: 10, IPNet: network("10.10.0.1/24")},
 	})

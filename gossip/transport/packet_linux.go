@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The first ordinary system call of an idle Go process wakes the runtime's monitor thread, which then
-// wakes up every 20 µs until the process is idle again (sysmon in runtime/proc.go). That costs more than a
-// packet does. The calls here never block, so they are raw: the runtime does not learn of them.
+// The first ordinary system call of an idle Go process wakes the runtime's monitor thread, which then wakes up every 20 µs
+// until the process is idle again (sysmon in runtime/proc.go). That costs more than handling a packet. The calls in this
+// file never block, so they are raw system calls, which the runtime does not notice.
 
-// readPacket is conn.ReadFromUDPAddrPort. A zone is a number.
+// readPacket is like conn.ReadFromUDPAddrPort, but returns an IPv6 zone as an interface index.
 func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err error) {
-	var sender unix.RawSockaddrInet6 // has room for IPv4, too
+	var sender unix.RawSockaddrInet6 // An IPv4 address fits in this struct too.
 	size := uint32(unix.SizeofSockaddrInet6)
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -45,12 +45,12 @@ func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err er
 	return int(got), netip.AddrPortFrom(addr, swapPort(sender.Port)), nil
 }
 
-// writePacket is conn.WriteToUDPAddrPort, but fails if the socket's buffer is full. Packets for one dead
-// host can fill that, and the caller may be the owner of the maps.
+// writePacket is like conn.WriteToUDPAddrPort, but fails instead of blocking if the socket's buffer is full. Packets for one
+// dead host can fill the buffer, and the caller may be the event loop.
 func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 	var address unsafe.Pointer
 	var size uintptr
-	if addr := to.Addr().Unmap(); addr.Is4() { // Linux takes that on a socket of both families, too
+	if addr := to.Addr().Unmap(); addr.Is4() { // Linux accepts AF_INET on a dual-stack socket too.
 		address, size = unsafe.Pointer(&unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swapPort(to.Port()), Addr: addr.As4()}), unix.SizeofSockaddrInet4
 	} else {
 		zone, err := zoneIndex(addr.Zone())
@@ -68,18 +68,18 @@ func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 		_, _, errno = unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, uintptr(address), size)
 		return true
 	})
-	if errno != 0 && err == nil { // memberlist tells by Op and Net whom to blame
+	if errno != 0 && err == nil { // memberlist inspects Op and Net to decide whether the remote member is at fault.
 		err = &net.OpError{Op: "write", Net: "udp", Source: conn.LocalAddr(), Addr: net.UDPAddrFromAddrPort(to), Err: os.NewSyscallError("sendto", errno)}
 	}
 	return err
 }
 
-// zoneIndex returns the number of the interface that the zone of an address names; 0: none.
+// zoneIndex returns the index of the interface that an IPv6 zone names, or 0 for an empty zone.
 func zoneIndex(zone string) (uint32, error) {
 	if zone == "" {
 		return 0, nil
 	}
-	if index, err := strconv.ParseUint(zone, 10, 32); err == nil { // as readPacket has it
+	if index, err := strconv.ParseUint(zone, 10, 32); err == nil { // readPacket returns numeric zones.
 		return uint32(index), nil
 	}
 	i, err := net.InterfaceByName(zone)

@@ -14,11 +14,10 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestFullSocket: packets for a host that does not answer ARP fill the socket's buffer. Further ones
-// fail, and do not block the sender.
+// Packets for a host that does not answer ARP fill the socket's buffer. Further writes fail, and do not block the sender.
 func TestFullSocket(t *testing.T) {
 	need.Root(t)
-	runtime.LockOSThread() // for good: the thread ends with the test, and the namespace with it
+	runtime.LockOSThread() // The thread is never unlocked, so it ends with the test and takes the namespace with it.
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		need.Skip(t, "needs a network namespace: "+err.Error())
 	}

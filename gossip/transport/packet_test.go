@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestPackets: a packet arrives with the address of its sender, for each family of addresses and on a port of both.
+// A packet arrives with the address of its sender, on IPv4, IPv6 and dual-stack sockets.
 func TestPackets(t *testing.T) {
 	for _, test := range []struct{ bind, host string }{
 		{"127.0.0.1", "127.0.0.1"}, {"0.0.0.0", "127.0.0.1"}, {"0.0.0.0", "::ffff:127.0.0.1"}, {"::1", "::1"}, {"::", "::1"}, {"::", "::1%lo"}, {"::", "::1%1"},

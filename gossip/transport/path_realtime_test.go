@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// TestCheckOfProgramThatStandsStill: bytes that wait to be sent or acknowledged at the moment of a
-// check are not lost.
+// If the remote program stops reading, Check reports Mute. Bytes that wait to be sent or acknowledged must not count as lost
+// on the path.
 func TestCheckOfProgramThatStandsStill(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // its kernel accepts, and nothing is ever read
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // The kernel accepts connections, but nothing is ever read.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,7 +21,7 @@ func TestCheckOfProgramThatStandsStill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The write ends at its deadline, with more than the other side has room for.
+	// Each write is larger than the receiver's window, so it ends at its deadline.
 	for !flowOf(conn.Conn).waiting {
 		_ = conn.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 		_, _ = conn.Conn.Write(make([]byte, 32<<20))

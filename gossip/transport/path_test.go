@@ -23,7 +23,7 @@ func open(t *testing.T, addr string) *Transport {
 	return port
 }
 
-// TestCheckAfterRestart: an agent that has just come back is reached, although a dial failed a moment ago.
+// Check reaches an agent that has just restarted, although a dial failed a moment ago.
 func TestCheckAfterRestart(t *testing.T) {
 	here, there := open(t, "127.0.0.1:0"), open(t, "127.0.0.2:0")
 	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), uint16(there.Port())).String()

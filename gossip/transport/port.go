@@ -13,22 +13,22 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
-// memberlist has a NetTransport for what this file does. That one allocates 64 KiB for each packet,
-// and passes it through one more goroutine.
+// This file replaces memberlist's NetTransport, which allocates 64 KiB for each packet and passes the packet through one
+// more goroutine.
 
-// ErrAddressInUse: another process has the TCP or UDP port.
+// ErrAddressInUse means that another process has bound the TCP or UDP port.
 var ErrAddressInUse = errors.New("address already in use")
 
 const (
-	// MaxPacketBytes is more than any packet holds.
+	// MaxPacketBytes is a buffer size that fits any UDP packet.
 	MaxPacketBytes = 64 << 10
-	// SealedByte begins an encrypted packet or stream that is sealed once more.
+	// SealedByte starts a packet or stream message that has a second, outer encryption layer.
 	SealedByte = swim.SealedByte
-	// Past packetQueueBytes that wait in the kernel, packets are dropped. The kernel may allow less.
+	// packetQueueBytes is the requested size of the UDP receive buffer. The kernel may grant less.
 	packetQueueBytes = 2 << 20
 )
 
-// listen binds the TCP and the UDP port of one number. Port 0 takes a free one.
+// listen binds TCP and UDP to the same port number. Port 0 selects a free port.
 func listen(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
 	for tries := 1; ; tries++ {
 		tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(bind))
@@ -38,11 +38,11 @@ func listen(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
 		port := tcp.Addr().(*net.TCPAddr).AddrPort().Port()
 		udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(bind.Addr(), port)))
 		if err == nil {
-			_ = udp.SetReadBuffer(packetQueueBytes) // else the default holds
+			_ = udp.SetReadBuffer(packetQueueBytes) // On failure, the default size stays.
 			return tcp, udp, nil
 		}
 		_ = tcp.Close()
-		if bind.Port() != 0 || tries == 10 { // a port that is free for TCP may be taken for UDP
+		if bind.Port() != 0 || tries == 10 { // A port that is free for TCP may be taken for UDP.
 			return nil, nil, err
 		}
 	}
@@ -64,8 +64,8 @@ func listenError(err error) error {
 // Port returns the bound port.
 func (t *Transport) Port() int { return t.tcp.Addr().(*net.TCPAddr).Port }
 
-// WriteTo sends a packet to addr, IP:port, and returns when it left. On Linux it does not block: it
-// fails if the socket's buffer is full.
+// WriteTo sends a packet to addr (IP:port), and returns the time of sending. On Linux it does not block, but fails if the
+// socket's buffer is full.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -108,8 +108,8 @@ type packetAddr struct{ netip.AddrPort }
 
 func (packetAddr) Network() string { return "udp" }
 
-// outlasts reports whether the port is still open after an error, such as a lack of memory or of file
-// descriptors. If so, it warns and pauses first.
+// outlasts handles an error of the port, such as running out of memory or file descriptors. If the port is still open, it
+// logs a warning, pauses, and returns true so that the caller retries.
 func (t *Transport) outlasts(what string, err error) bool {
 	if errors.Is(err, net.ErrClosed) {
 		return false
