@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// Protocol is the version of memberlist's own protocol that this member speaks. It is fixed,
-	// because one member out of range breaks every push/pull.
+	// Protocol is the version of memberlist's own protocol that this member speaks. It is fixed, because a single member
+	// with an incompatible version breaks every push/pull.
 	Protocol = 5
-	// A probe fails if no answer comes within ProbeInterval, or later.
+	// ProbeInterval is the time between two failure-detection probes, and the least time that a probe waits for its answer.
 	ProbeInterval = time.Second
 
 	retransmitMult = 4
@@ -25,17 +25,17 @@ const (
 func Config(cluster string, keys *Keyring) *memberlist.Config {
 	ml := memberlist.DefaultLANConfig()
 	ml.Label, ml.ProtocolVersion = cluster, Protocol
-	ml.EnableCompression = false // small binary entries gain less than it costs
+	ml.EnableCompression = false // Compression costs more than it saves on small binary entries.
 	ml.ProbeInterval, ml.RetransmitMult = ProbeInterval, retransmitMult
-	// Each ping carries membership updates, too. The caller pings when there are some, so that an idle
-	// host seldom wakes up.
+	// Pings also carry membership updates, and package gossip sends extra pings while updates are pending. So the gossip
+	// timer can be slow, and an idle host seldom wakes up.
 	ml.GossipInterval = 5 * ProbeInterval
-	ml.QueueCheckInterval = time.Hour // for metrics that nobody reads
-	ml.HandoffQueueDepth = 8192       // an overflow drops suspicions
-	// A push/pull finds members of which gossip informed only some. It carries
-	// digests, no maps. The interval grows with the cluster, threefold at 100 members.
+	ml.QueueCheckInterval = time.Hour // The check only feeds metrics that nobody reads.
+	ml.HandoffQueueDepth = 8192       // An overflow of this queue would drop suspicion messages.
+	// A push/pull repairs membership updates that gossip did not deliver to everyone. It carries map digests, but no
+	// entries. memberlist scales the interval with the cluster, threefold at 100 members.
 	ml.PushPullInterval = 10 * time.Second
-	ml.UDPBufferSize = 1200 // almost every tunnel has room for it
+	ml.UDPBufferSize = 1200 // This size fits the MTU of almost every tunnel.
 	if keys != nil {
 		ml.Keyring = keys.ring
 		ml.UDPBufferSize -= sealedBytes
@@ -43,36 +43,36 @@ func Config(cluster string, keys *Keyring) *memberlist.Config {
 	return ml
 }
 
-// SetSuspicion gives a suspect member of a large cluster more time to refute, and asks for more confirmations. Under
-// overload, many refutations queue up there. Call it only from an EventDelegate: memberlist then holds the
-// lock under which it reads the setting (state.go, suspectNode).
+// SetSuspicion gives a suspect member of a large cluster more time to refute, and requires more confirmations, because
+// refutations queue up in an overloaded large cluster. Call it only from an EventDelegate: memberlist then holds the lock
+// under which it reads the setting (state.go, suspectNode).
 func SetSuspicion(ml *memberlist.Config, large bool) {
 	if ml.SuspicionMult = suspicionMult; large {
 		ml.SuspicionMult = largeSuspicionMult
 	}
 }
 
-// RetransmitLimit returns how often memberlist sends each membership update in a cluster of so many members.
+// RetransmitLimit returns how often memberlist sends each membership update in a cluster of the given size.
 func RetransmitLimit(members int) int {
 	return retransmitMult * int(math.Ceil(math.Log10(float64(members+1))))
 }
 
-// UntilTick returns how long to wait for the tick that is nearest to a time d from now. memberlist's
-// tickers fire at multiples of ProbeInterval after it was created. Shorter times stay as they are.
+// UntilTick rounds the delay d so that it ends at the nearest tick of memberlist's timers, which fire at multiples of
+// ProbeInterval after created. A delay below ProbeInterval is returned unchanged.
 func UntilTick(created time.Time, d time.Duration) time.Duration {
 	if d < ProbeInterval {
 		return d
 	}
 	since := time.Since(created)
 	at := (since + d).Round(ProbeInterval)
-	if at < since { // a Duration cannot say it
+	if at < since { // The sum has overflowed.
 		return d
 	}
 	return at - since
 }
 
-// JoinTarget returns the argument with which Memberlist.Join dials addr, IP:port, and passes the name
-// on to the transport. A name with a slash is left out, because memberlist would cut it there.
+// JoinTarget returns the argument that makes Memberlist.Join dial addr (IP:port) and pass name to the transport. A name that
+// contains a slash is omitted, because memberlist would split the argument at that slash.
 func JoinTarget(name, addr string) string {
 	if strings.Contains(name, "/") {
 		return addr

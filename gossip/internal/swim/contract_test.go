@@ -26,17 +26,18 @@ import (
 // These tests run the real memberlist. If one fails after an upgrade, memberlist has changed something
 // that this package describes. TestPacketWith and TestFrameOf do the same for packets with frames.
 
-// sentStream returns all that a memberlist writes to a stream in send, which gets no answer.
+// sentStream runs send on a new memberlist, and returns all bytes that the memberlist writes to its stream. The stream gets
+// no answer.
 func sentStream(n *network, config *memberlist.Config, send func(*agent)) []byte {
 	a, other := n.start("a", addrA, config), n.listen(addrB)
 	go send(a)
 	conn := <-other.StreamCh()
 	defer conn.Close()
-	stream, _ := io.ReadAll(conn) // the sender closes, or gives up
+	stream, _ := io.ReadAll(conn) // The read ends when the sender closes the stream or times out.
 	return stream
 }
 
-// TestContractOpening: Opening finds the end of an encrypted message, and knows a compressed one.
+// Opening finds the end of an encrypted memberlist message, and rejects a compressed message.
 func TestContractOpening(t *testing.T) {
 	send := func(a *agent) { _ = a.SendReliable(nodeAt(addrB), make([]byte, 1000)) }
 	virtual(t, func(t *testing.T, n *network) {
@@ -55,7 +56,7 @@ func TestContractOpening(t *testing.T) {
 	})
 }
 
-// TestContractPushPullFields: an edited push/pull loses no field.
+// Decoding and re-encoding a push/pull of memberlist loses no field.
 func TestContractPushPullFields(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
 		theirs := sentStream(n, Config(cluster, nil), func(a *agent) { _, _ = a.Join([]string{addrB}) })
@@ -68,7 +69,7 @@ func TestContractPushPullFields(t *testing.T) {
 		if ours[0] != theirs[0] {
 			t.Errorf("a push/pull has type %d, want %d", theirs[0], ours[0])
 		}
-		names := func(message []byte) (names [2][]string) { // of the header and of the member
+		names := func(message []byte) (names [2][]string) { // names returns the field names of the header and of the first member.
 			d := msgpack.NewDecoder(bytes.NewReader(message[1:]))
 			for i := range names {
 				m, err := d.DecodeMap()
@@ -85,7 +86,7 @@ func TestContractPushPullFields(t *testing.T) {
 	})
 }
 
-// TestContractPushPull: Stream reads the push/pulls of a join, and memberlist reads the edited ones.
+// Stream can decode the push/pulls of a join, and memberlist can decode them after they are edited.
 func TestContractPushPull(t *testing.T) {
 	for _, keys := range []*Keyring{nil, keyringOf(1)} {
 		virtual(t, func(t *testing.T, n *network) {
@@ -124,8 +125,8 @@ func TestContractPushPull(t *testing.T) {
 	}
 }
 
-// TestContractSealedStream: memberlist writes a message at once, so that all of it gets the second
-// seal. It reads the message only after OpenStream.
+// memberlist writes a message in one call, so the whole message gets the outer encryption layer. The receiving memberlist
+// can read the message only through OpenStream.
 func TestContractSealedStream(t *testing.T) {
 	keys, frame := keyringOf(1), bytes.Repeat([]byte("a frame"), 20000)
 	for _, opens := range []bool{true, false} {
@@ -145,8 +146,8 @@ func TestContractSealedStream(t *testing.T) {
 	}
 }
 
-// TestContractPackets: memberlist's packets take the second seal within PacketOverhead, and memberlist
-// refuses those that are still sealed, or disarmed.
+// The outer encryption layer keeps memberlist's packets within PacketOverhead. memberlist refuses a packet that still has
+// the outer layer, or that Disarm has changed.
 func TestContractPackets(t *testing.T) {
 	keys, frame := keyringOf(1), []byte("a frame")
 	packet := packetOf(t, frame, cluster, keys)
@@ -167,7 +168,7 @@ func TestContractPackets(t *testing.T) {
 	})
 }
 
-// TestContractDefaults: package gossip counts on the timers that Config leaves as they are.
+// Package gossip relies on these memberlist defaults, which Config does not set.
 func TestContractDefaults(t *testing.T) {
 	c := Config(cluster, nil)
 	for name, test := range map[string]struct{ got, want any }{
@@ -188,17 +189,17 @@ func TestContractDefaults(t *testing.T) {
 	}
 }
 
-// TestContractTicks: memberlist sends its packets at the moments that UntilTick returns, one probe at each.
+// memberlist sends packets only at the moments that UntilTick predicts, and sends one probe per tick.
 func TestContractTicks(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
-		time.Sleep(ProbeInterval / 3) // so that no tick is at a whole second
+		time.Sleep(ProbeInterval / 3) // This keeps the ticks off whole seconds.
 		created := time.Now()
-		const members, ticks = 4, 20 // with fewer members, memberlist skips some probes
+		const members, ticks = 4, 20 // With fewer members, memberlist skips some probes.
 		for i := range members {
 			addr := fmt.Sprintf("10.0.0.%d:7946", i+1)
 			n.join(n.start(addr, addr, Config(cluster, nil)), addrA)
 		}
-		time.Sleep(2*time.Minute + ProbeInterval/2) // all updates have been sent
+		time.Sleep(2*time.Minute + ProbeInterval/2) // All membership updates are sent meanwhile.
 		var packets atomic.Int64
 		n.SetFilter(func(string, string, []byte) bool {
 			if packets.Add(1); UntilTick(created, ProbeInterval) != ProbeInterval {
@@ -207,19 +208,19 @@ func TestContractTicks(t *testing.T) {
 			return true
 		})
 		time.Sleep(ticks * ProbeInterval)
-		if got := packets.Load(); got != 2*members*ticks { // a ping and its answer
+		if got := packets.Load(); got != 2*members*ticks { // Each probe is a ping and its answer.
 			t.Errorf("%d packets in %d ticks, want %d", got, ticks, 2*members*ticks)
 		}
 	})
 }
 
-// TestContractRetransmits: pings carry a membership update, RetransmitLimit times. An unanswered
-// ping fails after half a second.
+// memberlist piggybacks each membership update on RetransmitLimit pings. An unanswered ping fails after half a second.
 func TestContractRetransmits(t *testing.T) {
 	for _, members := range []int{2, 9, 10} {
 		virtual(t, func(t *testing.T, n *network) {
 			config := Config(cluster, nil)
-			config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 1000*time.Hour, 0, 0 // only the test's pings leave
+			// Only the test's own pings are sent.
+			config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 1000*time.Hour, 0, 0
 			a, other := n.start("a", addrA, config), n.listen(addrB)
 			for i := range members - 1 {
 				_, _ = other.WriteTo(alive(fmt.Sprint("member-", i), addrB, 1), addrA)
@@ -241,7 +242,7 @@ func TestContractRetransmits(t *testing.T) {
 	}
 }
 
-// wantEvent fails unless one of the lines that a has logged since the last call is the event.
+// wantEvent fails the test unless a line that the agent has logged since the last call parses to want.
 func wantEvent(t *testing.T, a *agent, want Event) {
 	t.Helper()
 	if lines := a.logged(); !slices.ContainsFunc(lines, func(line string) bool { return ParseLine(line) == want }) {
@@ -249,7 +250,7 @@ func wantEvent(t *testing.T, a *agent, want Event) {
 	}
 }
 
-// TestContractSuspect: memberlist logs a probe that failed, and gives the member up 4 s later.
+// memberlist logs a failed probe, and declares the member dead 4 s later.
 func TestContractSuspect(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
 		a, _ := n.start("a", addrA, Config(cluster, nil)), n.start("b", addrB, Config(cluster, nil))
@@ -259,7 +260,7 @@ func TestContractSuspect(t *testing.T) {
 			t.Errorf("an event while all is well: %q", lines)
 		}
 		n.Kill(addrB)
-		for i := 0; i < 100 && a.GetHealthScore() == 0; i++ { // until a probe has failed
+		for i := 0; i < 100 && a.GetHealthScore() == 0; i++ { // The loop waits until a probe has failed.
 			time.Sleep(ProbeInterval)
 		}
 		wantEvent(t, a, Event{Suspect: "b"})
@@ -272,7 +273,7 @@ func TestContractSuspect(t *testing.T) {
 	})
 }
 
-// TestContractRefuted: memberlist logs that it contradicts a suspicion, or a report of its death.
+// memberlist logs when it refutes a claim that it is suspect or dead.
 func TestContractRefuted(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
 		a, other := n.start("a", addrA, Config(cluster, nil)), n.listen(addrB)
@@ -287,11 +288,11 @@ func TestContractRefuted(t *testing.T) {
 	})
 }
 
-// TestContractRefusals: the log names a sender with another key or cluster name, and the error of the
-// sender's join says what is wrong with the answer.
+// memberlist's log names a sender that has another key or cluster name, and the error of the sender's Join says why the
+// answer was refused.
 func TestContractRefusals(t *testing.T) {
 	for name, test := range map[string]struct {
-		ours, theirs           byte // keys
+		ours, theirs           byte // These are the arguments of keyringOf for the two members.
 		cluster                string
 		packet, stream, answer Refusal
 	}{
@@ -318,8 +319,8 @@ func TestContractRefusals(t *testing.T) {
 	}
 }
 
-// TestContractSilence: a join that gets no connection, or no reply, was not answered. A stream that
-// says nothing is no fault.
+// Answered is false for a join that gets no connection or no reply. A stream that closes without data is not logged as a
+// fault.
 func TestContractSilence(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
 		config := Config(cluster, nil)
@@ -355,15 +356,15 @@ func (refuser) NotifyAlive(node *memberlist.Node) error {
 	return nil
 }
 
-// TestContractFaults provokes each of the faults, and finds it in the log.
+// TestContractFaults provokes each log line that faults lists, and checks that ParseLine recognizes the line.
 func TestContractFaults(t *testing.T) {
 	type provocation struct {
 		config func(*memberlist.Config)
-		addr   string // of the member; empty: addrA
+		addr   string // addr is the member's address, and defaults to addrA.
 		packet []byte
 		stream []byte
-		times  int  // the stream is sent so many more times
-		cut    bool // the member joins another one, and packets are lost
+		times  int  // times is how often the stream is repeated.
+		cut    bool // cut makes a second member join, and then drops all packets.
 		suffix string
 	}
 	encrypts := func(c *memberlist.Config) { c.Keyring = keyringOf(1).ring }
@@ -378,7 +379,7 @@ func TestContractFaults(t *testing.T) {
 		"Too many pending":       {stream: append(label(), pushPullByte), times: 128},
 		"invalid msgType":        {stream: message(unknownByte, nil)},
 		"not supported":          {packet: message(unknownByte, nil)},
-		"without encryption":     {addr: "8.0.0.1:7946"}, // public, though only on the network in memory
+		"without encryption":     {addr: "8.0.0.1:7946"}, // The address is public, but exists only on the simulated network.
 		"exceeds limit":          {stream: message(pushPullByte, fields{"UserStateLen": maxPushPull + 1})},
 		"larger than limit":      {config: encrypts, stream: binary.BigEndian.AppendUint32(append(label(), encryptByte), maxPushPull+1)},
 		"Conflicting address":    {packet: alive("a", addrB, 9)},

@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Keyring holds the keys with which memberlist encrypts, and the seals that are derived from them. The
-// first key encrypts, and all decrypt. Only one of Set, Add, Use and Remove may run at a time; all else
-// is safe for concurrent use.
+// Keyring holds memberlist's encryption keys, and the keys for the outer encryption layer (seal.go) that are derived from
+// them. The first key encrypts, and all keys decrypt. Only one of Set, Add, Use and Remove may run at a time; the other
+// methods are safe for concurrent use.
 type Keyring struct {
 	ring  *memberlist.Keyring
-	seals atomic.Pointer[[]*sealKey] // one for each key of ring, in its order
+	seals atomic.Pointer[[]*sealKey] // seals has one derived key for each key of ring, in the same order.
 }
 
-// NewKeyring takes one key at least.
+// NewKeyring returns a Keyring that encrypts with keys[0]. keys must not be empty.
 func NewKeyring(keys [][]byte) (*Keyring, error) {
 	ring, err := memberlist.NewKeyring(keys, keys[0])
 	if err != nil {
@@ -30,24 +30,25 @@ func NewKeyring(keys [][]byte) (*Keyring, error) {
 // Keys returns the keys, which the caller must not change.
 func (k *Keyring) Keys() [][]byte { return k.ring.GetKeys() }
 
-// Add adds a copy of a key to decrypt with.
+// Add installs a copy of a key for decryption.
 func (k *Keyring) Add(key []byte) error {
 	return errors.Join(k.ring.AddKey(bytes.Clone(key)), k.derive())
 }
 
-// Use makes one of the keys the first.
+// Use makes an installed key the primary key, which encrypts.
 func (k *Keyring) Use(key []byte) error { return errors.Join(k.ring.UseKey(key), k.derive()) }
 
-// Remove removes a key that is not the first.
+// Remove uninstalls a key. The primary key cannot be removed.
 func (k *Keyring) Remove(key []byte) error {
-	// memberlist's RemoveKey changes the slice that a decryption may be reading; UseKey makes a new one first.
+	// memberlist's RemoveKey modifies the slice that a concurrent decryption may be reading. UseKey first replaces that
+	// slice with a copy.
 	if err := k.ring.UseKey(k.ring.GetPrimaryKey()); err != nil {
 		return err
 	}
 	return errors.Join(k.ring.RemoveKey(bytes.Clone(key)), k.derive())
 }
 
-// Set replaces the keys. A key that stays decrypts all the while.
+// Set replaces all keys. A key that is in both the old and the new set keeps decrypting throughout the change.
 func (k *Keyring) Set(keys [][]byte) error {
 	for _, key := range keys {
 		if err := k.Add(key); err != nil {
@@ -68,7 +69,7 @@ func (k *Keyring) Set(keys [][]byte) error {
 	return nil
 }
 
-// derive makes the seals that belong to the keys.
+// derive recomputes the keys of the outer encryption layer from memberlist's keys.
 func (k *Keyring) derive() error {
 	var seals []*sealKey
 	for _, key := range k.Keys() {

@@ -8,11 +8,11 @@ import (
 
 // Event is what a line of memberlist's log reports.
 type Event struct {
-	Suspect string  // the name of a member that did not answer a probe
-	Refuted bool    // this member has contradicted a claim that it is suspect or dead
-	Refusal Refusal // of a packet or a stream
-	From    string  // of a Refusal: the sender's host
-	Fault   bool    // the cause is outside this process, so that an operator can fix it
+	Suspect string  // Suspect names a member that did not answer a probe.
+	Refuted bool    // This member has refuted a claim that it is suspect or dead.
+	Refusal Refusal // Refusal says why a packet or a stream was refused.
+	From    string  // From is the host that sent the refused traffic.
+	Fault   bool    // The cause lies outside this process, so an operator can fix it.
 }
 
 // Refusal is why memberlist refused a packet or a stream.
@@ -20,13 +20,13 @@ type Refusal uint8
 
 const (
 	NotRefused  Refusal = iota
-	OtherKey            // no key decrypts it; a packet may also be in the clear
-	Unencrypted         // a stream is in the clear, and this member encrypts
-	Encrypted           // a stream is encrypted, and this member does not encrypt
-	OtherLabel          // it has another cluster's name
+	OtherKey            // No installed key decrypts the message. A plaintext packet also ends up here.
+	Unencrypted         // The stream is plaintext, but this member encrypts.
+	Encrypted           // The stream is encrypted, but this member has no keys.
+	OtherLabel          // The message carries the name of another cluster.
 )
 
-// faults are parts of the lines that are an Event.Fault.
+// faults lists the substrings that mark a log line as an Event.Fault.
 var faults = []string{
 	"unacceptable label", "label header", "ecrypt", "ignoring alive message", "is incompatible",
 	"handler queue full", "UDP probes failed", "Too many pending", "invalid msgType", "not supported",
@@ -34,7 +34,7 @@ var faults = []string{
 	"Failed to decode", "failed to receive",
 }
 
-// ParseLine takes a line without its newline. Most lines are the zero Event.
+// ParseLine interprets one line of memberlist's log, given without its newline. Most lines yield the zero Event.
 func ParseLine(line string) (e Event) {
 	if rest, ok := strings.CutPrefix(line, "[INFO] memberlist: Suspect "); ok {
 		if name, _, ok := strings.Cut(rest, " has failed"); ok {
@@ -66,15 +66,16 @@ func refusalIn(text string) Refusal {
 	return NotRefused
 }
 
-// RefusalOf returns why Memberlist.Join refused the answer. Join passes on only the texts of errors.
+// RefusalOf returns why Memberlist.Join refused the peer's answer. It matches the error text, because Join does not wrap
+// errors.
 func RefusalOf(joinErr error) Refusal { return refusalIn(joinErr.Error()) }
 
-// Answered reports whether Memberlist.Join failed although something answered.
+// Answered reports whether the remote side answered a Memberlist.Join that failed with joinErr.
 func Answered(joinErr error) bool {
 	return !containsAny(joinErr.Error(), "dial", "timeout", "deadline", "closed")
 }
 
-// JoinCause returns the text of an error of Memberlist.Join at addr, without what Join put before the cause.
+// JoinCause strips the prefix that Memberlist.Join puts before the cause in the error text of a join at addr.
 func JoinCause(addr, text string) string {
 	if _, cause, found := strings.Cut(text, "failed to join "+addr+": "); found {
 		return cause

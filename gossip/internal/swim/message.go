@@ -21,19 +21,19 @@ const (
 	encryptByte  = 10
 	checksumByte = 12
 	labelByte    = 244
-	// SealedByte is not memberlist's, which refuses it. It begins an encrypted message that has a second
-	// seal. In a stream, 4 bytes of length follow.
+	// SealedByte starts a message that has our outer encryption layer (seal.go). memberlist does not know this type, and
+	// refuses it. In a stream, a 4-byte length follows.
 	SealedByte = 0xe5
 
-	// No member writes version 0. memberlist panics on one with wrong padding, and on a stream whose
-	// message is empty.
+	// encryptVersion is the only encryption version that members write. memberlist panics on a version 0 message with wrong
+	// padding, and on a stream whose message is empty.
 	encryptVersion = 1
-	streamHeader   = 1 + 4 // type and length
+	streamHeader   = 1 + 4 // A stream's message starts with its type and its length.
 	nonceBytes     = 12
 	tagBytes       = 16
-	encryptedBytes = 1 + nonceBytes + tagBytes // of an empty message
+	encryptedBytes = 1 + nonceBytes + tagBytes // encryptedBytes is the size of an empty message after encryption.
 
-	maxPushPull = 20 << 20 // memberlist refuses a longer encrypted message in a stream
+	maxPushPull = 20 << 20 // memberlist refuses a longer encrypted message in a stream.
 )
 
 var errUnwanted = errors.New("a message that no member sends")
@@ -49,9 +49,8 @@ func labelBytes(b []byte) int {
 	return min(len(b), 2+int(b[1]))
 }
 
-// Disarm changes the version of a packet that is encrypted by version 0 to one that does not
-// exist. memberlist then refuses the packet and logs its sender. Only for members that
-// encrypt.
+// Disarm invalidates the version byte of a packet that claims encryption version 0, on which memberlist can panic.
+// memberlist then refuses the packet and logs its sender. Call Disarm only if encryption is on.
 func Disarm(packet []byte) {
 	if b := packet[labelBytes(packet):]; len(b) > 0 && b[0] == 0 {
 		b[0] = 0xff
@@ -61,14 +60,14 @@ func Disarm(packet []byte) {
 // Opening inspects the beginning of a stream while the stream is read. The zero value is ready to use.
 type Opening struct {
 	head   []byte
-	length int // of the whole stream; 0: not known yet; -1: it does not say
+	length int // length is the size of the whole stream: 0 if not known yet, -1 if the stream does not state it.
 }
 
-// maxOpening is label, type, length and version.
+// maxOpening is the largest size of a stream's label, message type, length and encryption version together.
 const maxOpening = 2 + memberlist.LabelMaxSize + streamHeader + 1
 
-// Inspect takes the next bytes of the stream. After an error, memberlist must not read them: the
-// message would make it panic, or grow.
+// Inspect examines the next bytes of the stream. After an error, memberlist must not read these bytes: the message would
+// make it panic or allocate a lot of memory.
 func (o *Opening) Inspect(b []byte) error {
 	if o.length != 0 {
 		return nil
@@ -80,7 +79,7 @@ func (o *Opening) Inspect(b []byte) error {
 		return nil
 	}
 	switch rest[0] {
-	case compressByte: // some bytes of it become 40 MiB
+	case compressByte: // A few compressed bytes can expand to 40 MiB.
 		return errUnwanted
 	case encryptByte, SealedByte:
 		if len(rest) <= streamHeader {
@@ -98,5 +97,5 @@ func (o *Opening) Inspect(b []byte) error {
 	return nil
 }
 
-// Complete reports whether the stream's message is encrypted, and ends within so many bytes.
+// Complete reports whether the stream's message is encrypted and ends within the first read bytes.
 func (o *Opening) Complete(read int64) bool { return o.length > 0 && read >= int64(o.length) }

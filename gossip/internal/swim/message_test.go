@@ -7,13 +7,13 @@ import (
 
 func label() []byte { return append([]byte{labelByte, byte(len("mapgossip"))}, "mapgossip"...) }
 
-// encrypted is a stream of one encrypted message with so many bytes of text.
+// encrypted returns a stream with one fake encrypted message, whose plaintext has the length text.
 func encrypted(text int, version byte) []byte {
 	head := binary.BigEndian.AppendUint32(append(label(), encryptByte), uint32(encryptedBytes+text))
 	return append(append(head, version), make([]byte, encryptedBytes-1+text)...)
 }
 
-// TestOpeningsOfStreams: messages that make memberlist panic, or grow, never reach it.
+// Opening and Disarm stop the messages that would make memberlist panic or allocate a lot of memory.
 func TestOpeningsOfStreams(t *testing.T) {
 	for _, c := range []struct {
 		name   string

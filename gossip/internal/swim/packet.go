@@ -5,13 +5,13 @@ import (
 	"hash/crc32"
 )
 
-// Once it is decrypted, a packet with a frame has this header (net.go): checksumByte, the CRC-32 of
-// all that follows, userByte.
+// userAt is the offset of userByte in a decrypted packet that carries a frame. Such a packet starts with checksumByte, the
+// CRC-32 of all following bytes, and userByte (memberlist's net.go).
 const userAt = 1 + 4
 
-// PacketOverhead returns by how many bytes a packet is longer than its frame at most.
+// PacketOverhead returns the maximum number of bytes that a packet adds to its frame.
 func PacketOverhead(cluster string) int {
-	const headers = 40 // userAt, userByte and encryptedBytes fit
+	const headers = 40 // This covers userAt, userByte and encryptedBytes.
 	return 2 + len(cluster) + headers + sealedBytes
 }
 
@@ -29,9 +29,9 @@ func PacketWith(frame []byte, cluster string, keys *Keyring) []byte {
 	return packet
 }
 
-// FrameOf returns the frame that memberlist would find in a packet. It returns false if there is none, or
-// if the packet has a form that members do not send. keys is nil without encryption. The frame may be
-// part of packet, which does not change.
+// FrameOf extracts the frame from a packet, as memberlist would. It returns false if the packet holds no frame, or has a
+// format that members do not send. keys is nil without encryption. FrameOf does not modify packet, but the frame may alias
+// it.
 func FrameOf(packet []byte, cluster string, keys *Keyring) ([]byte, bool) {
 	label := labelBytes(packet)
 	if label != 2+len(cluster) || int(packet[1]) != len(cluster) || string(packet[2:label]) != cluster {

@@ -33,7 +33,7 @@ func packetOf(t *testing.T, frame []byte, cluster string, keys *Keyring) (packet
 	return packet
 }
 
-// TestPacketWith: memberlist, which reads the packets of earlier versions, finds the frame in ours.
+// memberlist decodes the packets that PacketWith builds. Earlier releases read all packets through memberlist.
 func TestPacketWith(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
 	first, _ := NewKeyring([][]byte{one})
@@ -59,8 +59,7 @@ func TestPacketWith(t *testing.T) {
 	}
 }
 
-// TestFrameOf: a member finds the frame in what memberlist sends, and none in a packet that memberlist
-// would refuse.
+// FrameOf finds the frame in a packet that memberlist sent, and finds no frame in a packet that memberlist would refuse.
 func TestFrameOf(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
 	first, _ := NewKeyring([][]byte{one})

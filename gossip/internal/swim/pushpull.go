@@ -13,17 +13,17 @@ import (
 )
 
 var (
-	// errNothingSaid ends a stream of a member that gave up before it wrote to it.
+	// errNothingSaid is the read error of a stream that the other side closed before writing anything.
 	errNothingSaid = errors.New("the other side ended the stream and said nothing")
 	errLongList    = errors.New("more members than there can be")
 )
 
-// PushPull is memberlist's message with all that a member knows of membership.
+// PushPull is memberlist's state synchronization message, which carries the sender's full member list.
 type PushPull struct {
 	Join    bool
-	Card    []byte // ours; memberlist skips it
+	Card    []byte // Card is our extension, an encoded wire.Card. memberlist skips it.
 	Members []Member
-	State   []byte // of the sender's memberlist.Delegate
+	State   []byte // State is the LocalState of the sender's memberlist.Delegate.
 }
 
 // pushPullHeader precedes the members and the state. The names of its fields are on the wire.
@@ -42,13 +42,14 @@ type Member struct {
 	Meta        []byte
 	Incarnation uint32
 	State       int
-	Vsn         []byte // the lowest, the highest and the present version of memberlist's protocol, then of the delegate's
+	// Vsn has the lowest, highest and current version of memberlist's protocol, then the same for the delegate's protocol.
+	Vsn []byte
 }
 
-// Alive reports whether the sender takes the member for alive, and not for suspect.
+// Alive reports whether the sender lists the member as alive. A suspect member is not alive.
 func (m *Member) Alive() bool { return m.State == int(memberlist.StateAlive) }
 
-// Protocol returns the present version of the delegate's protocol; 0 if the member names none.
+// Protocol returns the current version of the delegate's protocol, or 0 if the member announces none.
 func (m *Member) Protocol() byte {
 	if len(m.Vsn) != 6 {
 		return 0
@@ -56,10 +57,10 @@ func (m *Member) Protocol() byte {
 	return m.Vsn[5]
 }
 
-// SetProtocol makes a version the only one that the member's delegate speaks.
+// SetProtocol sets the lowest, highest and current version of the member's delegate protocol to version.
 func (m *Member) SetProtocol(version byte) { m.Vsn = append(m.Vsn[:3:3], version, version, version) }
 
-// Encode returns the message with its type.
+// Encode returns the message in memberlist's format, starting with the type byte.
 func (m *PushPull) Encode() []byte {
 	var b bytes.Buffer
 	b.WriteByte(pushPullByte)
@@ -72,13 +73,13 @@ func (m *PushPull) Encode() []byte {
 	return b.Bytes()
 }
 
-// byteReader is what msgpack reads from without taking more than it needs.
+// byteReader is the interface that a reader needs so that msgpack does not buffer and read ahead.
 type byteReader interface {
 	io.Reader
 	io.ByteScanner
 }
 
-// readPushPull reads what follows the type of the message.
+// readPushPull decodes a push/pull whose type byte has already been read.
 func readPushPull(r byteReader, maxMembers int) (m PushPull, err error) {
 	d := msgpack.NewDecoder(r)
 	var h pushPullHeader
@@ -107,22 +108,22 @@ func readPushPull(r byteReader, maxMembers int) (m PushPull, err error) {
 type Editor interface {
 	// Inbound is called before memberlist reads the message.
 	Inbound(*PushPull) (changed bool)
-	// EditsOutbound reports whether Outbound is to be called.
+	// EditsOutbound reports whether the Stream must call Outbound.
 	EditsOutbound() bool
-	// Outbound is called before the message that memberlist wrote leaves.
+	// Outbound is called after memberlist has written the message, and before the message is sent.
 	Outbound(*PushPull) (changed bool)
 }
 
-// Stream is a connection for memberlist to use. It shows push/pulls to an Editor, and passes on all
-// other messages as they are, malformed ones too.
+// Stream wraps a connection that memberlist uses. It passes push/pulls through an Editor, and leaves all other messages
+// unchanged, including malformed ones.
 type Stream struct {
 	net.Conn
 	Cluster    string
-	Keys       *Keyring // nil without encryption
-	MaxMembers int      // a longer list ends the stream
+	Keys       *Keyring // Keys is nil without encryption.
+	MaxMembers int      // A push/pull with more than MaxMembers members fails the stream.
 	Editor     Editor
 
-	in io.Reader // nil before the first Read
+	in io.Reader // in is nil before the first Read.
 }
 
 func (s *Stream) Read(b []byte) (int, error) {
@@ -132,18 +133,18 @@ func (s *Stream) Read(b []byte) (int, error) {
 	return s.in.Read(b)
 }
 
-// open returns what memberlist is to read.
+// open reads the start of the stream, edits a push/pull if there is one, and returns the reader that memberlist reads from.
 func (s *Stream) open() io.Reader {
 	r := record(s.Conn)
 	_, err := r.Peek(1)
-	if errors.Is(err, io.EOF) { // memberlist would take it for a stream of another cluster
+	if errors.Is(err, io.EOF) { // memberlist would report an empty stream as coming from another cluster.
 		return &stickyReader{err: errNothingSaid}
 	}
 	label := r.skipLabel()
 	var list PushPull
 	var cipher *streamCipher
 	switch head, _ := r.Peek(1); {
-	case len(head) == 1 && head[0] == pushPullByte && s.Keys == nil: // else memberlist refuses it
+	case len(head) == 1 && head[0] == pushPullByte && s.Keys == nil: // With keys, memberlist refuses a plaintext push/pull.
 		_, _ = r.ReadByte()
 		list, err = readPushPull(r, s.MaxMembers)
 	case len(head) == 1 && head[0] == encryptByte && s.Keys != nil:
@@ -160,7 +161,7 @@ func (s *Stream) open() io.Reader {
 	default:
 		return r.replay(r.read)
 	}
-	if errors.Is(err, errLongList) { // memberlist would take it
+	if errors.Is(err, errLongList) { // memberlist would accept the oversized list.
 		return &stickyReader{err: err}
 	}
 	if err != nil || !s.Editor.Inbound(&list) {
@@ -173,7 +174,8 @@ func (s *Stream) open() io.Reader {
 	return r.replay(append(r.read[:label:label], message...))
 }
 
-// Write gets each message as a whole, and the label before it.
+// Write passes an outbound push/pull through the Editor. It relies on memberlist writing the label first, and then each
+// message in a single call.
 func (s *Stream) Write(b []byte) (int, error) {
 	if !s.Editor.EditsOutbound() {
 		return s.Conn.Write(b)

@@ -6,7 +6,8 @@ import (
 	"io"
 )
 
-// stickyReader keeps returning the first error of a stream: the transport ends some by an error.
+// stickyReader repeats the first read error of a stream forever. The transport ends some streams with an error, which must
+// not get lost.
 type stickyReader struct {
 	io.Reader
 	err error
@@ -19,7 +20,7 @@ func (e *stickyReader) Read(b []byte) (n int, err error) {
 	return n, e.err
 }
 
-// recorder keeps what was read.
+// recorder is a buffered reader that keeps a copy of all consumed bytes, so that they can be replayed.
 type recorder struct {
 	*bufio.Reader
 	read []byte
@@ -34,11 +35,11 @@ func record(r io.Reader) *recorder {
 	return &recorder{Reader: bufio.NewReader(&stickyReader{Reader: r})}
 }
 
-// skipLabel reads the label that a stream begins with, and returns how long it is.
+// skipLabel consumes memberlist's label at the start of a stream, and returns the label's length.
 func (r *recorder) skipLabel() int {
 	if head, _ := r.Peek(1); len(head) == 1 && head[0] == labelByte {
 		if head, _ = r.Peek(2); len(head) == 2 {
-			_, _ = io.CopyN(io.Discard, r, 2+int64(head[1])) // an error comes again with the next read
+			_, _ = io.CopyN(io.Discard, r, 2+int64(head[1])) // The next read repeats any error.
 		}
 	}
 	return len(r.read)

@@ -21,7 +21,7 @@ const (
 	cluster             = "mapgossip"
 )
 
-// network is a network in memory, without delay.
+// network is a simulated network without delay.
 type network struct {
 	*simnet.Network
 	t *testing.T
@@ -105,7 +105,7 @@ func (a *agent) logged() []string {
 type wrapped struct {
 	memberlist.NodeAwareTransport
 	dialed  func(memberlist.Address, net.Conn) net.Conn
-	streams chan net.Conn // nil: accepted streams stay as they are
+	streams chan net.Conn // If streams is nil, accepted streams are not wrapped.
 }
 
 func (w *wrapped) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
@@ -130,12 +130,12 @@ func (n *network) accepting(addr string, wrap func(net.Conn) net.Conn) memberlis
 	return w
 }
 
-// keyringOf returns a keyring with one key of such bytes, or nil for 0.
+// keyringOf returns a keyring whose only key repeats the byte b. It returns nil if b is 0.
 func keyringOf(b byte) *Keyring {
 	if b == 0 {
 		return nil
 	}
-	keys, _ := NewKeyring([][]byte{bytes.Repeat([]byte{b}, 32)}) // the size is right
+	keys, _ := NewKeyring([][]byte{bytes.Repeat([]byte{b}, 32)}) // The key size is valid.
 	return keys
 }
 
@@ -144,7 +144,7 @@ func nodeAt(addr string) *memberlist.Node {
 	return &memberlist.Node{Addr: to.Addr().AsSlice(), Port: to.Port(), PMax: Protocol}
 }
 
-// Types of memberlist's messages that only tests need (net.go).
+// These are the memberlist message types that only tests need (memberlist's net.go).
 const (
 	pingByte     = 0
 	suspectByte  = 3
@@ -156,9 +156,9 @@ const (
 
 type fields = map[string]any
 
-// message returns a packet or a stream in the clear.
+// message returns an unencrypted memberlist message with its label, for a packet or a stream.
 func message(kind byte, body fields) []byte {
-	b, _ := msgpack.Marshal(body) // strings, numbers and bytes
+	b, _ := msgpack.Marshal(body) // Strings, numbers and bytes always encode.
 	return append(append(label(), kind), b...)
 }
 

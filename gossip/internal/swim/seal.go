@@ -14,30 +14,30 @@ import (
 	"slices"
 )
 
-// All members encrypt with one key, and memberlist takes a random nonce of 96 bits for each message.
-// So a key is good for 2^32 messages. Ten busy members send as many in a day or two.
+// All members encrypt with one key, and memberlist uses a random 96-bit nonce for each message. So a key is safe for only
+// 2^32 messages, which ten busy members send in a day or two.
 //
-// Between members of this version, a second seal hides what memberlist has encrypted. Its nonces have
-// 192 bits, which are enough for 2^80 messages: XAES-256-GCM, c2sp.org/XAES-256-GCM. Only memberlist's
-// seal is around what earlier versions get, around answers in streams, and around the first
-// messages to a seed, whose version is not known.
+// Between members of this version, an outer encryption layer, the seal, therefore hides memberlist's ciphertext. The seal is
+// XAES-256-GCM (c2sp.org/XAES-256-GCM), whose 192-bit nonces are enough for 2^80 messages. Three kinds of traffic have only
+// memberlist's encryption: messages to earlier versions, answers in streams, and the first messages to a seed, whose version
+// is unknown.
 
 const (
 	sealedNonce = 24
-	// sealedBytes is how much longer a second seal makes a packet.
+	// sealedBytes is the number of bytes that the outer encryption layer adds to a packet.
 	sealedBytes = 1 + sealedNonce + tagBytes
 )
 
 var errNotSealed = errors.New("not sealed by a member")
 
-// sealKey makes a key for each nonce. It is safe for concurrent use.
+// sealKey is an XAES-256-GCM key, from which an AES-GCM key is derived for each nonce. It is safe for concurrent use.
 type sealKey struct {
 	block cipher.Block
-	mask  [aes.BlockSize]byte // K1 of CMAC
-	first cipher.AEAD         // memberlist's encryption, inside the seal
+	mask  [aes.BlockSize]byte // mask is the CMAC subkey K1.
+	first cipher.AEAD         // first is the inner cipher, with which memberlist encrypts.
 }
 
-// newSealKey derives it from a key of the keyring, with which memberlist encrypts.
+// newSealKey derives the key of the outer encryption layer from one of memberlist's keys.
 func newSealKey(key []byte) (*sealKey, error) {
 	derived, err := hkdf.Key(sha256.New, key, nil, "mapgossip message", 32)
 	if err != nil {
@@ -55,7 +55,7 @@ func newSealKey(key []byte) (*sealKey, error) {
 	return k, err
 }
 
-// newXAES takes a key of 32 bytes.
+// newXAES returns the XAES-256-GCM state for a 32-byte key.
 func newXAES(key []byte) (*sealKey, error) {
 	block, err := aes.NewCipher(key)
 	if err != nil {
@@ -71,7 +71,7 @@ func newXAES(key []byte) (*sealKey, error) {
 	return k, nil
 }
 
-// of returns what seals with the last 12 bytes of a nonce of sealedNonce bytes.
+// of derives an AES-GCM cipher from the first 12 bytes of a 24-byte nonce. The last 12 bytes are the nonce for that cipher.
 func (k *sealKey) of(nonce []byte) (cipher.AEAD, error) {
 	var key [2 * aes.BlockSize]byte
 	for i := range 2 {
@@ -90,7 +90,7 @@ func (k *sealKey) of(nonce []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// seal appends a nonce and the sealed message to header, which must not have room for them.
+// seal returns a new slice with the header, a random nonce and the encrypted message. The header is authenticated.
 func (k *sealKey) seal(header, message []byte) ([]byte, error) {
 	sealed := make([]byte, len(header)+sealedNonce, len(header)+sealedNonce+len(message)+tagBytes)
 	copy(sealed, header)
@@ -103,7 +103,7 @@ func (k *sealKey) seal(header, message []byte) ([]byte, error) {
 	return aead.Seal(sealed, nonce[12:], message, header), nil
 }
 
-// open returns the message behind a header and a nonce.
+// open decrypts sealed, which is a nonce followed by the ciphertext, and authenticates header.
 func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
 	if len(sealed) < sealedNonce+tagBytes {
 		return nil, errNotSealed
@@ -115,12 +115,12 @@ func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
 	return aead.Open(nil, sealed[12:sealedNonce], sealed[sealedNonce:], header)
 }
 
-// seal seals with the key that encrypts.
+// seal adds the outer encryption layer with the primary key.
 func (k *Keyring) seal(header, message []byte) ([]byte, error) {
 	return (*k.seals.Load())[0].seal(header, message)
 }
 
-// open tries all keys.
+// open removes the outer encryption layer, trying each key in turn.
 func (k *Keyring) open(header, sealed []byte) ([]byte, error) {
 	for _, key := range *k.seals.Load() {
 		if message, err := key.open(header, sealed); err == nil {
@@ -130,28 +130,29 @@ func (k *Keyring) open(header, sealed []byte) ([]byte, error) {
 	return nil, errNotSealed
 }
 
-// SealPacket puts the second seal around a packet. It leaves the cluster's name in the clear, so that members of others can tell.
+// SealPacket adds the outer encryption layer to a packet. The cluster name stays in plaintext, so that a member of another
+// cluster can recognize the mismatch.
 func (k *Keyring) SealPacket(packet []byte) ([]byte, error) {
 	label := labelBytes(packet)
 	header := append(packet[:label:label], SealedByte)
 	return k.seal(header, packet[label:])
 }
 
-// OpenPacket returns what memberlist is to read. It leaves other packets as they are, and memberlist
-// refuses those that no member sealed.
+// OpenPacket removes the outer encryption layer from a packet. A packet without a valid outer layer is returned unchanged,
+// and memberlist refuses it unless a member encrypted it.
 func (k *Keyring) OpenPacket(packet []byte) []byte {
 	label := labelBytes(packet)
 	if label >= len(packet) || packet[label] != SealedByte {
 		return packet
 	}
 	message, err := k.open(packet[:label+1], packet[label+1:])
-	if err != nil || len(message) <= encryptedBytes || message[0] != encryptVersion { // memberlist panics on some
+	if err != nil || len(message) <= encryptedBytes || message[0] != encryptVersion { // memberlist can panic on such messages.
 		return packet
 	}
 	return append(packet[:label:label], message...)
 }
 
-// encrypt appends a message to dst as memberlist encrypts it in a packet.
+// encrypt encrypts a message in memberlist's packet format, and appends the result to dst.
 func (k *Keyring) encrypt(dst, message []byte, label string) []byte {
 	var nonce [nonceBytes]byte
 	_, _ = rand.Read(nonce[:]) // never fails
@@ -159,7 +160,7 @@ func (k *Keyring) encrypt(dst, message []byte, label string) []byte {
 	return (*k.seals.Load())[0].first.Seal(dst, dst[len(dst)-nonceBytes:], message, []byte(label))
 }
 
-// decrypt returns what memberlist has encrypted in a packet behind its label; nil if no key fits.
+// decrypt reverses memberlist's encryption of the part of a packet that follows the label. It returns nil if no key fits.
 func (k *Keyring) decrypt(message []byte, label string) []byte {
 	if len(message) < encryptedBytes || message[0] != encryptVersion {
 		return nil
@@ -172,7 +173,7 @@ func (k *Keyring) decrypt(message []byte, label string) []byte {
 	return nil
 }
 
-// SealStream returns a stream that puts the second seal around what memberlist writes.
+// SealStream wraps conn so that memberlist's encrypted messages get the outer encryption layer.
 func (k *Keyring) SealStream(conn net.Conn) net.Conn { return &sealedConn{conn, k} }
 
 type sealedConn struct {
@@ -180,7 +181,8 @@ type sealedConn struct {
 	keys *Keyring
 }
 
-// Write gets each message as a whole, and the label before it.
+// Write adds the outer encryption layer to an encrypted message. It relies on memberlist writing the label first, and then
+// each message in a single call.
 func (s *sealedConn) Write(b []byte) (int, error) {
 	if len(b) == 0 || b[0] != encryptByte {
 		return s.Conn.Write(b)
@@ -196,21 +198,22 @@ func (s *sealedConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// openMessage returns the message that memberlist encrypted; b has it behind its header.
+// openMessage removes the outer encryption layer from a stream message, and returns memberlist's ciphertext. b starts with
+// the message's type and length.
 func (k *Keyring) openMessage(b []byte) ([]byte, error) {
 	message, err := k.open(b[:streamHeader], b[streamHeader:])
 	if err != nil {
 		return nil, err
 	}
 	if len(message) <= streamHeader+encryptedBytes || message[0] != encryptByte || message[streamHeader] != encryptVersion ||
-		int(binary.BigEndian.Uint32(message[1:])) != len(message)-streamHeader { // memberlist panics on some
+		int(binary.BigEndian.Uint32(message[1:])) != len(message)-streamHeader { // memberlist can panic on these.
 		return nil, errNotSealed
 	}
 	return message, nil
 }
 
-// OpenStream returns a stream from another member without the second seal, as memberlist is to read it.
-// A sender without a key gets no answer that a key has encrypted. k may be nil.
+// OpenStream wraps an inbound stream so that memberlist reads it without the outer encryption layer. A sender without a key
+// never receives ciphertext in return. If k is nil, OpenStream returns conn.
 func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
 	if k == nil {
 		return conn
@@ -221,13 +224,13 @@ func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
 type unsealedConn struct {
 	net.Conn
 	keys  *Keyring
-	in    io.Reader // nil before the first Read
-	label string    // the cluster's name, as the sender gave it
+	in    io.Reader // in is nil before the first Read.
+	label string    // label is the cluster name that the sender gave.
 }
 
-// Write passes on memberlist's answers to a probe and to a push/pull, which it has decrypted. Its only other
-// answer is an encrypted error, which anyone could provoke until the key is worn out. Zeros take the place of
-// that: the sender still learns that this member encrypts, and with another key.
+// Write forwards memberlist's answer to a probe or a push/pull, which only a holder of a key can trigger. memberlist's only
+// other answer is an encrypted error, which anyone could provoke until the key's nonces run out. Write sends zeros instead
+// of that error, so the sender still learns that this member encrypts with another key.
 func (u *unsealedConn) Write(b []byte) (int, error) {
 	if plain := u.keys.decryptStream(b, u.label); len(plain) > 0 && (plain[0] == ackByte || plain[0] == pushPullByte) {
 		return u.Conn.Write(b)
@@ -240,7 +243,7 @@ func (u *unsealedConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// decryptStream returns what memberlist has encrypted in a stream; nil if no key fits.
+// decryptStream reverses memberlist's encryption of a stream message. It returns nil if no key fits.
 func (k *Keyring) decryptStream(message []byte, label string) []byte {
 	if len(message) < streamHeader {
 		return nil
@@ -256,7 +259,7 @@ func (u *unsealedConn) Read(b []byte) (int, error) {
 		message, err := u.keys.readSealed(r)
 		if err == nil {
 			message = append(r.read[:label:label], message...)
-		} else { // it has no second seal, or a wrong one: memberlist refuses that
+		} else { // The outer layer is absent or invalid. memberlist refuses an invalid one.
 			message = r.read
 		}
 		u.in = r.replay(message)
@@ -264,7 +267,7 @@ func (u *unsealedConn) Read(b []byte) (int, error) {
 	return u.in.Read(b)
 }
 
-// readSealed reads a message with the second seal, and returns what memberlist encrypted.
+// readSealed reads one stream message, removes the outer encryption layer, and returns memberlist's ciphertext.
 func (k *Keyring) readSealed(r *recorder) ([]byte, error) {
 	before := len(r.read)
 	if head, err := r.Peek(1); err != nil || head[0] != SealedByte {
@@ -275,7 +278,7 @@ func (k *Keyring) readSealed(r *recorder) ([]byte, error) {
 		return nil, err
 	}
 	n := int64(binary.BigEndian.Uint32(head[1:]))
-	if n > maxPushPull+1<<10 { // the seals
+	if n > maxPushPull+1<<10 { // The extra KiB allows for both encryption layers.
 		return nil, errNotSealed
 	}
 	if _, err := io.CopyN(io.Discard, r, streamHeader+n); err != nil {
@@ -284,15 +287,15 @@ func (k *Keyring) readSealed(r *recorder) ([]byte, error) {
 	return k.openMessage(r.read[before:])
 }
 
-// streamCipher is memberlist's encryption of a message in a stream.
+// streamCipher encrypts and decrypts a stream message in memberlist's format.
 type streamCipher struct {
-	aeads []cipher.AEAD // of the keys by which the message may be a push/pull; once it is open, its own first
+	aeads []cipher.AEAD // aeads has the candidate keys of the message. After decrypt, the matching key comes first.
 	label string
 }
 
-// pushPullCipher returns the cipher of an encrypted message that looks like a push/pull; nil for other messages.
-// It reads only the beginning of the message, and does not prove that it is genuine. By each key that
-// is not that of the message, one in 256 looks so.
+// pushPullCipher returns a cipher for an encrypted message that looks like a push/pull, or nil for other messages. It
+// decrypts only the type byte, and does not authenticate the message. Each wrong key has a chance of 1 in 256 to make a
+// message look like a push/pull.
 func (k *Keyring) pushPullCipher(message []byte, label string) *streamCipher {
 	if len(message) < streamHeader+1+nonceBytes+1 || message[streamHeader] != encryptVersion || binary.BigEndian.Uint32(message[1:]) > maxPushPull {
 		return nil
@@ -303,7 +306,8 @@ func (k *Keyring) pushPullCipher(message []byte, label string) *streamCipher {
 		if err != nil {
 			continue
 		}
-		first := binary.BigEndian.AppendUint32(bytes.Clone(message[streamHeader+1:][:nonceBytes]), 2) // GCM's first counter
+		// GCM's data counter starts at 2.
+		first := binary.BigEndian.AppendUint32(bytes.Clone(message[streamHeader+1:][:nonceBytes]), 2)
 		block.Encrypt(first, first)
 		if first[0]^message[streamHeader+1+nonceBytes] != pushPullByte {
 			continue
@@ -318,7 +322,7 @@ func (k *Keyring) pushPullCipher(message []byte, label string) *streamCipher {
 	return s
 }
 
-// decrypt returns the message if it is a genuine push/pull.
+// decrypt authenticates and decrypts the message with the first candidate key that fits.
 func (s *streamCipher) decrypt(message []byte) ([]byte, error) {
 	if len(message) < streamHeader+encryptedBytes+1 {
 		return nil, errNotSealed

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestXAES has the vectors of c2sp.org/XAES-256-GCM.
+// TestXAES checks the test vectors of c2sp.org/XAES-256-GCM.
 func TestXAES(t *testing.T) {
 	nonce := []byte("ABCDEFGHIJKLMNOPQRSTUVWX")
 	for _, test := range []struct {
@@ -34,7 +34,8 @@ func TestXAES(t *testing.T) {
 	}
 }
 
-// TestSealsOfStrangers: what no member sealed reaches memberlist as it came, and is refused there.
+// OpenPacket returns a packet unchanged unless a member's key sealed a well-formed message in it. memberlist then refuses
+// the packet.
 func TestSealsOfStrangers(t *testing.T) {
 	ours, err := NewKeyring([][]byte{bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)})
 	if err != nil {
