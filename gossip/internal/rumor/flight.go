@@ -13,7 +13,8 @@ const (
 	MaxPackets = 64
 	// ackTimeout is how long a member may acknowledge nothing before it counts as stalled.
 	ackTimeout = 15 * time.Second
-	// lostAfter is when an unacknowledged stream frame counts as lost, although the member acknowledges other frames.
+	// lostAfter is the age at which an unacknowledged stream frame counts as lost, even if the member acknowledges other
+	// frames.
 	lostAfter = 2 * ackTimeout
 )
 
@@ -23,7 +24,7 @@ type flight struct {
 	m        Map
 	lane     int
 	slots    []crdt.Slot // slots is set for a packet, so that its entries can be resent.
-	bypassed bool        // The stand-ins of the member have the entries of this packet. Only the flusher uses it.
+	bypassed bool        // The packet's entries were also queued for substitute receivers. Only the flusher uses this field.
 	release  func()      // release returns a stream frame's share of its window.
 	transfer *Transfer   // transfer is nil for rumors.
 }
@@ -34,8 +35,8 @@ type flights struct {
 	bySeq   map[uint64]*flight
 	packets int       // packets counts the flights that went by UDP.
 	lastAck time.Time // lastAck is the last acknowledgement, or the first send after an idle period.
-	// awaited is like lastAck, but a flight that ends without an acknowledgement leaves it set. It is zero if the
-	// member owes nothing.
+	// awaited is like lastAck, but stays set if a flight ends without an acknowledgement. It is zero if no acknowledgement
+	// is outstanding.
 	awaited time.Time
 	delay   ackDelay
 }
@@ -133,7 +134,7 @@ func (fs *flights) delays(rtt time.Duration, now time.Time) (mean, timeout time.
 	return fs.delay.mean, fs.delay.timeout(rtt, now)
 }
 
-// silent reports whether the member has owed an acknowledgement for a packet's timeout, and has sent none.
+// silent reports whether an acknowledgement is outstanding, and the member has sent none for as long as the packet timeout.
 func (fs *flights) silent(rtt time.Duration, now time.Time) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -14,7 +14,7 @@ const (
 	peakHalfLife = 5 * time.Second
 	// maxFlushDelay caps the pause between two flushes to an overloaded member.
 	maxFlushDelay = 500 * time.Millisecond
-	// A shortcut gets shortcutBurst flushes without delay, and then one in each shortcutInterval.
+	// A receiver with the pace shortcut gets shortcutBurst flushes without delay, and then one flush per shortcutInterval.
 	shortcutBurst    = 32
 	shortcutInterval = 100 * time.Millisecond
 )
@@ -23,16 +23,18 @@ const (
 type pace uint32
 
 const (
-	// prompt delays changes least, because a crash loses those that wait. It suits a few receivers, as in a failover pair.
+	// prompt sends with the least delay, because a crash loses queued changes. It suits a few receivers, as in a failover
+	// pair.
 	prompt pace = iota
 	// adaptive slows down while the receiver acknowledges late.
 	adaptive
-	// shortcut also limits the rate of frames. It is for all successors on a ring but the nearest one, which alone
-	// reaches every member. Under steady writes, headers and acknowledgements would otherwise outweigh the entries.
+	// shortcut is like adaptive, and also limits the frame rate, because under steady writes headers and acknowledgements
+	// would outweigh the entries. It applies to all successors on the ring except the nearest, which suffices to reach every
+	// member.
 	shortcut
 )
 
-// flushBudget is a token bucket for the flushes to a shortcut. The zero value is full.
+// flushBudget is a token bucket that limits the flushes to a receiver with the pace shortcut. The zero value is full.
 type flushBudget struct{ refilled time.Time }
 
 // spend records a flush, and returns the pause that must follow.

@@ -34,7 +34,7 @@ func TestLateMemberGetsFewerFrames(t *testing.T) {
 	for name, test := range map[string]struct {
 		pace     pace
 		delay    time.Duration
-		min, max int32 // of frames
+		min, max int32 // min and max bound the expected number of frames.
 	}{
 		"a ring member that keeps up": {adaptive, time.Millisecond, changes * 9 / 10, changes},
 		"an overloaded ring member":   {adaptive, time.Second, 1, changes / 10},

@@ -15,9 +15,8 @@ const (
 	lanes
 )
 
-// outbox holds the keys that wait for one member, by their slots in the store. An entry
-// is read when it leaves, so the newest one is sent, and memory is bounded by the keys of
-// the map, whatever the rate of changes. Safe for concurrent use.
+// outbox queues the changed keys for one member, as slots of the store. An entry is read only when it is sent, so the newest
+// version is sent, and memory is bounded by the number of keys at any rate of changes. Safe for concurrent use.
 type outbox struct {
 	mu    sync.Mutex
 	lanes [lanes]lane
@@ -113,9 +112,9 @@ func (o *outbox) next(g Groups) (at int, id queueID, count int, resend bool) {
 	return 0, queueID{}, 0, false
 }
 
-// take passes a queue's slots to use, and removes them, until use returns false. The queue then loses its turn.
-// Deletes that must wait for later maps of a group move to the map's second queue instead. take does nothing
-// if the queue has become empty or blocked since next. Both callbacks run with the outbox locked.
+// take passes a queue's slots to use, and removes them, until use returns false. The queue then moves to the end of the
+// round-robin order. Deletes that must wait for later maps of a group move to the map's second queue instead. take does
+// nothing if the queue has become empty or blocked since the call of next. Both callbacks run with the outbox locked.
 func (o *outbox) take(at int, id queueID, g Groups, deleted, use func(crdt.Slot) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -198,9 +197,9 @@ func (q *slotQueue) push(slot crdt.Slot) {
 	q.Push(slot)
 }
 
-// Only some slots have a mark with their age: the longer the wait, the fewer. A slot counts
-// as old as the last marked one before it. That is too old by at most markEvery, or by a
-// sixteenth of the longest wait since the queue was empty.
+// A queue records the arrival time of only some slots, and of fewer slots the longer it is backlogged. Any other slot counts
+// as old as the last marked slot before it. That overestimates an age by at most markEvery, or by a sixteenth of the longest
+// wait since the queue was last empty.
 const (
 	markEvery   = 10 * time.Millisecond
 	maxAgeMarks = 64

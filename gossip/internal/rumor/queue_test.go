@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// taken empties an outbox and returns the slots in the order in which they
-// left, each map's name before its slots; at most most at a time.
+// taken drains an outbox, up to most slots at a time. It returns a transcript with the map name, the lane and the slots of
+// each step.
 func taken(o *outbox, most int) string {
 	var text strings.Builder
 	for {
@@ -82,7 +82,7 @@ func TestOutboxOrderInGroup(t *testing.T) {
 	var left []string
 	for o.len() > 0 {
 		at, queue, _, _ := o.next(g)
-		room := 2 // slots in a frame
+		room := 2 // Two slots fit in a frame.
 		o.take(at, queue, g, func(slot crdt.Slot) bool { return slot > 100 }, func(slot crdt.Slot) bool {
 			if room--; room >= 0 {
 				left = append(left, fmt.Sprint(queue.Spec().Name, " ", slot))
@@ -96,7 +96,7 @@ func TestOutboxOrderInGroup(t *testing.T) {
 	}
 }
 
-// The queue against a plain list, and no more memory than its keys need.
+// A slotQueue behaves like a plain list without duplicates, and its memory is bounded by the number of keys.
 func TestSlotQueue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const keys = 100
@@ -123,7 +123,7 @@ func TestSlotQueue(t *testing.T) {
 	})
 }
 
-// Changes that are passed on leave though local ones never end.
+// Forwarded changes are sent even under an endless stream of local changes.
 func TestForwardedLeave(t *testing.T) {
 	o, spec := new(outbox), newMap("x", 0)
 	o.put(laneForwarded, spec, []crdt.Slot{1}, false)
@@ -140,7 +140,7 @@ func TestForwardedLeave(t *testing.T) {
 	t.Error("what is passed on never left")
 }
 
-// The age of an outbox is that of the slot that waits longest, or a little more.
+// An outbox reports the age of its oldest slot, and overestimates that age only slightly.
 func TestOutboxAge(t *testing.T) {
 	o := new(outbox)
 	begin := time.Now()
@@ -149,7 +149,7 @@ func TestOutboxAge(t *testing.T) {
 		t.Error("an empty one has an age")
 	}
 	q := &slotQueue{}
-	var came []time.Time // of all slots
+	var came []time.Time // came has the arrival time of each slot.
 	left := 0
 	longest := time.Duration(0)
 	check := func(now time.Time) {

@@ -24,7 +24,7 @@ const (
 
 // Member is a snapshot of a living member that replicates a map.
 type Member struct {
-	Name     string // Name identifies the member's run, and orders the ring.
+	Name     string // Name identifies the member's instance, and orders the ring.
 	Zone     string
 	Forwards bool    // The member passes on the changes that it receives.
 	Sender   *Sender // Sender is nil for the local member.
@@ -32,9 +32,10 @@ type Member struct {
 
 // Route says where this member sends the changes of one map. It is immutable: build a new Route when the members change.
 type Route struct {
-	local     []hop           // local lists the receivers of this member's own changes.
-	forwarded []hop           // forwarded lists the receivers of changes from other members.
-	meshed    map[string]bool // meshed has the node IDs that reach the whole zone themselves, and need no forwarding.
+	local     []hop // local lists the receivers of this member's own changes.
+	forwarded []hop // forwarded lists the receivers of changes from other members.
+	// meshed has the node IDs of the members that send to the whole zone, so their changes need no forwarding.
+	meshed map[string]bool
 }
 
 // hop is a receiver, followed by the members that forward in its place while it is silent. A receiver in a full mesh
@@ -123,7 +124,7 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	}
 }
 
-// bypass queues the entries of a packet for the stand-ins of the receiver that has not acknowledged the packet.
+// bypass queues the entries of an unacknowledged packet for the members that forward in place of its receiver.
 func (r *Route) bypass(receiver *Sender, f *flight) {
 	for _, h := range r.local {
 		if at := slices.IndexFunc(h.members, func(m Member) bool { return m.Sender == receiver }); at >= 0 {
@@ -134,7 +135,7 @@ func (r *Route) bypass(receiver *Sender, f *flight) {
 	}
 }
 
-// Addrs returns the addresses of all receivers, without their stand-ins.
+// Addrs returns the addresses of all regular receivers, without their substitutes.
 func (r *Route) Addrs() (addrs []string) {
 	for _, h := range r.local {
 		addrs = append(addrs, h.members[0].Sender.to.Addr)
@@ -166,10 +167,10 @@ func audience(others []Member, self string) (chosen []hop, position int, mesh bo
 	return chosen, position, false
 }
 
-// Successors returns the distances on the ring from a member to those that it sends to:
-// floor(log2(members)/2) of them, at least minSuccessors, from 1 on in geometric
-// progression, but for the farthest. Distance 1 alone reaches all members, and every release uses it, so mixed clusters
-// work. The other distances save hops. Each member also receives from as many.
+// Successors returns the ring distances from a member to the members that it sends to. There are floor(log2(members)/2)
+// distances, but at least minSuccessors. They grow geometrically from 1, except the last one (see farthest). Distance 1
+// alone reaches all members, and every release uses it, so mixed clusters work. The other distances save hops. Each member
+// receives from as many members as it sends to.
 func Successors(members int) []int {
 	n := max(minSuccessors, int(math.Log2(float64(members))/2))
 	distances := make([]int, n)

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// ring returns for each of n members the members that it tells, by number; the
-// view of member i lacks the member lacks(i), -1 for none.
+// ring returns, for each of n members, the indexes of the members that it sends rumors to. Member i does not know the member
+// lacks(i), or knows all members if that is -1.
 func ring(n int, lacks func(i int) int) [][]int {
 	number := make(map[string]int, n)
 	all := make([]Member, n)
@@ -33,8 +33,7 @@ func ring(n int, lacks func(i int) int) [][]int {
 	return told
 }
 
-// reach returns how many members a rumor of member from reaches, and in how
-// many hops.
+// reach returns how many members a rumor reaches when it starts at member from, and in how many hops.
 func reach(told [][]int, from int) (members, hops int) {
 	at := map[int]int{from: 0}
 	for queue := []int{from}; len(queue) > 0; queue = queue[1:] {
@@ -72,7 +71,7 @@ func TestAudienceReachesAll(t *testing.T) {
 				t.Fatalf("%d members: %d tell member %d, want %d", n, times, i, len(Successors(n)))
 			}
 		}
-		reached, hops := reach(told, n/3) // the ring looks the same from everywhere
+		reached, hops := reach(told, n/3) // The ring is symmetric, so one origin suffices.
 		most = max(most, hops)
 		if reached != n || hops > 16 {
 			t.Errorf("%d members: %d reached in %d hops", n, reached, hops)
@@ -82,7 +81,7 @@ func TestAudienceReachesAll(t *testing.T) {
 	t.Logf("100 members: successors %v, %d hops; up to 400: at most %d", Successors(100), hops, most)
 }
 
-// Views that differ by a member still let a rumor reach all but a few.
+// A rumor still reaches nearly all members if half of them do not know one member.
 func TestAudienceOfDifferentViews(t *testing.T) {
 	t.Parallel()
 	for n := 33; n <= 400; n += 7 {
@@ -90,7 +89,7 @@ func TestAudienceOfDifferentViews(t *testing.T) {
 			if i%2 == 0 {
 				return -1
 			}
-			return n / 2 // half of the members do not know this one
+			return n / 2 // Half of the members do not know this member.
 		})
 		for from := 0; from < n; from += 5 {
 			if reached, _ := reach(told, from); reached < n-2 {

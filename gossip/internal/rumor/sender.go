@@ -44,13 +44,13 @@ type Sender struct {
 	flights flights
 	window  *semaphore.Weighted
 	stalled atomic.Bool
-	pace    atomic.Uint32 // pace is that of the hop that has last queued rumors.
+	pace    atomic.Uint32 // pace is the pace of the hop that queued rumors last.
 	moves   atomic.Uint64 // moves is a seqlock for Idle. It is odd while slots may be in neither out nor flights.
 
 	flusher   worker.Worker
 	timer     *time.Timer // timer wakes the flusher to expire flights.
 	armed     atomic.Bool // The timer fires within packetTimeout, so sendNow need not reset it.
-	nextFlush time.Time   // nextFlush is the earliest time of the next flush. Only the flusher uses it, and budget.
+	nextFlush time.Time   // nextFlush is the earliest time of the next flush. Only the flusher uses nextFlush and budget.
 	budget    flushBudget
 }
 
@@ -182,8 +182,8 @@ func (s *Sender) packetTimeout() time.Duration {
 // silent reports whether the member's acknowledgements are overdue. Such a member is probably not forwarding rumors.
 func (s *Sender) silent() bool { return s.flights.silent(s.to.Link.RTT(), time.Now()) }
 
-// bypass hands the entries of lost packets to the member's stand-ins. If the member is silent, its later packets go
-// along, because the resend can block this goroutine for seconds.
+// bypass hands the entries of lost packets to the members that forward in this member's place. If this member is silent, the
+// packets still in flight are handed over too, because the resend can block this goroutine for seconds.
 func (s *Sender) bypass(packets []*flight) {
 	if s.silent() {
 		packets = slices.Concat(packets, s.flights.inFlight())
@@ -284,7 +284,8 @@ func (s *Sender) fill(batch *wire.BatchWriter, lane int, queue queueID, limit in
 	return err
 }
 
-// mayUsePacket reports whether so many entries may go by UDP. Maps in a group never do, because packets can be reordered.
+// mayUsePacket reports whether the given number of entries may go by UDP. Maps in a group always use TCP, because packets
+// can be reordered.
 func (s *Sender) mayUsePacket(m Map, entries int) bool {
 	return s.estimate(m, entries) <= s.to.Link.PacketCapacity() && !s.flights.full() && !s.shared.Groups().has(m.Spec().Name)
 }

@@ -82,7 +82,8 @@ func TestSilentMember(t *testing.T) {
 	})
 }
 
-// Stream frames that were lost with their connection release the window, although later frames are acknowledged.
+// Stream frames that were lost with their connection release their share of the window, even if later frames are
+// acknowledged.
 func TestLostFramesReleaseWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, r := newSender(t)
@@ -100,11 +101,11 @@ func TestLostFramesReleaseWindow(t *testing.T) {
 	})
 }
 
-// TestResentIsNotIdle: what was not acknowledged waits once more. A member that leaves must not take it
-// for delivered in between.
+// A Sender is not idle while an unacknowledged packet moves back to the queue. Otherwise a member that is leaving would
+// consider the packet's entries delivered.
 func TestResentIsNotIdle(t *testing.T) {
 	p, _ := newSender(t)
-	p.flusher.Launch = func(func()) bool { return false } // this test does its work
+	p.flusher.Launch = func(func()) bool { return false } // The test calls flushAndExpire itself.
 	m := newMap("flows", 0)
 	begin := func(seq uint64) {
 		p.flights.begin(seq, &flight{sent: time.Now().Add(-time.Second), m: m, slots: []crdt.Slot{1}})
@@ -116,7 +117,7 @@ func TestResentIsNotIdle(t *testing.T) {
 		for seq := range uint64(20_000) {
 			p.nextFlush = time.Time{}
 			p.flushAndExpire()
-			p.moves.Add(1) // as flushAndExpire does while it sends
+			p.moves.Add(1) // This imitates flushAndExpire while it sends.
 			begin(seq + 1)
 			p.out.clear()
 			p.moves.Add(1)

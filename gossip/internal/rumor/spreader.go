@@ -49,8 +49,8 @@ type Link interface {
 type Repairer interface {
 	// RumorsLost means that some entries may not have arrived, and will not be resent.
 	RumorsLost()
-	// RumorsStalled means that all queued and unacknowledged frames are about to be dropped. The Repairer must cancel
-	// the context of each open Transfer, or Transfer.Wait would take the dropped frames for merged.
+	// RumorsStalled means that all queued and unacknowledged frames are about to be dropped. The Repairer must cancel the
+	// context of each open Transfer, or Transfer.Wait would report the dropped frames as merged.
 	RumorsStalled()
 	// RumorsDrained means that the queue is empty, which is a good moment for a repair.
 	RumorsDrained()
@@ -77,7 +77,8 @@ type Spreader struct {
 	sent, resent, dropped, stalls, transferred atomic.Uint64
 }
 
-// New returns a Spreader. Its sequence numbers start at random, so that acknowledgements for an earlier run match nothing.
+// New returns a Spreader. Its sequence numbers start at a random value, so that acknowledgements meant for an earlier
+// process match nothing.
 func New(cfg Config) *Spreader {
 	s := &Spreader{cfg: cfg}
 	s.writers.New = func() any { return new(wire.BatchWriter) }
