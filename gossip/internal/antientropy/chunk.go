@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// chunk is the state of the comparison of some buckets that have entries on both sides.
+// chunk holds the state of one round of a session, which compares a group of buckets that have entries on both sides.
 type chunk struct {
 	number  int
 	buckets []int
@@ -172,8 +172,8 @@ func (s *session) stepMissing(m wire.SyncLack) (_ Ready, err error) {
 	return Ready{Entries: wanted, AwaitMerged: true, Messages: []Message{wire.SyncChunk{Session: s.id, Chunk: m.Chunk}}}, err
 }
 
-// stepChunkEnd handles the responder's end of a chunk, and sends the entries that the responder is missing.
-// It omits the entries that have just arrived from the responder.
+// stepChunkEnd handles the responder's message that a chunk is done, and sends the entries that the responder is missing. It
+// omits the entries that have just arrived from the responder.
 func (s *session) stepChunkEnd() (Ready, error) {
 	slots, err := s.filter(s.chunk.candidates, func(store *crdt.Store, slot crdt.Slot) bool {
 		_, theirs := s.chunk.shared[store.Fingerprint(slot, uint64(s.id))]

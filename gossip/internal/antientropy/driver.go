@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// idleTimeout, plus the member's slack, is how long a session may go without progress.
+	// idleTimeout is how long a session may go without progress. A slow member's Slack is added to it.
 	idleTimeout = 30 * time.Second
 	// inboxLength limits a session's unhandled messages. The longest valid burst is the fingerprints of one chunk.
 	inboxLength = wire.MaxPrints/wire.FramePrints + 8
@@ -21,7 +21,8 @@ const (
 
 var (
 	errYielded = errors.New("the member began a session about the same map")
-	// errNotMerged refuses sessions while two clusters merge, because one side might take the other's entries for deleted.
+	// errNotMerged refuses sessions while two clusters merge, because one side might mistake the other side's entries for
+	// deleted ones.
 	errNotMerged = errors.New("one of the two members does not have the new ID of the cluster yet")
 )
 
@@ -40,7 +41,7 @@ type driver struct {
 
 	done      chan struct{} // done is closed when err is final.
 	err       error
-	successor *driver // successor is the session to which this one has yielded. It is set before errYielded.
+	successor *driver // successor is the session that has replaced this session. It is set before the cancellation with errYielded.
 }
 
 // run drives the session until it completes or fails.
@@ -203,7 +204,8 @@ func (p *Peer) serve(start wire.SyncStart) {
 		return
 	case !inbound.TryAcquire(1):
 		refuse("too many sessions")
-		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() { // The member has ignored our crossing start.
+		// The other member wins the tie, so it has ignored our simultaneous session.
+		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
 			d.cancel(errors.New("the member began one itself, and there are too many"))
 		}
 		return
@@ -226,8 +228,8 @@ func (p *Peer) serve(start wire.SyncStart) {
 // winsTies reports whether the other member's session continues when both members start one about the same map.
 func (p *Peer) winsTies() bool { return p.member.Name < p.member.Link.LocalName() }
 
-// open registers a new session about a map, or returns the open session that takes precedence. Only an inbound session
-// replaces another: the member's own previous session, or ours if the member wins the tie.
+// open registers a new session for a map, or returns the open session that takes precedence. Only an inbound session
+// replaces an open session: either the other member's previous session, or our session if the other member wins the tie.
 func (p *Peer) open(id wire.Session, m Map, r role) (_ *driver, opened bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// A query for digests fails after ReplyTimeout, plus replyTrips round trips, plus the member's slack. The
-	// timeout is short, because a waiting exchange occupies one of few workers.
+	// A query for digests fails after ReplyTimeout, plus replyTrips round trips, plus the member's Slack. The timeout is
+	// short, because a waiting exchange occupies one of few workers.
 	ReplyTimeout = 3 * time.Second
 	replyTrips   = 20
 	// Rumors in flight get settleTime plus settleTrips round trips to arrive, before digests are compared again.
@@ -85,7 +85,7 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	if len(fill) > 0 {
 		fillErr = p.fill(ctx, mode)
 	}
-	// A renewal of the evidence needs a session in any case, so further comparisons would only add to its cost.
+	// Refreshing stale evidence of being in sync needs a session anyway, so further digest comparisons would only add cost.
 	renewal := mode == Background && len(fill) == 0 && p.member.Evidence.Stale() && p.allFold(repair)
 	if mode == Background && !missed && !renewal && len(repair) > 0 {
 		var postpone bool
@@ -97,7 +97,7 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 		return err
 	}
 	if mode == Background && len(repair) > 0 && p.member.Evidence.Stale() {
-		// A session is evidence only for its initiator, and ours may have yielded to the member's.
+		// A session proves equality only to its initiator, and the other member's session may have replaced ours.
 		if err := p.syncMaps(ctx, repair); err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	return nil
 }
 
-// allFold reports whether the sessions about all named maps can be folded.
+// allFold reports whether the sessions for all named maps can send condensed bucket digests (see fold.go).
 func (p *Peer) allFold(names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool {
 		m := p.member.Maps.Find(name)
@@ -125,7 +125,8 @@ func (p *Peer) allFold(names []string) bool {
 }
 
 // recompare waits for rumors in flight, and returns the maps that still differ. Under continuous writes, digests differ
-// although nothing is lost, so recompare postpones up to MaxDeferred repairs while the evidence is fresh.
+// although nothing is lost. So recompare postpones up to MaxDeferred repairs in a row, unless the evidence of being in sync
+// is stale.
 func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, err error) {
 	s := p.scheduler
 	traffic := s.cfg.Host.Traffic()
@@ -144,8 +145,8 @@ func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, e
 	return repair, false, nil
 }
 
-// fill fetches the initial entries of unfilled maps. While a fill from another member runs, an Immediate fill waits,
-// and a Background fill does nothing.
+// fill fetches the entries of the maps whose initial sync is not done. While an initial sync from another member runs, fill
+// waits in Immediate mode, and does nothing in Background mode.
 func (p *Peer) fill(ctx context.Context, mode Mode) error {
 	filling := p.scheduler.filling
 	select {
@@ -169,7 +170,8 @@ func (p *Peer) fill(ctx context.Context, mode Mode) error {
 	return p.syncMaps(ctx, fill)
 }
 
-// syncMaps runs a session for each named map that still exists, in order, and records complete sessions as evidence.
+// syncMaps runs a session for each named map that still exists, in order. It records each completed session as evidence that
+// the map is in sync.
 func (p *Peer) syncMaps(ctx context.Context, names []string) error {
 	complete := make(map[Map]int64)
 	var failures []error

@@ -9,8 +9,8 @@ import (
 // nearly all of their cost. A folded session sends one sum for each group of adjacent buckets instead. Both sides
 // treat that sum as the digest of each bucket in the group, and the sums of the parts then find the entries.
 
-// foldedLength returns the number of groups for a store of so many entries. A group that differs then costs 16 sums of
-// parts. From about half a million entries on, each bucket is a group.
+// foldedLength returns how many groups the buckets of a store with size entries are folded into. Each group that differs
+// then costs 16 part sums. From about half a million entries on, each bucket is its own group.
 func foldedLength(size int) int { return min(wire.MinFoldedDigests*crdt.PartsFor(size), crdt.Buckets) }
 
 // fold returns the sums of n equal groups of adjacent bucket digests.
@@ -22,7 +22,7 @@ func fold(digests []uint64, n int) []uint64 {
 	return sums
 }
 
-// unfold gives each bucket the sum of its group.
+// unfold expands the group sums to one digest per bucket: each bucket gets the sum of its group.
 func unfold(sums []uint64) []uint64 {
 	digests := make([]uint64, crdt.Buckets)
 	for b := range digests {

@@ -43,7 +43,8 @@ func TestFoldingSavesBytesAndRoundTrips(t *testing.T) {
 	}
 }
 
-// A chunk that was sized for the initiator's store alone would exceed wire.MaxPrints.
+// A folded session must size its chunks for the larger store. A chunk sized for the initiator's small store would exceed
+// wire.MaxPrints.
 func TestFoldedSessionWithMuchLargerStore(t *testing.T) {
 	need.Long(t)
 	cost(t, true, func(a, b *side) {

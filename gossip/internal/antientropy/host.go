@@ -21,7 +21,7 @@ type Host interface {
 	SetReady()
 	// Peers returns a snapshot of the living members.
 	Peers() []*Peer
-	// Partners returns the members among which a round chooses its random member.
+	// Partners returns the candidates for the periodic exchange with a random member.
 	Partners() []*Peer
 	// FillSources returns one member for each map that still waits for its initial entries.
 	FillSources() []*Peer
@@ -50,7 +50,7 @@ type Link interface {
 	SendStream(frame []byte) error
 	// NewTransfer opens the channel for the entries of a session. It calls progress for each acknowledged frame.
 	NewTransfer(ctx context.Context, id wire.Session, m Map, progress func()) Transfer
-	// Backlogged reports whether more messages from the member wait to be handled.
+	// Backlogged reports whether further messages from the member are queued locally.
 	Backlogged() bool
 	// Diagnose starts a check of the path, after an exchange has failed.
 	Diagnose()
@@ -69,7 +69,8 @@ type Transfer interface {
 type Digests interface {
 	// Query returns a report to send, and the function that compares the member's reply.
 	Query(ctx context.Context) (ours wire.State, compare func(reply wire.State) (differ []string, err error))
-	// Compare compares a report that the member sent by itself. reply builds an answer from the compared digests.
+	// Compare compares a report that the member sent on its own initiative. reply builds an answer from the compared
+	// digests.
 	Compare(ctx context.Context, theirs wire.State) (differ []string, reply func() wire.State, err error)
 	// Encode returns the frame of a report, in the form that the member understands.
 	Encode(ours wire.State) []byte
@@ -92,13 +93,14 @@ type Maps interface {
 	Find(name string) Map
 	// Match returns the local map with the name and the layout of the member's map, or nil.
 	Match(theirs wire.Map) Map
-	// Plan splits differing maps into those that still need their initial fill here and the rest, each in the order of
-	// their sessions. In Background mode it omits maps that the other member is filling, and will request itself.
+	// Plan splits the differing maps into those that still need their initial sync here (fill) and the rest (repair), each
+	// in session order. In Background mode it omits the maps whose initial sync the other member will request itself.
 	Plan(differ []string, mode Mode) (fill, repair []string)
-	// CanFill reports whether the member's report offers a map that this member has yet to fill.
+	// CanFill reports whether the member's report offers a map whose initial sync is still pending on this member.
 	CanFill(theirs wire.State) bool
-	// MayFold reports whether the member serves folded sessions, and both have the map filled. A fill is not folded,
-	// because it sends the buckets that are empty on one side without comparing them.
+	// MayFold reports whether a session may send condensed bucket digests (see fold.go): the member supports them, and both
+	// sides have finished the map's initial sync. An initial sync needs the full digests to find the buckets that are empty
+	// on one side, which it sends without comparing them.
 	MayFold(m Map) bool
 	// Abridge removes what the member already knows from a report of a map's progress.
 	Abridge(m Map, ours crdt.Report) crdt.Report
@@ -106,11 +108,11 @@ type Maps interface {
 	Complete(ctx context.Context, m Map, theirs crdt.Report) error
 }
 
-// Evidence is the record from which one member is judged to be in sync.
+// Evidence records the comparisons that show whether one other member is in sync with this member.
 type Evidence interface {
 	// Stale reports whether the evidence needs renewal soon.
 	Stale() bool
-	// Poll queries what the member's maps hold, and waits for the answer.
+	// Poll queries the member for the state of its kernel maps, and waits for the answer.
 	Poll() error
 	// Confirm records complete sessions, each with the Config.Boot time of its start. It must follow a successful Poll.
 	Confirm(began map[Map]int64)

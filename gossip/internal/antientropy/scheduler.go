@@ -23,7 +23,7 @@ const (
 	MaxInbound = 16
 	// queueLength limits the members that wait for a worker.
 	queueLength = 256
-	// eagerInterval is the time between attempts while entries are known to be missing.
+	// eagerInterval is the time between two exchanges while entries are known to be missing.
 	eagerInterval = time.Second
 	// maxAnnounceDelay caps the backoff of announcements to a member that does not reply.
 	maxAnnounceDelay = 10 * time.Second
@@ -53,7 +53,7 @@ type Scheduler struct {
 	cfg      Config
 	due      chan *Peer
 	dueSlow  chan *Peer    // dueSlow is a separate queue, so that overloaded members cannot occupy all workers.
-	filling  chan struct{} // filling holds a token during an initial fill. A second fill would fetch the same entries.
+	filling  chan struct{} // filling holds a token during an initial sync, because a second one would fetch the same entries.
 	deferred atomic.Int32  // deferred counts the consecutive repairs that were postponed for rumors in flight.
 
 	exchanges, failures, sessions atomic.Uint64
@@ -90,7 +90,8 @@ func (s *Scheduler) Start(ctx context.Context) {
 	s.cfg.Launch(func() { s.work(ctx, s.dueSlow) })
 }
 
-// untilRound returns the delay before the next round, with 10 % of jitter. It is short while this member is joining or filling.
+// untilRound returns the delay before the next round, with 10 % of jitter. The delay is short while this member is joining
+// or an initial sync is pending.
 func (s *Scheduler) untilRound() time.Duration {
 	interval := s.cfg.Interval
 	if !s.cfg.Host.Ready() || len(s.cfg.Host.FillSources()) > 0 {
@@ -99,7 +100,8 @@ func (s *Scheduler) untilRound() time.Duration {
 	return s.cfg.Host.Align(interval - interval/10 + random.Duration(s.cfg.Random, interval/5+1))
 }
 
-// round requests exchanges with one random member, with a source for each unfilled map, and with all members that missed rumors.
+// round requests exchanges with one random member, with a source for each map that needs its initial sync, and with all
+// members that missed rumors.
 func (s *Scheduler) round() {
 	if partners := s.cfg.Host.Partners(); len(partners) > 0 {
 		partners[s.cfg.Random.IntN(len(partners))].Request()
@@ -249,7 +251,7 @@ func (p *Peer) RumorsStalled() {
 	}
 }
 
-// RumorsDrained requests the repair of lost rumors before the next round, unless an exchange began within eagerInterval.
+// RumorsDrained requests an exchange at once if rumors were lost, unless an exchange began within eagerInterval.
 func (p *Peer) RumorsDrained() {
 	if p.missed.Load() && time.Since(time.Unix(0, p.lastExchange.Load())) >= eagerInterval {
 		p.Request()

@@ -70,10 +70,11 @@ type session struct {
 	storage storage
 	phase   phase
 
-	digests []uint64    // digests has the local bucket digests from the start. An empty bucket has the digest 0.
-	size    int         // size counts the entries and tombstones at the start, in a folded session those of the larger store.
-	folded  bool        // See fold.go. Before the first step, it allows the initiator to fold.
-	theirs  crdt.Report // theirs is the other side's progress at the start.
+	digests []uint64 // digests has the local bucket digests from the start. An empty bucket has the digest 0.
+	size    int      // size counts the entries and tombstones at the start. A folded session uses the count of the larger store.
+	// folded means condensed digests (see fold.go). Before the first step, it only permits the initiator to use them.
+	folded bool
+	theirs crdt.Report // theirs is the other side's progress at the start.
 
 	whole     []int // whole lists the unsent buckets that are empty on the other side.
 	mixed     []int // mixed lists the differing buckets with entries on both sides that no chunk has covered yet.
@@ -207,7 +208,8 @@ func (s *session) stepEnd() Ready {
 	return Ready{AwaitMerged: true, Complete: &s.theirs, Messages: []Message{wire.SyncEnd{Session: s.id}}}
 }
 
-// sendBuckets emits the entries of the next few whole buckets, so that no Ready holds the slots of a whole large map.
+// sendBuckets emits all entries of the next few buckets in s.whole. It works in steps, so that no Ready holds the slots of
+// an entire large map.
 func (s *session) sendBuckets() (Ready, error) {
 	rd, n := Ready{More: true}, min(s.bucketsPerRead(), len(s.whole))
 	err := s.read("slots of buckets", func(store *crdt.Store) {
@@ -219,7 +221,7 @@ func (s *session) sendBuckets() (Ready, error) {
 	return rd, err
 }
 
-// snapshot records the store's digests and size, and returns its progress of the same moment.
+// snapshot records the store's digests and size, and returns the store's progress report from the same moment.
 func (s *session) snapshot() (progress crdt.Report, err error) {
 	err = s.read("bucket digests", func(store *crdt.Store) {
 		entries, tombstones := store.Len()

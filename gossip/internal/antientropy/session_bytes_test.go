@@ -12,10 +12,10 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// wiretap records the computed parts of the messages of a session.
+// wiretap records the sums and fingerprints in the messages of a session.
 type wiretap struct{ lines []string }
 
-// note writes down what members compute for a session. The order of entries means nothing.
+// note records the sums and fingerprints in one message. It sorts the fingerprints, because their order is arbitrary.
 func (w *wiretap) note(message wire.SyncMessage) {
 	sorted := func(b []byte, size int) string {
 		var all []string
@@ -39,9 +39,8 @@ func (w *wiretap) note(message wire.SyncMessage) {
 	w.lines = append(w.lines, line)
 }
 
-// TestSessionBytes: what both sides of a session compute is what members of the release 9fb8e93
-// compute, which wrote testdata/session.txt. If it differs, members still converge, but send each
-// other all entries of a bucket for each one that differs.
+// A session computes the same sums and fingerprints as release 9fb8e93, which wrote testdata/session.txt. Otherwise mixed
+// clusters would still converge, but would send a whole bucket for each entry that differs.
 func TestSessionBytes(t *testing.T) {
 	const n = 70_000 // With more than 16 entries in a bucket, buckets have parts.
 	a, b := newSides(t, 0x0123456789abcdef)

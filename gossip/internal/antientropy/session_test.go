@@ -19,7 +19,7 @@ type side struct {
 	store    *crdt.Store
 	session  *session
 	other    *side
-	ready    Ready // ready is what remains to be carried out.
+	ready    Ready // ready has the session's output that act has not carried out yet.
 	inbox    []wire.SyncMessage
 	unmerged []crdt.Entry // unmerged has the entries in flight to the other side.
 	initial  []crdt.Entry
@@ -53,7 +53,7 @@ func (s *side) merge(e crdt.Entry) bool {
 	return changed
 }
 
-// write sets a range of keys. At every fifth time it deletes them instead.
+// write sets the keys in [from, to) with the timestamp wall. If wall is a multiple of 5, it deletes the keys instead.
 func (s *side) write(from, to int, wall int64) {
 	for i := from; i < to; i++ {
 		e := crdt.Entry{Key: make([]byte, 16), Value: make([]byte, 64), Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "node-1"}}
@@ -124,8 +124,8 @@ func converse(a, b *side, dice *rand.Rand, observe func(wire.SyncMessage)) {
 	}
 }
 
-// Each side completes with all that the other side had at the start, even under concurrent writes. Without such
-// writes, the stores end equal, and exactly one entry travels for each key that differed.
+// After a session, each side has all entries that the other side had at the start, even under concurrent writes. Without
+// such writes, the stores end equal, and exactly one entry travels for each key that differed.
 func TestSessionsConverge(t *testing.T) { sessionsConverge(t, false) }
 
 func sessionsConverge(t *testing.T, folded bool) {
@@ -160,7 +160,7 @@ func sessionsConverge(t *testing.T, folded bool) {
 	}
 }
 
-// A message is valid once, and only for its receiver.
+// A session rejects a message that is repeated, or that was meant for the other side.
 func TestMisplacedMessagesFail(t *testing.T) {
 	a, b := newSides(t, 1)
 	a.write(0, 1000, 1)

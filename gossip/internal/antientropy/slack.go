@@ -6,10 +6,10 @@ import (
 )
 
 const (
-	// MaxSlack caps the slack, and thus how long an overloaded member that has died still counts as suspect.
+	// MaxSlack caps a member's extra timeout, and thus how long an overloaded member that has died still counts as suspect.
 	MaxSlack = 2 * time.Minute
-	// A member becomes slow if it already has more than slowSlack, and is late again. The slack alone would mislead,
-	// because a single stall raises it once for each pending query.
+	// A member is classed as slow if its Slack already exceeds slowSlack and it replies late again. The Slack alone would
+	// mislead, because a single stall raises it once for each pending query.
 	slowSlack = 2 * ReplyTimeout
 )
 
@@ -28,7 +28,8 @@ func (s *Slack) Get() time.Duration { return time.Duration(s.ns.Load()) }
 // Slow reports whether the member is persistently late, so that its exchanges use the worker for slow members.
 func (s *Slack) Slow() bool { return s.slow.Load() }
 
-// Raise records that the member replied or returned after this member had stopped waiting.
+// Raise more than doubles the extra timeout. Call it when the member replies or returns after this member has stopped
+// waiting.
 func (s *Slack) Raise() { s.set(2*s.Get() + ReplyTimeout) }
 
 // observe sets the extra timeout to twice the duration of the latest reply. The timeout falls by at most half at a time, because load fluctuates.
