@@ -14,8 +14,8 @@ type Edge struct {
 	Overdue bool
 }
 
-// Chains finds the newest chain of edges from self to each reachable member, and returns the times of these chains by
-// member. A chain is as old as its oldest edge. Chains sorts edges in place.
+// Chains finds, for each member that self can reach, the chain of edges whose oldest edge is newest. It returns the time of
+// that oldest edge, by member. Chains sorts edges in place.
 func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(b.At, a.At) })
 	reached := map[uint64]int64{self: math.MaxInt64}
@@ -41,8 +41,8 @@ func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	return reached
 }
 
-// Severed returns the members that self can reach only through overdue edges. An edge counts as overdue
-// if either of its members says so, because a member that hangs never corrects its own edges.
+// Severed returns the members that self can reach only through overdue edges. An edge counts as overdue if either of its
+// members reports it so, because a hung member never updates its own edges.
 func Severed(self uint64, edges []Edge) map[uint64]bool {
 	overdue := make(map[[2]uint64]bool)
 	for _, e := range edges {

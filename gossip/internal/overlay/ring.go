@@ -23,7 +23,7 @@ func PositionOf(node string) (p Position) {
 	return p
 }
 
-// ID returns the number that stands for one run of a member in summaries. name is the run's name in memberlist.
+// ID returns the number that identifies one instance of a member in summaries. name is the instance's name in memberlist.
 func ID(name string) uint64 { return PositionOf(name)[0] }
 
 // Neighbours returns the predecessor and the successor of self on each ring, without duplicates. The relation is

@@ -35,7 +35,7 @@ type Table struct {
 	bytes    int
 }
 
-// Cursor says up to which Record.Seq this member's table and that of one neighbour have been compared.
+// Cursor records up to which Record.Seq this member's table and one neighbour's table have been compared.
 type Cursor struct{ ours, theirs uint64 }
 
 // Put stores a copy of a summary, unless the table has that version or a later one, or is full.

@@ -26,7 +26,7 @@ const (
 // ErrPingLost means that a ping was sent and not answered in time.
 var ErrPingLost = errors.New("the ping was not answered")
 
-// Network tests paths, and knows what has arrived on this member's port.
+// Network tests the paths to other members, and reports the inbound traffic on this member's port.
 type Network interface {
 	// Ping sends one UDP probe and waits for the reply. An error other than ErrPingLost means that nothing was sent.
 	Ping(name, addr string) error
@@ -47,14 +47,14 @@ type Link interface {
 	SendStream(frame []byte) error
 }
 
-// Member is a snapshot of one run of another member.
+// Member is a snapshot of one instance of another member.
 type Member struct {
-	Name       string // Name identifies the run; Node stays the same across restarts.
+	Name       string // Name identifies the instance; Node stays the same across restarts.
 	Node, Addr string
 	Alive      bool
 	Expected   bool  // The member should be reachable: it is alive, or dead and expected back.
-	Distant    bool  // Other members check the member. Rounds include it only while its path is suspect.
-	Stopped    bool  // The member left in order, and may restart.
+	Distant    bool  // The member is not a neighbour, so rounds check it only while its path is suspect.
+	Stopped    bool  // The member shut down cleanly, and may restart.
 	LastFrame  int64 // LastFrame is the Config.Boot time of the member's latest message.
 	Link       Link  // Link is nil unless the member is alive and understands reports.
 }
@@ -104,7 +104,7 @@ type pathState struct {
 
 func (p *pathState) broken() bool { return p.packets.active() || p.streams.active() }
 
-// suspect reports whether either end takes the path for broken. self is this member's node ID.
+// suspect reports whether either end considers the path broken. self is this member's node ID.
 func (p *pathState) suspect(self string) bool {
 	return p.broken() || p.notified || p.reportAbout(self) != nil
 }
@@ -207,7 +207,8 @@ func find(members []Member, name string) (Member, bool) {
 // healthy paths have separate quotas, so that no class starves another.
 func (c *Checker) dueLocked(members []Member) (due []Member) {
 	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
-	if slices.ContainsFunc(members, func(m Member) bool { return m.Distant }) { // Few members are left to check.
+	// In a large cluster, this member checks only its few neighbours.
+	if slices.ContainsFunc(members, func(m Member) bool { return m.Distant }) {
 		healthy = 1
 	}
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
@@ -239,7 +240,8 @@ func (c *Checker) startLocked(m Member, members []Member) {
 	}
 }
 
-// admit waits for the budget. Each repeated ping pays again, because on an overloaded host most pings are late.
+// admit waits until the rate limit allows a check. Each repeated ping waits again, because on an overloaded host most pings
+// are late.
 func (c *Checker) admit() bool { return c.cfg.Admit == nil || c.cfg.Admit(c.ctx) }
 
 // check tests UDP and TCP to a member at the same time, and records the results in p.
@@ -257,7 +259,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	case <-c.ctx.Done():
 		return
 	}
-	// An outage begins after the pings, so that frames which were already in flight do not count as arriving during it.
+	// The outage is dated after the pings, so that frames which were already in flight do not count as arriving during the
+	// outage.
 	now := outage{time.Now(), c.cfg.Boot()}
 	if tcp.Streams == transport.Pass && !packets {
 		packets, conclusive = c.recheckPackets(m)
@@ -267,7 +270,7 @@ func (c *Checker) check(p *pathState, m Member) {
 	p.busy = false
 	if conclusive {
 		p.packets.update(packets, now)
-		// The host of a mute agent has acknowledged all bytes, so the path itself works.
+		// With Mute, the remote kernel has acknowledged all bytes and only the agent is silent, so the path works.
 		p.streams.update(tcp.Streams == transport.Pass || tcp.Streams == transport.Mute, now)
 		p.checked, p.tcp = true, tcp
 	}

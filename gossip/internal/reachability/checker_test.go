@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
-// A round checks few paths, even if nearly all are suspect, and each path gets its turn.
+// A round checks only a few paths, even if nearly all paths are suspect, and every path is checked eventually.
 func TestDuePaths(t *testing.T) {
 	const members, healthy = 60, 10
 	c := New(t.Context(), Config{Node: "self"})

@@ -54,8 +54,8 @@ func (c *Checker) receivesPackets(m Member, p *pathState) bool {
 	return !p.packets.active() || c.cfg.Network.Path(m.Addr).Packet.After(p.packets.since)
 }
 
-// reportLifetime returns how long a report stays valid if its sender checks so many members: until the sender has had
-// two chances to repeat the report.
+// reportLifetime returns how long a path report stays valid, given the number of members that its sender checks. The
+// lifetime gives the sender two chances to repeat the report.
 func (c *Checker) reportLifetime(members int) time.Duration {
 	return 2 * c.cfg.Round * time.Duration((members+checksPerRound-1)/checksPerRound)
 }

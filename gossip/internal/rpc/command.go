@@ -15,7 +15,8 @@ const maxTickets = 4 * maxConcurrent
 
 var errReplayed = errors.New("the command came too late or twice, and did not run: repeat it")
 
-// tickets holds the unused tickets of one member. Safe for concurrent use; the zero value is ready to use.
+// tickets holds the single-use command nonces that were issued to one member and are still unused. Safe for concurrent use;
+// the zero value is ready to use.
 type tickets struct {
 	mu     sync.Mutex
 	unused []ticket // The oldest ticket comes first.
@@ -26,7 +27,7 @@ type ticket struct {
 	issued int64 // issued is a time of Config.Boot.
 }
 
-// issue makes a new nonce a ticket, and returns it.
+// issue records a new nonce as a valid ticket, and returns the nonce.
 func (t *tickets) issue(nonce uint64, now int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -34,7 +35,7 @@ func (t *tickets) issue(nonce uint64, now int64) uint64 {
 	return nonce
 }
 
-// redeem uses a ticket up, and reports whether it was valid.
+// redeem consumes a ticket, and reports whether the ticket was issued and has not expired.
 func (t *tickets) redeem(nonce uint64, now int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

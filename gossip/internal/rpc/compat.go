@@ -9,11 +9,11 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// maxLegacyNonces is how many commands without a ticket a member remembers, of all senders together.
+// maxLegacyNonces limits the remembered nonces of commands that came without a ticket, for all senders together.
 const maxLegacyNonces = 4096
 
-// legacyNonces holds the nonces of the latest commands of released versions. Safe for concurrent use; the
-// zero value is ready to use.
+// legacyNonces holds the nonces of the latest commands from releases without tickets, to detect replays. Safe for concurrent
+// use; the zero value is ready to use.
 type legacyNonces struct {
 	mu   sync.Mutex
 	seen []uint64 // The oldest nonce comes first.

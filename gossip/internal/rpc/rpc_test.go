@@ -133,7 +133,7 @@ func TestFailedCallsAreForgotten(t *testing.T) {
 	})
 }
 
-// TestMemoryOfCommandsIsBounded: the latest tickets and nonces stay.
+// The lists of tickets and nonces are bounded, and keep the latest items.
 func TestMemoryOfCommandsIsBounded(t *testing.T) {
 	var issued tickets
 	var seen legacyNonces

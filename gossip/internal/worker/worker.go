@@ -13,7 +13,7 @@ type Worker struct {
 	Launch func(func()) bool // Launch starts a goroutine.
 	Work   func()
 
-	due atomic.Int32 // due counts the runs that are owed: the current run, and at most one more.
+	due atomic.Int32 // due counts the pending runs of Work: the current run, and at most one more.
 }
 
 // Wake makes sure that a run of Work begins after the call. It does not block.
