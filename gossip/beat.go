@@ -2,10 +2,9 @@ package gossip
 
 import "time"
 
-// An idle host wakes up whenever a timer fires, and hardly more if several fire at once. memberlist's
-// timers fire each swim.ProbeInterval from the beginning of a run on. So all else that a member does again
-// and again waits for these moments, too: the beats.
+// An idle host pays for each wake-up, however many timers fire during it. memberlist's timers fire at every multiple of
+// swim.ProbeInterval after its start. These ticks are called beats, and all other periodic work is aligned with them.
 
-// UntilBeat returns how long to wait for the beat that is nearest to a time d from now. Times shorter than
-// between two beats stay as they are. It does not block.
+// UntilBeat rounds the delay d so that it ends at the nearest tick of memberlist's timers, which saves wake-ups on an idle
+// host. A delay shorter than one tick interval is returned unchanged. UntilBeat does not block.
 func (c *Cluster) UntilBeat(d time.Duration) time.Duration { return c.net.untilBeat(d) }

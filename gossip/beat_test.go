@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestUntilBeat: waits end at the nearest beat, but for short ones.
+// UntilBeat rounds a delay to the nearest tick of memberlist's timers, and leaves delays below one tick unchanged.
 func TestUntilBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Cluster{net: new(endpoint)}
@@ -20,7 +20,7 @@ func TestUntilBeat(t *testing.T) {
 			{time.Second, 700 * time.Millisecond},
 			{1300 * time.Millisecond, 1700 * time.Millisecond},
 			{10 * time.Second, 9700 * time.Millisecond},
-			{math.MaxInt64, math.MaxInt64}, // never
+			{math.MaxInt64, math.MaxInt64}, // An infinite delay must not overflow.
 		} {
 			if got := c.UntilBeat(test.d); got != test.want {
 				t.Errorf("%v instead of %v, want %v", got, test.d, test.want)

@@ -10,19 +10,19 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A call is a join at an address at which any member may answer: a seed may be a virtual address, and the
-// address of a lost member may have passed to another host. memberlist does not say who answered, and has no
-// room for a card. So listEditor adds the cards to the push/pull, and notes the answer.
+// A call is a join attempt at an address where any member may answer: a seed may be a virtual address, and the address of a
+// lost member may have passed to another host. memberlist's Join neither says who answered nor carries extra data. So
+// listEditor adds each side's seed information (wire.Card) to the push/pull, and records who answered.
 
-// call is one join. Only the goroutine that joins uses it.
+// call records one outgoing join attempt. Only the joining goroutine uses it.
 type call struct {
 	addr    netip.AddrPort
-	ourID   string // of this member's cluster, as the callee heard it
-	callee  party  // who answered; of another cluster, if foreign
+	ourID   string // ourID is this member's cluster ID, as it was sent to the callee.
+	callee  party  // callee is the member that answered. If foreign is set, it belongs to another cluster.
 	foreign bool
 }
 
-// cardOf returns the zero Card if frame is none.
+// cardOf decodes the wire.Card in a frame. It returns the zero Card if the frame holds anything else.
 func cardOf(frame []byte) (card wire.Card) {
 	if f, err := wire.Open(frame); err == nil {
 		message, _ := new(wire.Decoder).Decode(f)

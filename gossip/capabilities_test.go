@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// TestCapabilitiesAreAnnounced: members learn each other's sets when they meet. A capability that no boot ID
-// implies is learned too, and a push/pull does not withdraw it.
+// Members learn each other's capabilities when they meet. They also learn a capability that no boot ID implies, and a later
+// push/pull does not withdraw it.
 func TestCapabilitiesAreAnnounced(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		all := []*agent{w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA)), w.start("c", addrC, seeds(addrA))}

@@ -7,22 +7,24 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// Census says which living members have which map. Members count once they have
-// reported their maps.
+// Census counts, for each map, the living members that have it. A member is counted only after it has reported its maps.
 type Census struct {
-	Members  int                 // this one included
-	Should   map[string]int      // by map name: members whose configuration has it
-	Have     map[string]int      // of these, the ones that have a kernel map and take part
-	Expected map[string]int      // members that are to have it
-	Owners   map[string][]string // the node IDs of those that Should counts, sorted
+	Members  int                 // Members counts the living members, including this member.
+	Should   map[string]int      // Should counts, by map name, the members that have the map configured.
+	Have     map[string]int      // Have counts the configured members that have a kernel map and replicate it.
+	Expected map[string]int      // Expected counts the members that ought to have the map, whether configured or not.
+	Owners   map[string][]string // Owners lists the sorted node IDs of the members that Should counts.
 
-	own        *localMaps // of this member
+	own        *localMaps // own has this member's maps.
 	living     []*member
-	configured map[*member]map[string]bool // see configure
-	limits     map[string][]string         // Part.Members of all members together; no entry: all are to have the map
-	holders    map[string]holders
-	without    map[*member][]string // maps that are missing in its configuration, although others have them and they are for it
-	misnamed   map[string]bool      // maps of one member that lacks another one in exchange: their names are probably misspelled
+	configured map[*member]map[string]bool // configured caches the result of configure for each member.
+	// limits is the union of all Part.Members, by map name. A map without an entry is meant for all members.
+	limits  map[string][]string
+	holders map[string]holders
+	// without lists the maps that other members expect a member to have, but that it has not configured.
+	without map[*member][]string
+	// misnamed marks probable typos: maps that only one member has, while that member is missing another map.
+	misnamed map[string]bool
 }
 
 // holders counts the members that take part in a map.
@@ -38,7 +40,7 @@ func (c *Cluster) Census() Census {
 	return c.proofs.censusLocked()
 }
 
-// parts returns what the member says of its part in maps. nil: it does not say.
+// parts returns the member's role and settings for each map, or nil if the member reports none.
 func (n *Census) parts(r *member) map[string]Part {
 	if r.self {
 		return n.own.parts
@@ -60,7 +62,7 @@ func (h holders) with(part Part) holders {
 	return h
 }
 
-// limit returns limits. While members say different things, the map is for all that any of them names.
+// limit computes Census.limits. If members disagree about who should have a map, the result is the union of their lists.
 func (n *Census) limit() map[string][]string {
 	limits, all := make(map[string][]string), make(map[string]bool)
 	for _, r := range n.living {
@@ -75,20 +77,20 @@ func (n *Census) limit() map[string][]string {
 	for name := range all {
 		delete(limits, name)
 	}
-	for name, patterns := range limits { // most members say the same
+	for name, patterns := range limits { // Most members report the same patterns.
 		slices.Sort(patterns)
 		limits[name] = slices.Compact(patterns)
 	}
 	return limits
 }
 
-// isFor reports whether the member is to have a map that some member has.
+// isFor reports whether member r is expected to have the named map, which at least one member has configured.
 func (n *Census) isFor(name string, r *member) bool {
 	if _, has := n.configured[r][name]; has {
 		return true
 	}
 	part := n.parts(r)[name]
-	meant := part.LeftOut && !part.Deaf // else it is left out because the kernel map takes nothing
+	meant := part.LeftOut && !part.Deaf // With Deaf, the omission is involuntary: the kernel map accepts no entries.
 	limit, limited := n.limits[name]
 	return !meant && (!limited || slices.ContainsFunc(limit, func(pattern string) bool {
 		matches, _ := path.Match(pattern, r.Node)
@@ -96,14 +98,13 @@ func (n *Census) isFor(name string, r *member) bool {
 	}))
 }
 
-// isAlone reports whether one of several members has the map, and the configuration does not say that
-// it is for that one only.
+// isAlone reports whether only one of several members has the map, although the configuration does not restrict the map to
+// that member.
 func (n *Census) isAlone(name string) bool {
 	return n.Members > 1 && n.Should[name] == 1 && !slices.Equal(n.limits[name], n.Owners[name])
 }
 
-// unbacked returns why no other member could take over what the member does with a map: "" if
-// one could.
+// unbacked returns why no other member could take over the named map from member r, or "" if a failover is possible.
 func (n *Census) unbacked(name string, r *member) string {
 	if !n.configured[r][name] {
 		return ""
@@ -125,16 +126,16 @@ func (n *Census) unbacked(name string, r *member) string {
 	return ""
 }
 
-// Values of Member.Unbacked.
+// These values of Member.Unbacked say why no failover is possible for a map.
 const (
-	UnbackedStandby = wire.RoleStandby // all are on standby
-	UnbackedActive  = wire.RoleActive  // this member and another one are active, outside a handover
-	UnbackedStale   = "stale"          // this member's programs use another kernel map than the replicated one
-	UnbackedDeaf    = "deaf"           // no other member keeps what this one's host writes
+	UnbackedStandby = wire.RoleStandby // All members are on standby.
+	UnbackedActive  = wire.RoleActive  // This member and another member are both active, outside a handover.
+	UnbackedStale   = "stale"          // This member's programs use another kernel map than the replicated one.
+	UnbackedDeaf    = "deaf"           // No other member applies this host's writes to its kernel map.
 )
 
-// configure returns the maps of a member's configuration. The value is false for
-// those that the member lacks: its host has no kernel map, or one of another layout.
+// configure returns the names of the maps that a member has configured. The value is false if the member's host has no such
+// kernel map, or has one with another layout.
 func (n *Census) configure(r *member) map[string]bool {
 	names := make(map[string]bool)
 	lacking := r.report.lacking

@@ -18,12 +18,12 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// tape records the streams that a member opens, as they are on the network.
+// tape is a transport that records the raw bytes of the streams that a member opens.
 type tape struct {
 	memberlist.NodeAwareTransport
 	mu       sync.Mutex
 	streams  []*tapedStream
-	passOnly int // if positive, streams after so many are recorded, and do not arrive
+	passOnly int // If passOnly is positive, only that many streams are delivered. Later streams are only recorded.
 }
 
 type tapedStream struct {
@@ -55,7 +55,7 @@ func (s *tapedStream) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// record returns the streams that are opened during do.
+// record returns the bytes of the streams that are opened while do runs.
 func (t *tape) record(passOnly int, do func()) (streams [][]byte) {
 	t.mu.Lock()
 	t.streams, t.passOnly = nil, passOnly
@@ -70,7 +70,7 @@ func (t *tape) record(passOnly int, do func()) (streams [][]byte) {
 	return streams
 }
 
-// play sends streams from a host that has no key, and returns the answer to each.
+// play replays recorded streams from a host that has no key, and returns the answer to each stream.
 func (w *world) play(to string, streams ...[]byte) (answers [][]byte) {
 	w.t.Helper()
 	host, err := w.net.Listen("10.0.0.99:7946")
@@ -98,7 +98,7 @@ func withFirstKey(seeds ...string) func(*Config) {
 	return func(c *Config) { c.Keyring, c.Seeds = [][]byte{firstKey}, seeds }
 }
 
-// tapedPair starts a, whose streams are recorded, and b.
+// tapedPair starts the members a and b, and records the streams that a opens.
 func (w *world) tapedPair() (a, b *agent, out *tape) {
 	out = new(tape)
 	a = w.start("a", addrA, func(c *Config) {
@@ -108,7 +108,7 @@ func (w *world) tapedPair() (a, b *agent, out *tape) {
 	})
 	b = w.start("b", addrB, withFirstKey(addrA))
 	within(w.t, time.Minute, "ready", ready(a, b))
-	time.Sleep(5 * time.Second) // the streams of the join have ended
+	time.Sleep(5 * time.Second) // The streams of the join end meanwhile.
 	return a, b, out
 }
 
@@ -151,7 +151,7 @@ func TestCommandsRunOnce(t *testing.T) {
 				within(t, time.Minute, "ready", ready(m))
 				d := w.start("d", addrD, withFirstKey(addrA))
 				within(t, time.Minute, "d joins", func() bool { return stateOf(m, "d") == StateAlive })
-				if name == "at once" { // before the tickets would have expired
+				if name == "at once" { // This replay comes before the tickets would have expired.
 					w.play(m.addr, streams...)
 				}
 				w.kill(d)
@@ -177,7 +177,7 @@ func TestCommandsRunOnce(t *testing.T) {
 	}
 }
 
-// TestWithheldCommandExpires: a command that its sender reported as failed does not run later.
+// A command that the network delays until its sender has reported a failure does not run when it finally arrives.
 func TestWithheldCommandExpires(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b, out := w.tapedPair()
@@ -193,11 +193,11 @@ func TestWithheldCommandExpires(t *testing.T) {
 	})
 }
 
-// releasedMember sends commands as a released version does, and answers every query.
+// releasedMember imitates an earlier release: it sends commands without tickets, and answers every query.
 type releasedMember struct {
 	meta wire.Meta
 	list atomic.Pointer[memberlist.Memberlist]
-	mute atomic.Bool // its run has ended, and only recordings keep it a member
+	mute atomic.Bool // mute imitates a stopped process that only replayed traffic keeps in the cluster.
 
 	mu    sync.Mutex
 	asked []wire.AskKind
@@ -252,7 +252,7 @@ func (r *releasedMember) send(m interface{ Encode(sender string) []byte }) {
 	list := r.list.Load()
 	for _, node := range list.Members() {
 		if node.Name != r.meta.Name() {
-			_ = list.SendReliable(node, m.Encode(r.meta.Name())) // the test sees what follows
+			_ = list.SendReliable(node, m.Encode(r.meta.Name())) // The test checks the effect instead.
 		}
 	}
 	time.Sleep(2 * wire.AskTimeout)
@@ -284,7 +284,7 @@ func TestCommandsOfReleasedMembers(t *testing.T) {
 		}
 		b.RemoveKey(Fingerprint(secondKey))
 		old.mute.Store(true)
-		install.Nonce = 9 // recorded before b started
+		install.Nonce = 9 // b has never seen this nonce, as with a command recorded before b started.
 		if old.send(install); hasSecondKey(b) {
 			t.Error("the command of a run that has ended ran")
 		}

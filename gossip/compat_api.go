@@ -9,12 +9,12 @@ import (
 
 // This file keeps names that release 54675af2 exported. The agent does not use them.
 
-// HandoverFunc answers the AskHandover of the member from. It must return soon after ctx ends.
+// HandoverFunc answers a handover request from the member with the node ID from. It must return soon after ctx ends.
 //
 // Deprecated: Use [Cluster.Handle].
 type HandoverFunc func(ctx context.Context, from string, ask wire.HandoverAsk) (wire.HandoverState, error)
 
-// OnHandover sets who answers AskHandover.
+// OnHandover registers the handler for AskHandover requests.
 //
 // Deprecated: Use [Cluster.Handle].
 func (c *Cluster) OnHandover(answer HandoverFunc) {
@@ -43,12 +43,12 @@ func (c *Cluster) AskHandover(ctx context.Context, node string, ask wire.Handove
 	return wire.DecodeHandoverState(body)
 }
 
-// SurveyFunc answers an AskSurvey. It may take long, and must return soon after ctx ends.
+// SurveyFunc answers a remote audit of this host's kernel maps. It may take long, but must return soon after ctx ends.
 //
 // Deprecated: Use [Cluster.Handle].
 type SurveyFunc func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error)
 
-// OnSurvey sets who answers AskSurvey.
+// OnSurvey registers the handler for AskSurvey requests.
 //
 // Deprecated: Use [Cluster.Handle].
 func (c *Cluster) OnSurvey(answer SurveyFunc) {

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
-// TestSurvey: a survey has no time limit, and ends when nobody waits for it.
+// A remote audit (AskSurvey) has no time limit, and is cancelled when its caller stops waiting.
 func TestSurvey(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b, _ := w.three(nil)
@@ -35,7 +35,7 @@ func TestSurvey(t *testing.T) {
 	})
 }
 
-// TestSurveyOfBusyMember: a member may miss a poll.
+// A remote audit (AskSurvey) succeeds even if the audited member stalls and misses one poll.
 func TestSurveyOfBusyMember(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b, _ := w.three(nil)

@@ -10,10 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// This file makes up for what members of earlier releases do not report about their maps.
+// This file compensates for the map information that members of earlier releases do not report.
 
-// Unheld returns those of some entries that each living member of an earlier release knows, and whose keys are not in
-// its kernel map. It reuses entries and ignores their values. It fails if such a member does not answer.
+// Unheld filters entries in place. It keeps an entry only if every living member of an earlier release has the entry in its
+// store but not in its kernel map. Values are ignored. Unheld fails if such a member does not answer.
 func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
 	m := c.maps.find(mapName)
 	if m == nil {
@@ -57,7 +57,7 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 			if at < 0 || pending {
 				continue
 			}
-			if !absent { // on standby, or if it only sends, the member lacks entries that it has not evicted
+			if !absent { // A standby or send-only member also misses entries that it never evicted.
 				if absent, err = q.lacksElement(ctx, p, m, theirs.Key); err != nil {
 					return nil, err
 				}
@@ -70,7 +70,7 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 	return unheld, nil
 }
 
-// lacksElement has the member look a key up in its kernel map.
+// lacksElement queries a member, and reports whether a key is absent from its kernel map with no write pending.
 func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []byte) (bool, error) {
 	body, err := p.rpc.Call(ctx, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
 	if err != nil {
@@ -80,7 +80,8 @@ func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []
 	return theirs.Kernel.Read && !theirs.Kernel.Present && !theirs.Pending, err
 }
 
-// noteRooms is noteRoster for a member of the first release: its report of the room has to do.
+// noteRooms replaces noteRoster for a member of the first release, which answers no polls. It takes the number of entries
+// that wait for each kernel map from the member's last capacity report.
 func (pr *proofs) noteRooms(p *peer, asked int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -93,8 +94,8 @@ func (pr *proofs) noteRooms(p *peer, asked int64) {
 	}
 }
 
-// isLeftToEarlier reports whether only members of released versions have a map that others leave
-// out on purpose, such as global variables of a program. Nothing is lost with these.
+// isLeftToEarlier reports whether only members of earlier releases replicate a map that newer members exclude on purpose,
+// such as a program's global variables. A failover loses nothing through such a map.
 func (n *Census) isLeftToEarlier(name string) bool {
 	leftOut := false
 	for _, r := range n.living {
@@ -107,7 +108,7 @@ func (n *Census) isLeftToEarlier(name string) bool {
 	return leftOut
 }
 
-// markRefused marks the maps of this member's report that have another layout on the member.
+// markRefused sets Refused on each map in ours that has another layout on member p.
 func (re *reports) markRefused(p *peer, ours []wire.MapState) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -119,7 +120,7 @@ func (re *reports) markRefused(p *peer, ours []wire.MapState) {
 	}
 }
 
-// typeOf returns the type that the member reported of its map, empty if it reported none.
+// typeOf returns the map type that member p reported for the named map, or "" if it reported none.
 func (re *reports) typeOf(p *peer, mapName string) string {
 	re.mu.Lock()
 	defer re.mu.Unlock()

@@ -13,34 +13,34 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// Guests are members of the first release, which speak wire.Protocol2. Such a member takes another
-// one into its cluster only if that says wire.Protocol2 of itself, and of all members that it
-// lists. Members of the next release want the same of wire.Protocol. So no member can tell both
-// the same. This file lets memberlist of this version see one protocol only:
+// A guest is a legacy member: it runs the first release, which speaks wire.Protocol2. A guest admits another member only if
+// that member announces wire.Protocol2 for itself and for every member that it lists. Members of the second release demand
+// the same for wire.Protocol, so no single member list satisfies both. This file translates the lists, so that each
+// memberlist sees only one protocol:
 //
-//   - Membership passes between a guest and this member by push/pull alone. Each list of members is
-//     translated there: the guest hears of other guests and of members of this version, which all
-//     seem to speak its protocol. This member hears of guests.
-//   - Members of this version tell each other of guests in a form that all earlier ones refuse.
-//   - News in packets is not translated, and both sides refuse it. Where it matters, this member
-//     does a push/pull instead (introduce).
+//   - A guest and this member exchange membership only by push/pull, and each list is translated. The guest
+//     receives the other guests and the members of this version, which all appear to speak its protocol.
+//     This member accepts only the guests from a guest's list.
+//   - Members of this version notify each other of guests in a format that all earlier releases refuse.
+//   - Membership updates in UDP packets are not translated, and both sides refuse them. Where an update
+//     matters, this member does a push/pull instead (introduce).
 //
-// Guests and members of the next release do not see each other. What one of them writes reaches
-// the others by way of a member of this version.
+// Guests and members of the second release do not see each other. Their writes reach each other through a member of this
+// version.
 
-// errUntranslated refuses news that a guest sent by packet.
+// errUntranslated rejects a membership update that a member of the first release sent by UDP.
 var errUntranslated = errors.New("heard from a member of an earlier version: asking the member itself")
 
-// hearing says of whom a member may be told.
+// hearing says which members may appear in the member list that is sent to a peer, given the peer's release.
 type hearing uint8
 
 const (
 	hearsAll    hearing = iota
-	hearsEqual          // not of guests: it is of the release after theirs, or not known yet
-	hearsGuests         // it is a guest: also not of the release after its own
+	hearsEqual          // The peer runs the second release or an unknown one, so omit first-release members.
+	hearsGuests         // The peer runs the first release, so omit second-release members.
 )
 
-// hearingOf returns of whom the member of that name may be told.
+// hearingOf returns which members may appear in a member list that is sent to the named member.
 func (ro *roster) hearingOf(name string) hearing {
 	if wire.KnowsGuests(name) {
 		return hearsAll
@@ -53,8 +53,8 @@ func (ro *roster) hearingOf(name string) hearing {
 	return hearsEqual
 }
 
-// translateFor removes the members of which the other side must not be told, and translates the others.
-// It reports whether it changed anything.
+// translateFor prepares an outbound push/pull for an earlier release: it removes the members that the receiver would reject,
+// and rewrites the rest to the receiver's protocol. It reports whether it changed m.
 func translateFor(to hearing, m *swim.PushPull) (changed bool) {
 	if to == hearsAll {
 		return false
@@ -73,16 +73,16 @@ func translateFor(to hearing, m *swim.PushPull) (changed bool) {
 	}
 	for i := range m.Members {
 		l := &m.Members[i]
-		meta, _ := wire.DecodeMeta(l.Meta) // it worked above
+		meta, _ := wire.DecodeMeta(l.Meta) // DeleteFunc above has removed the members that fail to decode.
 		l.Meta = meta.EncodeForGuest()
 		l.SetProtocol(wire.Protocol2)
 	}
-	m.State = nil // it is asked for it by a frame in its form
+	m.State = nil // The receiver cannot decode this state, and gets it later in a frame of its own protocol.
 	return true
 }
 
-// translateFromGuest translates what a guest sent. It returns the members of this version that it lists as
-// alive: they are asked themselves.
+// translateFromGuest rewrites a push/pull from a member of the first release to the current protocol. It removes the members
+// of this version, and returns those listed as alive, so that the caller can contact them directly.
 func translateFromGuest(m *swim.PushPull) (others []swim.Member) {
 	m.Members = slices.DeleteFunc(m.Members, func(l swim.Member) bool {
 		if wire.KnowsGuests(l.Name) && l.Alive() {
@@ -93,7 +93,7 @@ func translateFromGuest(m *swim.PushPull) (others []swim.Member) {
 	})
 	for i := range m.Members {
 		l := &m.Members[i]
-		meta, _ := wire.DecodeMeta(l.Meta) // it worked above
+		meta, _ := wire.DecodeMeta(l.Meta) // DeleteFunc above has removed the members that fail to decode.
 		l.Meta = meta.EncodeAsGuest()
 		l.SetProtocol(wire.Protocol)
 	}
@@ -101,13 +101,13 @@ func translateFromGuest(m *swim.PushPull) (others []swim.Member) {
 }
 
 const (
-	// At maxIntroductions push/pulls by introduce at a time, further ones are left to
-	// memberlist's own.
+	// maxIntroductions limits the concurrent push/pulls that introduce starts. Beyond the limit, memberlist's periodic
+	// push/pulls catch up.
 	maxIntroductions  = 64
 	introductionTries = 5
 )
 
-// introducer runs the push/pulls that guests need instead of packets.
+// introducer runs push/pulls with members of the first release, whose membership updates cannot travel by UDP.
 type introducer struct {
 	*env
 	life   *lifecycle
@@ -115,14 +115,13 @@ type introducer struct {
 	roster *roster
 
 	mu  sync.Mutex
-	due map[string]bool // under way, by member; true: also if it is a member already
+	due map[string]bool // due has the targets of running push/pulls. True forces one even with a known member.
 }
 
-// introduce compares all that this member knows of membership with another one. again: do so also
-// if that one is a member already. It does not block, and may be called with any lock held but
-// the introducer's.
+// introduce starts a push/pull with the named member. It skips a member that is already known, unless again is set. It does
+// not block, and may be called with any lock held except in.mu.
 func (in *introducer) introduce(name string, ip []byte, port uint16, again bool) {
-	if !in.life.running.Load() || name == in.net.me().name { // before it runs, there may be no run yet
+	if !in.life.running.Load() || name == in.net.me().name { // Before Run, net.me may still be nil.
 		return
 	}
 	to := swim.JoinTarget(name, net.JoinHostPort(net.IP(ip).String(), fmt.Sprint(port)))
@@ -148,9 +147,9 @@ func (in *introducer) introduce(name string, ip []byte, port uint16, again bool)
 	})
 }
 
-// next takes what is due for a member. If more is false, nothing is, and the next call of introduce
-// starts afresh. A call with again during a push/pull makes one more due, because its news may have
-// come too late for that one.
+// next takes the pending push/pull request for a target. If more is false, none is pending, and the next call of introduce
+// starts a new goroutine. A forced request during a push/pull causes one more push/pull, because the running one may have
+// missed the latest update.
 func (in *introducer) next(to string, first bool) (again, more bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -175,7 +174,7 @@ func (in *introducer) pushPull(name, to string) {
 	}
 }
 
-// introduceToGuests tells all guests that this member lives.
+// introduceToGuests notifies all members of the first release that this member is alive.
 func (in *introducer) introduceToGuests() {
 	for _, p := range in.roster.peers() {
 		if p.Protocol == wire.Protocol2 {
@@ -184,8 +183,8 @@ func (in *introducer) introduceToGuests() {
 	}
 }
 
-// acceptsAll reports whether a member lives that knows no IDs. It accepts all and passes their entries
-// on, so whoever it tells of is of this cluster.
+// acceptsAll reports whether a living member runs a release without cluster IDs. Such a member admits everyone and forwards
+// their entries, so every member that it lists belongs to this cluster.
 func (m *members) acceptsAll() bool {
 	for _, r := range m.byName {
 		if r.peer != nil && r.cluster.ID == "" {
@@ -195,8 +194,8 @@ func (m *members) acceptsAll() bool {
 	return false
 }
 
-// ExpectsEarlier reports whether a node ID is that of a member of an earlier release that is gone and may return: it is awaited,
-// or has stopped within the last two minutes.
+// ExpectsEarlier reports whether the node ID belongs to a member of an earlier release that is gone and may return: the
+// member is dead and expected back, or has stopped within the last two minutes.
 func (c *Cluster) ExpectsEarlier(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,12 +19,12 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// released is the membership of a member of a released version: it wants that one protocol of
-// itself and of all others that it is told of.
+// released imitates the membership layer of an earlier release, which rejects every member that announces another protocol
+// than its own.
 type released struct {
 	wire.Meta
 	list *memberlist.Memberlist
-	told atomic.Int32 // push/pulls by Join
+	told atomic.Int32 // told counts the push/pulls that are part of a Join.
 }
 
 func (r *released) NodeMeta(int) []byte             { return r.Encode() }
@@ -45,7 +45,7 @@ func (r *released) refuse(nodes ...*memberlist.Node) error {
 		if n.State != memberlist.StateAlive {
 			continue
 		}
-		fields := 0x96 // at most, with a zone
+		fields := 0x96 // This msgpack header is for the longest Meta, which has a zone.
 		if r.Protocol == wire.Protocol2 {
 			fields = 0x95
 		}
@@ -89,8 +89,8 @@ func (r *released) sees() string {
 	return strings.Join(nodes, " ")
 }
 
-// TestReleasedMembers: members of both released versions are in one cluster with this one's, at
-// the same time, whoever joins whom, and they stay there.
+// Members of the first two releases can be in one cluster with members of this version at the same time, whoever joins whom,
+// and they stay in the cluster.
 func TestReleasedMembers(t *testing.T) {
 	need.Long(t)
 	for name, key := range map[string][]byte{"plain": nil, "encrypted": bytes.Repeat([]byte{7}, 32)} {
@@ -111,13 +111,13 @@ func TestReleasedMembers(t *testing.T) {
 				defer func() { _ = first.list.Shutdown() }()
 				second := w.release(wire.Protocol, "second", addrB, key)
 				defer func() { _ = second.list.Shutdown() }()
-				x := w.start("x", addrC, with("", addrA)) // joins the first release
+				x := w.start("x", addrC, with("", addrA)) // x joins the member of the first release.
 				all := func() bool {
 					return first.sees() == "first x y" && second.sees() == "second x y" && w.sees(4)()
 				}
 				within(t, 5*time.Second, "first and x", func() bool { return first.sees() == "first x" && alive(x) == 2 })
 				if key == nil {
-					<-time.After(30 * time.Second) // until all news has been told
+					<-time.After(30 * time.Second) // All membership updates spread meanwhile.
 					liar, err := w.net.Listen("10.0.0.99:7946")
 					if err != nil {
 						t.Fatal(err)
@@ -130,10 +130,10 @@ func TestReleasedMembers(t *testing.T) {
 					within(t, time.Second, "first takes x for dead", func() bool { return first.sees() == "first" })
 					within(t, 3*time.Second, "and hears that it is not", func() bool { return first.sees() == "first x" })
 				}
-				if _, err := second.list.Join([]string{addrC}); err != nil { // is joined by the second one
+				if _, err := second.list.Join([]string{addrC}); err != nil { // The second release joins x.
 					t.Fatal(err)
 				}
-				y := w.start("y", addrD, with("", addrA)) // hears of the others by the first release
+				y := w.start("y", addrD, with("", addrA)) // y learns of the others through the first release.
 				within(t, 30*time.Second, "all", all)
 				for range 3000 {
 					<-time.After(100 * time.Millisecond)
@@ -146,8 +146,7 @@ func TestReleasedMembers(t *testing.T) {
 	}
 }
 
-// TestIntroduceAgain: a member that must hear of this one again does, whatever else was asked for
-// before and after.
+// A forced introduce causes a push/pull, even if unforced calls for the same member come just before and after it.
 func TestIntroduceAgain(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		first := w.release(wire.Protocol2, "first", addrA, nil)
@@ -167,7 +166,7 @@ func TestIntroduceAgain(t *testing.T) {
 	})
 }
 
-// pipe is a stream: what a member sent, and what it gets.
+// pipe is a fake connection. Reads come from in, and writes go to out.
 type pipe struct {
 	net.Conn
 	in, out bytes.Buffer
@@ -176,7 +175,7 @@ type pipe struct {
 func (p *pipe) Read(b []byte) (int, error)  { return p.in.Read(b) }
 func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// listOfGuest is a push/pull of a member of the first release that knows one of this version.
+// listOfGuest returns a push/pull from a member of the first release, which also lists a member of this version.
 func listOfGuest() []byte {
 	guest := wire.Meta{Protocol: wire.Protocol2, Node: "guest", BootID: "0123456789abcdef"}
 	member := wire.Meta{Protocol: wire.Protocol2, Node: "member", BootID: wire.NewBootID(make([]byte, 4), 0)}
@@ -187,8 +186,8 @@ func listOfGuest() []byte {
 	return list.Encode()
 }
 
-// TestListOfStranger: where members encrypt, nothing is read in a list that is not encrypted. It
-// would have this member call whom it names.
+// With encryption on, a plaintext member list is not interpreted. Otherwise a stranger could make this member dial any
+// address.
 func TestListOfStranger(t *testing.T) {
 	keys, err := swim.NewKeyring([][]byte{bytes.Repeat([]byte{1}, 32)})
 	if err != nil {
@@ -207,8 +206,8 @@ func TestListOfStranger(t *testing.T) {
 	}
 }
 
-// TestListOfNothing: a stranger announces as many members as there may be and tells nothing of them,
-// which takes a byte each to send, and more than a hundred to keep.
+// A push/pull with a huge number of empty member records is refused. Each record takes one byte to send, but more than a
+// hundred bytes to store.
 func TestListOfNothing(t *testing.T) {
 	p := new(pipe)
 	list := (&swim.PushPull{}).Encode()
@@ -221,8 +220,7 @@ func TestListOfNothing(t *testing.T) {
 	}
 }
 
-// TestNothingSaid: a member that got no CPU gave up before it said anything. That does not make it one
-// of another cluster.
+// A starved member may close a stream before writing anything. That must not be reported as traffic from another cluster.
 func TestNothingSaid(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
@@ -243,7 +241,7 @@ func TestNothingSaid(t *testing.T) {
 	})
 }
 
-// TestNewsBeforeTheFirstRun: the port is open, and memberlist takes messages, before it has begun.
+// memberlist can deliver membership updates before its instance is stored. The callbacks must handle that.
 func TestNewsBeforeTheFirstRun(t *testing.T) {
 	c := newCluster(DefaultConfig(), nil)
 	d := c.newDelegate(new(run))

@@ -23,8 +23,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// crowd surrounds one real agent with thousands of members on loopback. A Cluster for each of them would need memory
-// by the square of their number. So only the agent's neighbours and successors are Clusters, and all others are extras.
+// crowd surrounds one real agent with thousands of members on loopback. A Cluster for each member would need quadratic
+// memory. So only the agent's neighbours and rumor successors are Clusters, and all other members are stubs (type extra).
 type crowd struct {
 	t            *testing.T
 	maps         []Map
@@ -34,7 +34,7 @@ type crowd struct {
 	predecessors []*extra // predecessors send the agent all changes of the extras.
 }
 
-// extra is a member that answers probes. The crowd makes its summaries, marks and changes.
+// extra is a stub member that only answers probes. The crowd generates its summaries, watermarks and changes.
 type extra struct {
 	wire.Meta
 	conn *net.UDPConn
@@ -77,7 +77,7 @@ func newCrowd(t *testing.T, nodes []string, maps []Map) *crowd {
 	for _, e := range c.extras {
 		c.publish(e.Name())
 	}
-	for _, m := range c.real { // The neighbours of a successor are extras, which relay nothing.
+	for _, m := range c.real { // A successor's neighbours are stubs, which relay nothing.
 		if !slices.Contains(c.neighbours, m) {
 			c.publish(m.net.me().name)
 		}
@@ -113,7 +113,7 @@ func (c *crowd) startExtra(meta wire.Meta, addr netip.AddrPort) *extra {
 	for _, m := range c.real {
 		m.receiver.listPackets <- &memberlist.Packet{Buf: append(label(), aliveMessage(meta, addr.Addr().AsSlice(), extraPort)...), From: conn.LocalAddr()}
 	}
-	if len(c.extras)%100 == 0 { // Extras refute no suspicion, so the real members must not be overloaded.
+	if len(c.extras)%100 == 0 { // Stubs cannot refute a suspicion, so the real members must not be overloaded.
 		c.awaitExtras()
 	}
 	return e
@@ -125,7 +125,7 @@ func (c *crowd) awaitExtras() {
 	}
 }
 
-// announce tells all real members of the agent once it has joined, because extras pass no gossip on.
+// announce notifies all real members that the agent has joined, because the stubs forward no gossip.
 func (c *crowd) announce(node string) {
 	within(c.t, time.Minute, "the agent joins", func() bool { return c.real[0].latestPeer(node) != nil })
 	p := c.real[0].latestPeer(node)
@@ -160,7 +160,7 @@ func (e *extra) answerProbes() {
 	}
 }
 
-// redirectStreams lets a real member answer the push/pulls with extras.
+// redirectStreams proxies all TCP connections for the stubs to a real member, which answers their push/pulls.
 func (c *crowd) redirectStreams() {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{Port: extraPort}) // The test has a network namespace of its own.
 	for err == nil {
@@ -176,7 +176,8 @@ func (c *crowd) redirectStreams() {
 	c.t.Error(err)
 }
 
-// publish gives the agent's neighbours a new summary of the named member. Its digests never match, so only chains prove it.
+// publish gives the agent's neighbours a new summary of the named member. The summary's digests never match, so only a chain
+// of comparisons can show that member to be in sync.
 func (c *crowd) publish(name string) {
 	version := uint64(time.Now().UnixNano())
 	s := wire.Summary{State: wire.State{Ready: true, Order: version, Capabilities: wire.AllCapabilities}, Roster: wire.Roster{Clock: time.Now().UnixNano()}}
@@ -195,7 +196,7 @@ func (c *crowd) publish(name string) {
 	}
 }
 
-// updateMarks advances the marks of all extras at the agent's neighbours, in the steps that a Node uses by default.
+// updateMarks advances the watermarks of all stubs at the agent's neighbours, in the steps that a Node uses by default.
 func (c *crowd) updateMarks() {
 	now, heard := time.Now().UnixNano(), make(map[string]int64)
 	var report crdt.Report
@@ -223,7 +224,8 @@ func (c *crowd) every(interval time.Duration, fn func(round int)) {
 	}()
 }
 
-// live renews summaries and marks, and lets each extra rewrite its own key of the first map once in writeEvery.
+// live keeps the stubs active: it renews their summaries and watermarks, and makes each stub rewrite its own key in the
+// first map once per writeEvery.
 func (c *crowd) live(agent netip.AddrPort, writeEvery time.Duration) {
 	size := time.Duration(len(c.extras))
 	c.every(size/proofFanout*DefaultConfig().SyncInterval/renewalsPerProof/size, func(round int) { c.publish(c.extras[round%len(c.extras)].Name()) })

@@ -90,7 +90,8 @@ func TestAgentAmongFiveThousand(t *testing.T) {
 	}
 }
 
-// startAgent runs the program with new kernel maps, and returns the first of these.
+// startAgent creates a kernel map for each spec, and starts the agent program on them. It returns the process ID and the
+// first map.
 func startAgent(t *testing.T, program, node, seed string, specs []Map) (pid int, first *ebpf.Map) {
 	agent := exec.Command(program, "agent", "--node", node, "--bind", crowdAddr(0, realPort).String(), "--http", crowdHTTP, "--join", seed,
 		"--state-dir", t.TempDir(), "--log-level", "warn")

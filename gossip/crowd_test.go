@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestIdleTrafficOfCrowd: an idle member sends no more packets in a larger cluster.
+// The packet rate of an idle member does not grow with the size of the cluster.
 func TestIdleTrafficOfCrowd(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -17,7 +17,7 @@ func TestIdleTrafficOfCrowd(t *testing.T) {
 				w.start(fmt.Sprintf("m%d", i), fmt.Sprintf("10.0.0.%d:7946", i+1), seeds(addrA))
 			}
 			within(t, time.Minute, "all members", w.sees(members))
-			<-time.After(12 * time.Second) // news has passed
+			<-time.After(12 * time.Second) // The membership updates spread meanwhile.
 			before := w.net.Packets()
 			<-time.After(12 * time.Second)
 			return float64(w.net.Packets()-before) / float64(members)

@@ -20,8 +20,7 @@ type detector struct {
 	roster    *roster
 }
 
-// depart notes that memberlist gave a member up, or that it left. It runs inside
-// memberlist's lock.
+// depart handles memberlist's notice that a member has failed or left. It runs with memberlist's lock held.
 func (de *detector) depart(run *run, name string) {
 	de.mu.Lock()
 	defer de.mu.Unlock()
@@ -37,7 +36,7 @@ func (de *detector) depart(run *run, name string) {
 	}
 }
 
-// giveUpLocked counts a member as dead, or as one that left if it said so.
+// giveUpLocked marks a member as dead, or as left if the member announced its departure.
 func (de *detector) giveUpLocked(r *member) {
 	state := StateDead
 	if r.self || r.peer != nil && r.peer.saidGoodbye() {
@@ -59,11 +58,9 @@ func (de *detector) suspect(name string) {
 	}
 }
 
-// probeSuspect probes a member again until it answers or is gone. memberlist would
-// probe it once a round of all members, and does not report when the member itself
-// refutes the suspicion. A ping must be answered within half a second, which a busy
-// host may never manage. So the member is also asked for its digests, and anything
-// that it sends ends the suspicion.
+// probeSuspect probes a suspect member until the member answers or is gone. memberlist would probe it only once per round
+// over all members, and does not report a refuted suspicion. A busy host may never answer a ping within the half-second
+// limit, so probeSuspect also queries the member's digests. Any message from the member ends the suspicion.
 func (de *detector) probeSuspect(name string) {
 	for {
 		de.mu.Lock()
@@ -77,7 +74,7 @@ func (de *detector) probeSuspect(name string) {
 		if !de.budget.Wait(p.ctx) {
 			return
 		}
-		if direct { // The next summary ends the suspicion of a distant member.
+		if direct { // A member that is not polled directly is cleared by its next relayed summary.
 			p.sync.Probe()
 		}
 		if de.net.lives(name, p.addr) {
@@ -93,8 +90,8 @@ func (de *detector) probeSuspect(name string) {
 	}
 }
 
-// departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
-// returns when memberlist has taken the member back, or the member has departed.
+// departWhenSilent keeps replicating with a slow member that memberlist has declared dead, for as long as the member still
+// sends messages. It returns when memberlist readmits the member, or when the member falls silent or leaves.
 func (de *detector) departWhenSilent(r *member) {
 	for worker.Pause(de.life.ctx, swim.ProbeInterval) {
 		de.mu.Lock()
@@ -107,6 +104,6 @@ func (de *detector) departWhenSilent(r *member) {
 		if over {
 			return
 		}
-		de.suspect(r.name) // memberlist has stopped probing it
+		de.suspect(r.name) // memberlist has stopped probing this member.
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// digester builds this member's reports of digests, compares those of other members, and records what
-// each comparison shows about readiness and being in sync.
+// digester builds the digest reports of this member and compares the reports of other members with the local maps. It
+// records each result as evidence for readiness and for being in sync.
 type digester struct {
 	*env
 	life      *lifecycle
@@ -21,8 +21,8 @@ type digester struct {
 	proofs    *proofs
 }
 
-// unseen adds to differ the names of the common maps that the member did not find equal when it
-// compared them with mine. theirs is its answer.
+// unseen appends to differ the shared maps that the other member did not find equal to the report mine. theirs is that
+// member's reply.
 func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 	for _, t := range theirs.Maps {
 		saw := slices.ContainsFunc(mine.Maps, func(m wire.MapState) bool {
@@ -35,11 +35,12 @@ func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 	return differ
 }
 
-// compareDigests notes and returns the names of the common maps whose digests differ, or
-// whose floors do, because then digests say nothing. It takes over the member's report of
-// its Progress first, which may raise the floor. It returns an error if one of the sides
-// has no digest, or an outline is pending. The member made its digests after asked (Config.Boot); 0: it is unknown when.
-// ours is what it compared with.
+// compareDigests compares a member's report with the local maps, and records the result. differ names the shared maps whose
+// digests differ, or whose tombstone floors differ, which makes digests incomparable. ours has the local states that were
+// compared. The member's Progress is merged first, which may raise the local floor.
+//
+// asked is a Config.Boot time before the member computed its digests, or 0 if unknown. compareDigests fails if either side
+// has no digest, or if a map's field layouts have not been compared yet.
 func (dg *digester) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
 	reported := make(map[*localMap]*wire.MapState, len(theirs.Maps))
 	var common []*localMap
@@ -74,7 +75,7 @@ func (dg *digester) compareDigests(ctx context.Context, p *peer, theirs wire.Sta
 	for _, m := range common {
 		o, read := own[m]
 		if !read {
-			continue // dropped meanwhile
+			continue // The map was dropped meanwhile.
 		}
 		t := reported[m]
 		ours = append(ours, o)
@@ -101,8 +102,8 @@ func mapState(ctx context.Context, stores Stores, m *localMap) (wire.MapState, e
 	return state, err
 }
 
-// state returns this member's report of its maps, and localMaps.changes as of that. It leaves
-// digests out before Run, and where the replica does not answer before ctx ends.
+// state returns this member's report of its maps, and the value of localMaps.changes at that moment. The report omits all
+// digests before Run, and any digest that the replica does not deliver before ctx ends.
 func (dg *digester) state(ctx context.Context) (s wire.State, changes uint64) {
 	s, all, changes := dg.reports.own()
 	if !dg.life.running.Load() {

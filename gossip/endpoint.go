@@ -13,19 +13,19 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// endpoint is this member on the network: its port, its keys and its present run. Open sets it up; from
-// then on it is safe for concurrent use.
+// endpoint holds this member's network resources: the port, the keys and the current memberlist instance. It is safe for
+// concurrent use after Open has set it up.
 type endpoint struct {
 	life *lifecycle
 
-	under     memberlist.Transport // transport, or Config.Transport
-	transport *transport.Transport // nil with Config.Transport
-	keys      *swim.Keyring        // nil without encryption
-	current   atomic.Pointer[run]  // see me
+	under     memberlist.Transport // under is Config.Transport if that is set, else transport.
+	transport *transport.Transport // transport is nil if Config.Transport is set.
+	keys      *swim.Keyring        // keys is nil without encryption.
+	current   atomic.Pointer[run]  // Read current through me.
 	refused   refusedSenders
 }
 
-// me returns the present run. A caller that uses it twice may see two.
+// me returns the current memberlist instance, which may be replaced between two calls.
 func (e *endpoint) me() *run { return e.current.Load() }
 
 // nextPacket waits for a packet. It returns false after Close.
@@ -41,7 +41,7 @@ func (e *endpoint) nextPacket() (memberlist.Packet, bool) {
 	}
 }
 
-// writePacket sends a packet in memberlist's form, with the second seal if the member can open that.
+// writePacket sends a packet in memberlist's format. It adds the outer encryption layer if the receiver supports that layer.
 func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.Time, err error) {
 	if e.keys != nil && wire.KnowsGuests(to.Name) {
 		if packet, err = e.keys.SealPacket(packet); err != nil {
@@ -54,7 +54,7 @@ func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.
 	return e.under.WriteTo(packet, to.Addr)
 }
 
-// lives pings a member, a few times if it does not answer.
+// lives reports whether a member answers one of up to pingTries pings.
 func (e *endpoint) lives(name, addr string) bool {
 	for range pingTries {
 		if e.ping(name, addr) == nil {
@@ -73,7 +73,7 @@ func (e *endpoint) ping(name, addr string) error {
 		return err
 	}
 	run := e.me()
-	if run == nil { // memberlist can tell of members before the first run has begun
+	if run == nil { // memberlist can report members before its first instance is stored.
 		return errors.New("this member does not run yet")
 	}
 	_, err = run.list.Ping(name, net.UDPAddrFromAddrPort(to))
@@ -85,7 +85,7 @@ func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilT
 // lateness returns memberlist's health score: 0 while this host's probes are answered in time, and up to 7.
 func (e *endpoint) lateness() int { return e.me().list.GetHealthScore() }
 
-// whyNoJoin says why nobody could be joined at an address.
+// whyNoJoin checks the TCP path to addr, and explains to the operator why the join there failed with err.
 func (e *endpoint) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams
 	if e.transport != nil {
@@ -95,7 +95,7 @@ func (e *endpoint) whyNoJoin(addr string, err error) string {
 	return joinFault(addr, streams, err)
 }
 
-// pushPull exchanges all that is known of membership with a member, over TCP. It may hang for 20 s.
+// pushPull exchanges the full member list with a member, over TCP. It may block for 20 s.
 func (e *endpoint) pushPull(p *peer) {
 	if _, err := e.me().list.Join([]string{p.addr}); err != nil {
 		p.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// TestProofBegunInDoubt: a session runs while it is in doubt what a kernel map holds. The doubt ends with new entries,
-// before the session is recorded. That session proves nothing, and the next one does.
+// An anti-entropy session starts while entries wait to be written to a kernel map. That backlog clears, and new entries
+// appear, before the session is recorded. Such a session must not count as evidence of being in sync, but the next session
+// must.
 func TestProofBegunInDoubt(t *testing.T) {
 	slow := lan
 	slow.Delay = 30 * time.Millisecond
@@ -31,10 +32,10 @@ func TestProofBegunInDoubt(t *testing.T) {
 				}
 				host.SetMissing("flows", Missing{Waiting: 1})
 				ask()
-				time.Sleep(a.cfg.proofPeriod()) // The proofs from before the doubt expire.
+				time.Sleep(a.cfg.proofPeriod()) // The evidence from before the backlog expires.
 				ask()
 				began := a.cfg.Boot() + int64(slow.Delay/4)
-				time.AfterFunc(slow.Delay/2, func() { // while the next question is on its way
+				time.AfterFunc(slow.Delay/2, func() { // This runs while the next query is in flight.
 					host.fill("flows", 100, 1)
 					host.SetMissing("flows", Missing{})
 				})
@@ -50,7 +51,8 @@ func TestProofBegunInDoubt(t *testing.T) {
 	}
 }
 
-// While a member writes, digests rarely match, so a new proof would take until the next session.
+// A short backlog of kernel writes does not void earlier evidence of being in sync. While a member writes, digests rarely
+// match, so new evidence would have to wait for the next session.
 func TestShortDoubtKeepsProofs(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, seeds()), w.start("b", addrB, seeds(addrA))

@@ -8,27 +8,26 @@ import (
 )
 
 const (
-	// An inbox with maxInbox frames or maxInboxBytes is full, and further frames are
-	// dropped. The credit of a member is smaller, so only one that ignores it, or a flood
-	// of packets, gets here.
+	// An inbox with maxInbox frames or maxInboxBytes is full, and drops further frames. A sender's flow-control window is
+	// smaller, so only a sender that ignores its window, or a flood of packets, reaches these limits.
 	maxInbox      = 4096
 	maxInboxBytes = 24 << 20
-	// At maxWaitingBytes all inboxes together are full, because one host may use many
-	// names. Up to freeInboxBytes of each inbox do not count.
+	// maxWaitingBytes limits all inboxes together, because one host may use many member names. The first freeInboxBytes of
+	// each inbox do not count.
 	maxWaitingBytes = 256 << 20
 	freeInboxBytes  = 64 << 10
-	frameExtra      = 512 // bytes that a waiting frame takes beside its own
+	frameExtra      = 512 // frameExtra is the memory overhead of one queued frame, in bytes.
 )
 
 // inbox holds frames of one member that wait to be handled, in order of arrival. Safe for
 // concurrent use.
 type inbox struct {
-	waiting *atomic.Int64 // bytes past freeInboxBytes, all inboxes
+	waiting *atomic.Int64 // waiting sums, over all inboxes, the bytes beyond freeInboxBytes.
 
 	mu     sync.Mutex
-	limit  int // bytes
+	limit  int // limit is in bytes.
 	frames []wire.Frame
-	bytes  int // with frameExtra each
+	bytes  int // bytes is the size of the queued frames, plus frameExtra for each frame.
 	closed bool
 }
 
@@ -36,7 +35,8 @@ func newInbox(limit int, waiting *atomic.Int64) *inbox {
 	return &inbox{waiting: waiting, limit: limit}
 }
 
-// charge changes how many bytes wait here. over: all inboxes together are full.
+// charge adds bytes, which may be negative, to the size of this inbox. It reports whether the growth takes all inboxes
+// together above maxWaitingBytes.
 func (i *inbox) charge(bytes int) (over bool) {
 	before := max(0, i.bytes-freeInboxBytes)
 	i.bytes += bytes
@@ -44,7 +44,7 @@ func (i *inbox) charge(bytes int) (over bool) {
 	return i.waiting.Add(more) > maxWaitingBytes && more > 0
 }
 
-// discard drops what waits, and all that comes later.
+// discard drops all queued frames, and makes the inbox refuse later frames.
 func (i *inbox) discard() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -52,14 +52,15 @@ func (i *inbox) discard() {
 	i.frames, i.closed = nil, true
 }
 
-// raise lets more bytes wait.
+// raise increases the byte limit of the inbox. It never lowers the limit.
 func (i *inbox) raise(limit int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.limit = max(i.limit, limit)
 }
 
-// put never blocks. It returns false if this inbox is full, or all together are.
+// put queues a frame without blocking. It returns false if this inbox is closed or full, or if the limit for all inboxes is
+// reached.
 func (i *inbox) put(f wire.Frame) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

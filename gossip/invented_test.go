@@ -10,7 +10,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Types of memberlist's messages (net.go).
+// These are memberlist's message types (memberlist's net.go).
 const (
 	mlPing = iota
 	mlIndirectPing
@@ -28,7 +28,7 @@ const (
 	mlErr
 )
 
-// memberMessage is one of memberlist's.
+// memberMessage encodes a memberlist message of the given type.
 func memberMessage(kind byte, body any) []byte {
 	b, err := msgpack.Marshal(body)
 	if err != nil {
@@ -37,7 +37,7 @@ func memberMessage(kind byte, body any) []byte {
 	return append([]byte{kind}, b...)
 }
 
-// alive is memberlist's message that a member lives.
+// aliveMessage encodes memberlist's message that a member is alive.
 func aliveMessage(m wire.Meta, addr []byte, port int) []byte {
 	return memberMessage(mlAlive, map[string]any{"Incarnation": uint32(1), "Node": m.Name(), "Addr": addr, "Port": port,
 		"Meta": m.Encode(), "Vsn": []byte{1, 5, swim.Protocol, wire.Protocol, wire.Protocol, wire.Protocol}})
@@ -53,7 +53,7 @@ func invented(n int) wire.Meta {
 
 func liveHeap() float64 {
 	runtime.GC()
-	runtime.GC() // what pools held
+	runtime.GC() // The second collection frees the contents of each sync.Pool.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc) / (1 << 20)

@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
-// TestJoinFault: who reads why a seed does not work learns which of the possible causes it is.
+// The message for a failed join names the specific cause and its remedy.
 func TestJoinFault(t *testing.T) {
 	const addr = "10.0.0.1:7946"
 	memberlist := func(cause string) error {

@@ -35,7 +35,7 @@ func (d *dialLog) attach(i int, c *Config) {
 	c.Transport, c.Logger = loggedTransport{c.Transport, d, numberedAddr(i)}, slog.New(slog.DiscardHandler)
 }
 
-// take returns the pairs since the last call.
+// take returns and clears the pairs that were recorded since the last call.
 func (d *dialLog) take() map[[2]string]bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -44,7 +44,7 @@ func (d *dialLog) take() map[[2]string]bool {
 	return pairs
 }
 
-// sent returns the packets and streams, and the bytes, that all members have sent.
+// sent returns the totals that all members have sent: the number of packets and streams, and the number of bytes.
 func (w *world) sent() (messages, bytes float64) {
 	for _, m := range w.members {
 		traffic := w.net.Traffic(m.addr)
@@ -53,8 +53,8 @@ func (w *world) sent() (messages, bytes float64) {
 	return messages, bytes
 }
 
-// compareCosts checks that an idle member among many costs at most twice as much as among some, and that few members
-// connect to a member that joins and dies.
+// compareCosts grows a cluster from the size some to the size many. It checks that the traffic of an idle member at most
+// doubles, and that only a few members connect to a member that joins and dies.
 func compareCosts(t *testing.T, some, many int) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const watch = 30 * time.Second

@@ -10,7 +10,8 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// One rack of three loses power. Each survivor writes at once, long before failure detection notices the loss.
+// One of three racks loses power. Each survivor writes at once, long before failure detection notices the loss, and its
+// rumor must still reach all survivors.
 func TestRumorsSurviveRack(t *testing.T) {
 	need.Long(t)
 	const size = 39
@@ -26,7 +27,7 @@ func TestRumorsSurviveRack(t *testing.T) {
 					w.start(fmt.Sprintf("n%02d", i), numberedAddr(i), seeds(numberedAddr(0), numberedAddr(1)))
 				}
 				awaitSync(t, 3*time.Minute, w.members)
-				time.Sleep(largeProofAge / 2) // The summaries say that all members are filled.
+				time.Sleep(largeProofAge / 2) // Meanwhile, summaries report that all members have finished their initial sync.
 				var survivors []*agent
 				for i, m := range w.members {
 					if inRack(i) {

@@ -30,7 +30,7 @@ func (w *world) openNumbered(i int, change func(i int, c *Config)) *agent {
 	return m
 }
 
-// growTo starts 50 members a second, and waits until all are in sync.
+// growTo starts 50 members a second until the cluster has the given size, and waits until all members are in sync.
 func (w *world) growTo(size int, change func(i int, c *Config)) {
 	w.t.Helper()
 	for i := len(w.members); i < size; i++ {
@@ -40,7 +40,7 @@ func (w *world) growTo(size int, change func(i int, c *Config)) {
 	awaitSync(w.t, 3*time.Minute, w.members)
 }
 
-// objection returns why a member does not see so many living members that are all in sync, or "".
+// objection returns "" if m sees exactly size living members and all are in sync. Otherwise it says what is wrong.
 func objection(m *agent, size int) string {
 	if ok, why := m.Filled("flows"); !ok {
 		return m.node + ": " + why
@@ -139,7 +139,8 @@ func TestLargeClusterReportsFaults(t *testing.T) {
 	})
 }
 
-// Each half is a small cluster during the partition, so the size crosses the limit in both directions.
+// A large cluster converges after a partition. Each half counts as a small cluster meanwhile, so the size crosses the
+// threshold in both directions.
 func TestLargeClusterHeals(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -164,7 +165,8 @@ func TestLargeClusterHeals(t *testing.T) {
 	})
 }
 
-// After a restart of all, each member has an entry that no other member has, and no member is a source.
+// After a restart of all members, no member can serve an initial sync, and each has an entry that no other member has. Every
+// member must get all entries before it is ready.
 func TestLargeClusterFillsWithoutSource(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -195,7 +197,8 @@ func TestLargeClusterFillsWithoutSource(t *testing.T) {
 	})
 }
 
-// Four members share a second map, and four others are of a release without summaries.
+// A large cluster stays in sync although only four members share a second map, and four other members run a release without
+// summaries.
 func TestLargeClusterOfUnequalMembers(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -228,7 +231,8 @@ func TestLargeClusterOfUnequalMembers(t *testing.T) {
 	})
 }
 
-// awaitComplete waits until all members have filled a map, to which each has brought one entry.
+// awaitComplete waits until all members have finished the initial sync of a map. It fails if a member finishes without the
+// one entry that each member has contributed.
 func awaitComplete(t *testing.T, mapName string, members []*agent) {
 	t.Helper()
 	t.Log("filled after", within(t, time.Minute, "filled", func() bool {
@@ -285,7 +289,7 @@ func TestLargeClusterFillsDuringRollout(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		for i := range 70 {
 			m := w.openNumbered(i, func(_ int, c *Config) { c.Origin = time.Now().UnixNano() })
-			if i < 2 { // Seeds that start together can both take over an ID, and then wait for a source.
+			if i < 2 { // Seeds that start together can both adopt another cluster ID, and then wait for an initial sync.
 				m.Cluster.mu.Lock()
 				m.maps.unfill()
 				m.Cluster.mu.Unlock()

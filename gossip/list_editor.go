@@ -8,10 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A list has the members that live, and those that went lately.
+// maxListed limits the members in one push/pull, which lists both the living and the recently departed members.
 const maxListed = 2 * (maxMembers + maxMembers)
 
-// listEditor is the swim.Editor of one stream.
+// listEditor is the swim.Editor of one stream. It translates member lists for earlier releases, and adds the wire.Card to a
+// join.
 type listEditor struct {
 	*env
 	net        *endpoint
@@ -20,16 +21,17 @@ type listEditor struct {
 	unifier    *unifier
 	introducer *introducer
 
-	to   hearing // the other side
-	call *call   // nil unless this member calls
-	card []byte  // goes with the push/pull that this member writes
+	to   hearing // to says which members the other side accepts in a list.
+	call *call   // call is nil unless this member is joining through the stream.
+	card []byte  // card is attached to the outbound push/pull.
 }
 
 func (c *Cluster) newListEditor() listEditor {
 	return listEditor{env: c.env, net: c.net, identity: c.identity, resolver: c.resolver, unifier: c.unifier, introducer: c.introducer}
 }
 
-// intercept returns the stream as memberlist is to use it. The stream gets a copy of t, because Inbound changes the editor.
+// intercept wraps conn so that its push/pulls pass through the editor. The stream gets a copy of t, because Inbound changes
+// the editor.
 func (t listEditor) intercept(conn net.Conn, to hearing) net.Conn {
 	t.to = to
 	return &swim.Stream{Conn: conn, Cluster: t.cfg.Cluster, Keys: t.net.keys, MaxMembers: maxListed, Editor: &t}
@@ -57,17 +59,17 @@ func (t *listEditor) Outbound(m *swim.PushPull) (changed bool) {
 	return translateFor(t.to, m) || t.card != nil
 }
 
-// heard takes a push/pull before memberlist does. If another member joins, it returns the card for the
-// answer; nil if that member is of this cluster.
+// heard inspects an inbound push/pull before memberlist reads it. If a member of another cluster is joining, heard returns
+// the encoded wire.Card for the answer, and otherwise nil.
 func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	if !m.Join {
-		return nil // memberlist's own, between members
+		return nil // This is a periodic push/pull within the cluster.
 	}
-	state, _ := wire.Open(m.State) // without one, no member is the sender
+	state, _ := wire.Open(m.State) // Without a valid state, Sender is empty and matches no member.
 	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
-		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
+		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // Its only seed is itself.
 	}
 	switch {
 	case t.call == nil && foreign:

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestJoinWithManyMaps: what a join takes grows with the number of maps, not with its square. Each read
-// waits for a turn of the replica's owner.
+// The number of store reads during a join grows linearly with the number of maps, not quadratically. Each read waits for an
+// iteration of the event loop.
 func TestJoinWithManyMaps(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		reads := func(n int, addr, other string) (each float64) {
@@ -37,15 +37,15 @@ func TestJoinWithManyMaps(t *testing.T) {
 	})
 }
 
-// TestFilledCostsOneMap: a Node asks about each map every second, so an answer must not take longer with more maps.
+// The cost of Filled does not grow with the number of maps, because a Node calls it for each map every second.
 func TestFilledCostsOneMap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // not parallel, because it counts the allocations of the process
+	synctest.Test(t, func(t *testing.T) { // This test is not parallel, because it counts the allocations of the whole process.
 		w := newWorld(t, lan)
 		defer w.end()
 		allocations := func(n int, addr, other string) float64 {
 			a, b := w.start(addr, addr, nil), w.start(other, other, seeds(addr))
 			within(t, time.Minute, "ready", ready(a, b))
-			w.net.Kill(b.addr) // so the new maps stay unfilled
+			w.net.Kill(b.addr) // Without b, the new maps never finish their initial sync.
 			for i := range n {
 				m := Map{Name: fmt.Sprint("map", i), KeyBytes: flows.KeyBytes, ValueBytes: flows.ValueBytes}
 				a.replica.create(m)
@@ -65,7 +65,7 @@ func TestFilledCostsOneMap(t *testing.T) {
 	})
 }
 
-// TestProofOfDroppedMap: a session about a map proves nothing about the next one of that name.
+// A session for a map that was dropped is no evidence for a new map of the same name.
 func TestProofOfDroppedMap(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))

@@ -14,12 +14,13 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
-// thin needs about a second for fillEntries.
+// thin is a slow link, which needs about a second to transfer fillEntries entries.
 var thin = simnet.Link{Delay: time.Millisecond, Rate: 100 << 10}
 
 const fillEntries = 2000
 
-// fillWholly waits until the members are filled, and fails if one says so before it has want entries.
+// fillWholly waits until the members have finished their initial sync. It fails if a member reports that before it has want
+// entries.
 func fillWholly(t *testing.T, limit time.Duration, want int, members ...*agent) {
 	t.Helper()
 	within(t, limit, "all are filled", func() bool {
@@ -35,7 +36,8 @@ func fillWholly(t *testing.T, limit time.Duration, want int, members ...*agent) 
 	})
 }
 
-// Three empty members meet each other before the member with the entries answers.
+// Three empty members meet each other before the member with the entries answers. They must not accept each other as the
+// source of their initial sync.
 func TestNewcomersDoNotFillEachOther(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		addrs := []string{addrA, "10.0.1.1:7946", "10.0.1.2:7946", "10.0.1.3:7946"}
@@ -52,7 +54,8 @@ func TestNewcomersDoNotFillEachOther(t *testing.T) {
 	})
 }
 
-// No member is ready, and each has entries that no other one has.
+// All members start together, each with entries that no other member has. The initial sync must collect the entries of every
+// member.
 func TestStartOfAllFillsFromEveryMember(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		const members, each = 5, fillEntries / 5
@@ -74,10 +77,11 @@ func TestStartOfAllFillsFromEveryMember(t *testing.T) {
 	})
 }
 
-// The only ready member is cut off while two newcomers fill. They have each other, and wait all the same.
+// The only ready member is cut off during the initial sync of two newcomers. The newcomers reach each other, but must wait
+// for that member.
 func TestFillWaitsForLostSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		const manyEntries = 40_000 // more than a session has in flight
+		const manyEntries = 40_000 // This is more than a session has in flight.
 		a := w.start("a", addrA, nil)
 		a.replica.fill(flows.Name, manyEntries, 1)
 		<-time.After(time.Minute)
@@ -101,10 +105,10 @@ func TestFillWaitsForLostSource(t *testing.T) {
 	})
 }
 
-// The only ready member stops in order, and cannot hand all over. The newcomers wait for as long as a restart takes.
+// The only ready member shuts down cleanly before it has sent all entries. The newcomers wait for it for RestartTime.
 func TestFillWaitsForRestartOfSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		const manyEntries = 100_000 // more than a hand-over gets through
+		const manyEntries = 100_000 // This is more than Leave can send in time.
 		a := w.start("a", addrA, nil)
 		a.replica.fill(flows.Name, manyEntries, 1)
 		<-time.After(time.Minute)
@@ -130,7 +134,8 @@ func TestFillWaitsForRestartOfSource(t *testing.T) {
 	})
 }
 
-// A pool was scaled to zero. New hosts start first and are ready, and then the host with the entries returns.
+// A pool was scaled to zero. New hosts start first and become ready. When the host with the entries returns, the new hosts
+// must repeat their initial sync.
 func TestYoungerClusterFillsAgain(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		pool := seeds(addrA, addrB, addrC)
@@ -162,7 +167,8 @@ func TestYoungerClusterFillsAgain(t *testing.T) {
 	})
 }
 
-// A host with older entries joins a cluster whose ID stays. The members wait for those entries.
+// A host with an older store joins a cluster, which keeps its ID. The members are not ready until they have that host's
+// entries.
 func TestOlderStoreIsWaitedFor(t *testing.T) {
 	for name, origin := range map[string]func() int64{
 		"an hour older":      func() int64 { return time.Now().Add(-time.Hour).UnixNano() },
@@ -191,7 +197,7 @@ func TestOlderStoreIsWaitedFor(t *testing.T) {
 	}
 }
 
-// Restarts and new hosts make no other member unready, even one that has only a map that was added later.
+// The arrival of a restarted or new host makes no other member unready, not even a member whose only map was added later.
 func TestKnownAgeLeavesMapsFilled(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		later := flows
@@ -238,7 +244,7 @@ func (f firewalled) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	return f.Transport.DialTimeout(addr, timeout)
 }
 
-// openSince opens a member whose store began at origin, and whose streams do not reach the blocked addresses.
+// openSince opens a member whose store was created at origin, and whose streams do not reach the blocked addresses.
 func (w *world) openSince(origin time.Time, node, addr string, change func(*Config), blocked ...string) *agent {
 	m, err := w.open(node, addr, func(c *Config) {
 		change(c)
@@ -251,7 +257,8 @@ func (w *world) openSince(origin time.Time, node, addr string, change func(*Conf
 	return m
 }
 
-// unfilledFor returns for how much of the next while one of the members is not filled.
+// unfilledFor watches the members for the duration while, and returns for how long at least one of them had an unfinished
+// initial sync.
 func unfilledFor(while time.Duration, members ...*agent) (unfilled time.Duration) {
 	const step = 50 * time.Millisecond
 	for range while / step {
@@ -262,7 +269,7 @@ func unfilledFor(while time.Duration, members ...*agent) (unfilled time.Duration
 	return unfilled
 }
 
-// A new host reaches one member, and not the other one. The first has all that the second has.
+// A new host reaches only one of two members. That member has all entries, so it suffices for the initial sync.
 func TestNewcomerNeedsOneSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.openSince(time.Now(), "a", addrA, seeds()), w.openSince(time.Now(), "b", addrB, seeds(addrA))
@@ -277,8 +284,8 @@ func TestNewcomerNeedsOneSource(t *testing.T) {
 	})
 }
 
-// A host was started before all others, or its clock is behind. A firewall lets it join, and passes no exchange. The
-// members that carry the traffic must not wait for it indefinitely.
+// A host's store looks oldest, because the host started first or its clock is behind. A firewall lets the host join, but
+// blocks anti-entropy. The members that carry the traffic must not wait for that host indefinitely.
 func TestOlderHostBehindFirewall(t *testing.T) {
 	for name, c := range map[string]struct {
 		inbound, restarted bool
@@ -336,7 +343,8 @@ func TestEmptyOlderStoreIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// The only source is cut off while a newcomer fills. An agent that starts then has never met the source, and waits as well.
+// The only source is cut off during a newcomer's initial sync. An agent that starts afterwards has never met the source, and
+// must wait for it too.
 func TestLateAgentWaitsForLostSource(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		start := func(node, addr string, seeds ...string) *agent {
@@ -369,8 +377,8 @@ func TestLateAgentWaitsForLostSource(t *testing.T) {
 	})
 }
 
-// The agents started before their maps were loaded, so their boot IDs are older than all stores. All hosts
-// go down, and one stays so. The others had all that it had.
+// An agent started before its maps were loaded, so its boot ID is older than all stores. All hosts go down, and that agent
+// stays down. The other members had all its entries, so they must not wait for it.
 func TestRestartOfAllDoesNotWaitForEarlyAgent(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		pool, loaded := seeds(addrA, addrB, addrC), time.Now()
@@ -391,7 +399,8 @@ func TestRestartOfAllDoesNotWaitForEarlyAgent(t *testing.T) {
 	})
 }
 
-// The first host restarts with its state, while the others live and have written more. No seed leads it to them.
+// The first host restarts with its state, while another member is alive and has written more. No seed leads to that member,
+// so the host must sync from the address that it remembers.
 func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	for name, own := range map[string][]string{"its own seed": {addrA}, "no seed": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -404,14 +413,14 @@ func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 				a = w.again(a, own...)
 				fillWholly(t, 30*time.Second, fillEntries, a)
 
-				w.kill(a, b) // a host that does not answer is tried once
+				w.kill(a, b) // A remembered host that does not answer is tried only once.
 				fillWholly(t, 15*time.Second, 0, w.again(a, own...))
 			})
 		})
 	}
 }
 
-// The first host was down for longer than it misses a member. That member lives all the same.
+// The first host was down for longer than ForgetAfter. It must still sync from the member that it remembers, which is alive.
 func TestFirstHostFillsAfterLongAbsence(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, patient()), w.start("b", addrB, patient(addrA))
@@ -425,7 +434,8 @@ func TestFirstHostFillsAfterLongAbsence(t *testing.T) {
 	})
 }
 
-// A member of the younger cluster is dead when an older host returns that does not have the map.
+// An older host without the map returns and merges with a younger cluster. The repeated initial sync must not wait for a
+// member that was already dead before the merge.
 func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		pool := patient(addrA, addrB, addrC, addrD)
@@ -435,7 +445,7 @@ func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
 		<-time.After(2 * time.Second)
 		b, c, d := w.start("b", addrB, pool), w.start("c", addrC, pool), w.start("d", addrD, pool)
 		within(t, time.Minute, "filled", filled(flows.Name, b, c, d))
-		for _, m := range []*agent{b, c} { // they hear that d is filled
+		for _, m := range []*agent{b, c} { // b and c learn that d has finished its initial sync.
 			if err := m.Sync(t.Context()); err != nil {
 				t.Fatal(err)
 			}

@@ -17,7 +17,8 @@ func outlined(text string, seeds ...string) func(*Config) {
 	return func(c *Config) { c.Maps[0].Outline, c.Seeds = text, seeds }
 }
 
-// Both members write while they meet, so that rumors arrive before the first report.
+// Two members exchange entries only if their field layouts match. Both write while they meet, so that rumors arrive before
+// the first report of the layout.
 func TestOutlinesAtFirstContact(t *testing.T) {
 	for name, text := range map[string]string{"equal": denyFirst, "renamed": dropFirst, "unknown": "", "moved": portFirst} {
 		t.Run(name, func(t *testing.T) {
@@ -34,7 +35,7 @@ func TestOutlinesAtFirstContact(t *testing.T) {
 				if name == "moved" {
 					entries, layouts = writes, 2
 				}
-				for range 100 { // Push/pulls, which carry no outline, change nothing.
+				for range 100 { // Push/pulls, which carry no field layout, must change nothing.
 					<-time.After(time.Second)
 					for _, m := range w.members {
 						if m.len("flows") != entries || len(m.Layouts("flows")) != layouts {

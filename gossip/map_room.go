@@ -7,26 +7,26 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// RestartTime is how long a member that stopped in order is expected back.
+// RestartTime is how long a member is expected back after a clean shutdown.
 const RestartTime = time.Minute
 
-// Capacities describes the other members that have a map.
+// Capacities describes the sizes of one map on the other members.
 type Capacities struct {
-	Living, Awaited Capacity // Awaited: they died and still count, or stopped within RestartTime
-	Dead            bool     // one of Awaited died
-	Nodes           []string // the IDs of Living and Awaited, sorted
-	Before          int      // living members of this release or a later one whose node IDs sort before this member's
+	Living, Awaited Capacity // Awaited covers the members that are dead and not removed, or that stopped within RestartTime.
+	Dead            bool     // At least one member in Awaited is dead.
+	Nodes           []string // Nodes lists the sorted node IDs of the members in Living and Awaited.
+	Before          int      // Before counts the living members with wire.CapDrops whose node IDs sort before this member's.
 }
 
-// Capacity describes some members that have a map.
+// Capacity describes the sizes of one map on a group of members.
 type Capacity struct {
 	Members int
-	Largest int  // max_entries
-	Unknown bool // one has not reported its max_entries
-	Earlier bool // one is of a release that takes the drop of an entry for a delete
+	Largest int  // Largest is the highest max_entries in the group.
+	Unknown bool // At least one member has not reported its max_entries.
+	Earlier bool // At least one member runs a release that mistakes a dropped LRU entry for a delete.
 }
 
-// Capacities returns what the other members have reported of a map.
+// Capacities returns the sizes that the other members have reported for the named map.
 func (c *Cluster) Capacities(mapName string) (all Capacities) {
 	m, now := c.maps.find(mapName), c.cfg.Now()
 	if m == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A member that is gone counts for as long as it is awaited: it is missed, listed, named in rosters, and
-// dialled. awaits is the one rule for that:
+// A member that is gone stays relevant for as long as it is awaited, that is, expected back. Until then it is reported as
+// missing, named in rosters, and redialled. members.awaits implements the rule:
 //
 //	state  removed  what happened                                      awaited
 //	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
@@ -19,16 +19,18 @@ import (
 //	left   no       it stopped in order                                no
 //	left   yes      it left for good, or Remove was called             no
 //
-// One exception: a member that is alone misses the one that went last, unless that one is in the last row.
+// One exception: a member that is alone still reports the last departed member as missing, unless that member matches the
+// last row.
 //
-// A member that no longer counts is forgotten, but for a wire.PastMember. No roster names it. If another
-// member's roster still does, the next roster for that member contradicts it (roster.go). So a verdict
-// reaches all that need it, and costs nothing afterwards.
+// A member that is not awaited is forgotten, except for a small wire.PastMember record, and no roster names it. If another
+// member's roster still does, the next roster for that member corrects it (roster.go). So the decision reaches all members
+// that need it, and costs nothing afterwards.
 //
-// Only members that left stop holding tombstones back (Taking). A dead member that a name dropped may be
-// rebooting, and would bring back what it wrote last if the deletes of that were forgotten.
+// Only a member that left stops delaying the removal of tombstones (Cluster.Taking). A dead member that was dropped from DNS
+// may be rebooting, and would resurrect its last writes if their tombstones were gone.
 
-// showLeft is how long a member that left is still listed and dialled, so that whoever stopped it sees the outcome.
+// showLeft is how long a member that left is still listed and redialled, so that the operator who stopped it sees the
+// outcome.
 const showLeft = 20 * time.Second
 
 // awaits reports whether a member is dead and expected back.
@@ -46,7 +48,8 @@ func (m *members) awaited() (gone []Gone, sum uint64) {
 	return gone, sum
 }
 
-// missed returns the members that are gone and still count, by node ID.
+// missed returns, by node ID, the departed members that are reported as missing: those expected back, and the result of
+// lastPartner.
 func (m *members) missed() map[string]*member {
 	missed := m.latestGone()
 	last := m.lastPartner(missed)
@@ -54,8 +57,8 @@ func (m *members) missed() map[string]*member {
 	return missed
 }
 
-// lastPartner returns the member that left this one without redundancy; nil if this one is not alone, or is
-// meant to be. gone is members.latestGone.
+// lastPartner returns the member whose departure left this member alone. It returns nil if this member has a peer, or if the
+// last departure was meant to be permanent. gone is the result of members.latestGone.
 func (m *members) lastPartner(gone map[string]*member) (last *member) {
 	for _, r := range m.byName {
 		switch {
@@ -72,7 +75,7 @@ func (m *members) lastPartner(gone map[string]*member) (last *member) {
 	return last
 }
 
-// shown returns the members that are gone and listed, by node ID: those that are missed, and those that just left.
+// shown returns, by node ID, the departed members that the status lists: the missing members, and those that have just left.
 func (m *members) shown() map[string]*member {
 	shown, now := m.missed(), m.cfg.Now()
 	for node, r := range m.latestGone() {
@@ -83,8 +86,8 @@ func (m *members) shown() map[string]*member {
 	return shown
 }
 
-// forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above goneLimit it
-// drops those that went first; a member that is missed stays before one that is not.
+// forgetGone drops the record of each departed member that is not reported as missing, after the reapTime for which roomFor
+// needs the record. Above goneLimit it also drops the oldest records, and those of missing members last.
 func (m *members) forgetGone() {
 	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
 	var gone []*member
@@ -111,7 +114,7 @@ func (m *members) forgetGone() {
 	}
 }
 
-// Knew reports whether a node ID is that of a member, of one that is gone, or of one of the last 1024 that were forgotten.
+// Knew reports whether the node ID belongs to a living member, a departed member, or one of the last 1024 forgotten members.
 func (c *Cluster) Knew(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +122,8 @@ func (c *Cluster) Knew(node string) bool {
 	return past || c.members.living()[node] || c.members.latestGone()[node] != nil
 }
 
-// Dismissed reports whether a node ID is that of a member that is gone and not awaited. It is false for an unknown ID.
+// Dismissed reports whether the node ID belongs to a member that is gone and not expected back. It is false for an unknown
+// ID.
 func (c *Cluster) Dismissed(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -137,7 +141,8 @@ func pastOf(g Gone) wire.PastMember {
 	return wire.PastMember{ID: wire.PastID(g.Node), Start: g.Start, Since: g.Since.Unix(), Left: g.State == StateLeft, Removed: g.Removed}
 }
 
-// add keeps the later run of each member, and of one run all that ended the wait for it.
+// add records forgotten members. It keeps only the latest instance of each member, and merges the Left and Removed flags of
+// records about the same instance.
 func (p *pastMembers) add(members ...wire.PastMember) {
 	if *p == nil {
 		*p = make(pastMembers)
@@ -160,14 +165,14 @@ func (p *pastMembers) add(members ...wire.PastMember) {
 	}
 }
 
-// list returns the members, those first that went last.
+// list returns the forgotten members, most recently departed first.
 func (past pastMembers) list() wire.Past {
 	return slices.SortedFunc(maps.Values(past), func(a, b wire.PastMember) int {
 		return cmp.Or(cmp.Compare(b.Since, a.Since), cmp.Compare(a.ID, b.ID))
 	})
 }
 
-// amend returns g with what is known of that run of the member, or of a later one.
+// amend adds to g that the member has left or was removed, if that is recorded for the same instance or a later one.
 func (past pastMembers) amend(g Gone) Gone {
 	if m, is := past[wire.PastID(g.Node)]; is && m.Start >= g.Start {
 		if g.Removed = g.Removed || m.Removed; m.Left {

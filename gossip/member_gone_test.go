@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// TestReleasedRosterRevivesNone: a released version names every member that ever went, and misses a dead one until it is told
-// otherwise. Only a member that is still awaited, or a later run, counts here because of that.
+// The roster of an earlier release names every member that ever departed, and expects a dead member back until it is
+// corrected. Such a roster must not revive a forgotten member here, unless it names a later instance or a member that is
+// still expected back.
 func TestReleasedRosterRevivesNone(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
@@ -36,8 +37,8 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 		<-time.After(2 * reapTime)
 		disputed, listed := hear(
 			gone("dropped", 1, StateDead, time.Hour, false),
-			gone("stopped", 1, StateDead, time.Hour, false), // an earlier run
-			gone("again", 2, StateDead, time.Minute, false), // a later one
+			gone("stopped", 1, StateDead, time.Hour, false), // This is an earlier instance.
+			gone("again", 2, StateDead, time.Minute, false), // This is a later instance.
 			gone("awaited", 1, StateDead, time.Hour, false),
 			gone("expired", 1, StateDead, a.cfg.ForgetAfter+time.Second, false),
 			gone("left", 1, StateLeft, time.Second, false),
@@ -54,7 +55,8 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 	})
 }
 
-// TestReleasedHearsOnlyOfLeaving: release 7e80a18 cannot remove a member that it was told is dead and not expected back.
+// Release 7e80a18 is notified only of members that left. It could not remove a member that was reported as dead and not
+// expected back.
 func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 	disputed := []Gone{{State: StateDead, Removed: true}, {State: StateLeft}}
 	for bootID, want := range map[string]int{"m0123456789abcde": 1, wire.NewBootID(make([]byte, 4), 0): 2} {
@@ -65,7 +67,8 @@ func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 	}
 }
 
-// TestExpectsEarlier: a member of an earlier release is expected back while it is awaited, and for a short time after a stop.
+// ExpectsEarlier is true for a dead member of an earlier release that is expected back, and for a short time after such a
+// member has stopped.
 func TestExpectsEarlier(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
@@ -76,7 +79,7 @@ func TestExpectsEarlier(t *testing.T) {
 		a.Cluster.mu.Lock()
 		a.roster.learnGoneLocked([]Gone{gone("dead", earlier, StateDead, false), gone("stopped", earlier, StateDead, false),
 			gone("removed", earlier, StateLeft, true), gone("current", wire.NewBootID(make([]byte, 4), 0), StateDead, false)})
-		a.roster.learnGoneLocked([]Gone{gone("stopped", earlier, StateLeft, false)}) // only a known member gets a record of that
+		a.roster.learnGoneLocked([]Gone{gone("stopped", earlier, StateLeft, false)}) // Only a known member is recorded as left.
 		a.Cluster.mu.Unlock()
 		for _, stopped := range []bool{true, false} {
 			for node, want := range map[string]bool{"dead": true, "stopped": stopped, "removed": false, "current": false, "unknown": false} {

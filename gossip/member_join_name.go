@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// A seed's name may list all hosts of a large cluster. One join brings all members of a cluster, and costs a push/pull
-// of all of them, so a member does not dial each address of such a long name:
+// A seed's DNS name may resolve to all hosts of a large cluster. One join learns all members, and costs a push/pull of the
+// whole list, so a member does not dial every address of such a "long" name:
 //
-//   - A member that seeks others dials one address at a time, and more at once as attempts fail or hang.
-//   - Afterwards the members share the listed addresses that are no members. Each such address gets about rejoiners
-//     attempts a round, so separate clusters behind one name still find each other.
+//   - A member that still looks for peers dials one address at a time, and more at once as attempts fail or hang.
+//   - Afterwards, the members share the work of dialling the listed addresses that belong to no member. Each such
+//     address gets about rejoiners attempts per round, so separate clusters behind one name still find each other.
 
-// joinPatience is how long an attempt at a long name keeps a seeking member from beginning the next one.
+// joinPatience is how long a pending join at one address of a long DNS answer delays the attempt at the next address.
 const joinPatience = time.Second
 
 // isLong reports whether the seed has more addresses than one round would try.
 func (d *seed) isLong() bool { return len(d.addrs) > triesAtOnce }
 
-// ofLongNames yields the addresses of w.first that are in w.listed, or the others.
+// ofLongNames yields the addresses in w.first that come from a long DNS answer (w.listed). If listed is false, it yields the
+// other addresses.
 func (w wanted) ofLongNames(listed bool) iter.Seq[netip.AddrPort] {
 	return func(yield func(netip.AddrPort) bool) {
 		for addr := range w.first {
@@ -55,8 +56,8 @@ func (j *joiner) quotaLocked(w wanted) int {
 	return 0
 }
 
-// seeksLocked reports whether this member depends on its own attempts: it has no peer, or no peer can fill one of its maps.
-// Such a map is filled only after this member has tried each address of its seeds.
+// seeksLocked reports whether this member depends on its own join attempts: it has no peer, or no peer can serve the initial
+// sync of one of its maps. Such a map becomes ready only after this member has tried every address of its seeds.
 func (j *joiner) seeksLocked() bool {
 	if len(j.members.peers()) == 0 {
 		return true

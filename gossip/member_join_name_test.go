@@ -15,12 +15,13 @@ func numberedAddrs(n int) (addrs []string) {
 	return addrs
 }
 
-// startListed starts member i, whose only seed is a name of the service.
+// startListed starts member i, whose only seed is a DNS name that the fake service resolves.
 func (w *world) startListed(name *service, i int) *agent {
 	return w.start(fmt.Sprint("n", i), numberedAddr(i), name.as("all.example"))
 }
 
-// As with a headless Service, the name lists each host a moment before its agent starts.
+// During a rollout behind one DNS name, each host needs only a few join attempts. As with a headless Kubernetes Service, the
+// name lists each host a moment before its agent starts.
 func TestRolloutBehindOneName(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -60,7 +61,8 @@ func TestClustersBehindLongNameMeet(t *testing.T) {
 	})
 }
 
-// After a power failure, two hosts of many come back first. Either of the silent hosts might have had entries.
+// After a power failure, two of many hosts come back first. Any silent host might have entries, so the two must try every
+// address of the DNS name before they are ready.
 func TestFirstHostsTryAllOfLongName(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := new(service)

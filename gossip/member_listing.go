@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// A dead member has departed if a seed's name listed it and no longer does. That holds only for a name that
-// lists all hosts, and some name servers answer with a sample. So the last answer that listed the dead member must
-// have listed all long-standing members, too. A member is long-standing if an earlier answer listed it, if it had run for
-// listingLag, or if it started no later than one round of lookups after the dead member.
+// A dead member is not expected back if a seed's DNS name once listed its address and has since dropped it. That is valid
+// only for a name that lists all hosts, and some name servers answer with a sample. So the last answer that listed the dead
+// member must also have listed all long-standing members. A member is long-standing if an earlier answer listed it, if it
+// had run for listingLag, or if it started no later than one round of lookups after the dead member.
 //
-// Members that are gone and unlisted by now do not count, because a pool that shrinks drops its hosts one by one.
+// Members that are both gone and unlisted by now are ignored, because a shrinking pool drops its hosts one by one.
 
-// listingLag is how long a name may take to list a new host: a common TTL.
+// listingLag is how long DNS may take to list a new host. The value is a common TTL.
 const listingLag = 5 * time.Minute
 
-// listing is one answer for a seed's name. It never changes.
+// listing is one DNS answer for a seed's name. It is immutable.
 type listing struct {
 	seed  string
 	at    time.Time
-	addrs map[string]bool // nil: an earlier run saved the listing, and had found it complete
+	addrs map[string]bool // addrs is nil if an earlier process saved the listing after finding it complete.
 }
 
 func newListing(seed string, addrs []netip.AddrPort, at time.Time) *listing {
@@ -31,12 +31,13 @@ func newListing(seed string, addrs []netip.AddrPort, at time.Time) *listing {
 	return l
 }
 
-// listings compares the members with the latest answers of all names. It is valid while the guard is held.
+// listings indexes the latest DNS answers of all seeds, to compare them with the members. It is valid only while the
+// membership lock is held.
 type listings struct {
 	members  *members
-	byAddr   map[string]*listing // the longest answer with that address
-	resolved map[string]bool     // by seed
-	omitted  map[*listing]int64  // caches oldestOmitted, because most members share one listing
+	byAddr   map[string]*listing // byAddr has the longest answer that contains each address.
+	resolved map[string]bool     // resolved marks the seeds that have an answer.
+	omitted  map[*listing]int64  // omitted caches oldestOmitted, because most members share one listing.
 }
 
 func (ro *roster) listingsLocked() listings {
@@ -55,7 +56,8 @@ func (ro *roster) listingsLocked() listings {
 	return ls
 }
 
-// authority returns the seed whose name can prove the member's departure; empty if there is none.
+// authority returns the seed whose DNS name listed r along with all long-standing members, so that dropping r proves its
+// departure. It returns "" if there is no such seed.
 func (ls listings) authority(r *member) string {
 	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start+int64(retryMax) {
 		return ""
@@ -63,8 +65,8 @@ func (ls listings) authority(r *member) string {
 	return r.listing.seed
 }
 
-// oldestOmitted returns the earliest start of the members that an answer omitted. A member that is long-standing
-// regardless of who died counts as infinitely old.
+// oldestOmitted returns the earliest start time of the members that a DNS answer omitted. A member counts as infinitely old
+// if an earlier answer listed it, or if it had run for listingLag.
 func (ls listings) oldestOmitted(l *listing) int64 {
 	if start, cached := ls.omitted[l]; cached {
 		return start
@@ -83,14 +85,15 @@ func (ls listings) oldestOmitted(l *listing) int64 {
 	return start
 }
 
-// followNamesLocked notes which answer lists each member, and removes the dead members that have departed. A name
-// that has not resolved in this run proves nothing.
+// followNamesLocked records which DNS answer lists each member, and marks dead members as removed once DNS has dropped them.
+// A name that has not resolved since this process started proves nothing.
 func (ro *roster) followNamesLocked() {
 	ls := ro.listingsLocked()
 	if len(ls.byAddr) == 0 {
 		return
 	}
-	taken := make(map[string]bool) // a name that lists one of these means the living member
+	// taken marks the addresses of living members. DNS entries for these addresses say nothing about a dead member.
+	taken := make(map[string]bool)
 	for _, r := range ro.members.byName {
 		taken[r.addr] = taken[r.addr] || !r.gone()
 	}

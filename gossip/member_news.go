@@ -11,16 +11,15 @@ import (
 )
 
 const (
-	// memberlist sends each piece of news swim.RetransmitLimit times. This member pings
-	// newsPings others each newsPause until that has happened.
+	// memberlist sends each membership update swim.RetransmitLimit times. To speed that up, this member pings newsPings
+	// members every newsPause until the limit is reached.
 	newsPings = 3
 	newsPause = 100 * time.Millisecond
-	// A large cluster has updates much of the time, and collects more of them in one ping.
+	// largeNewsPause replaces newsPause in a large cluster, where updates are frequent and one ping can carry several.
 	largeNewsPause = time.Second
 
-	// A member that met another one compares all that it knows of membership with
-	// newsRounds others: the first within newsFirst, the next ones newsMin to newsMax
-	// apart. In a larger cluster about newsMembers members do so.
+	// After meeting a new member, this member does a push/pull with newsRounds members: the first within newsFirst, and the
+	// others newsMin to newsMax apart. In a larger cluster, only about newsMembers members do so.
 	newsRounds  = 3
 	newsFirst   = 200 * time.Millisecond
 	newsMin     = 500 * time.Millisecond
@@ -37,9 +36,8 @@ type broadcaster struct {
 	roster  *roster
 }
 
-// tellNews has news of membership travel at once. memberlist looks for some every 5 seconds only:
-// looking as often as news should travel was most of what an idle host woke up for. But
-// each ping carries news, too.
+// tellNews sends extra pings while membership updates are pending, because each ping carries updates. memberlist's own
+// gossip timer fires only every 5 seconds, since a fast timer would cause most wake-ups of an idle host.
 func (b *broadcaster) tellNews() {
 	unanswered := make(chan struct{}, 2*newsPings)
 	for left := 0; ; left -= b.pingSome(unanswered) {
@@ -64,19 +62,21 @@ func (b *broadcaster) tellNews() {
 	}
 }
 
-// pingSuccessor sends a new update to the next member on the ring of names, before answers to pings use up its
-// retransmits. Random pings alone miss a member with about one update in a hundred. It returns the retransmit limit.
+// pingSuccessor sends a new membership update to the next member in node ID order, before answers to pings use up the
+// update's retransmits. With random pings alone, about one update in a hundred misses a member. pingSuccessor returns the
+// retransmit limit.
 func (b *broadcaster) pingSuccessor(unanswered chan struct{}) int {
 	self, peers := b.cfg.Node, b.roster.peers()
-	if len(peers) > newsPings { // else pingSome reaches all
+	if len(peers) > newsPings { // With fewer peers, pingSome reaches them all.
 		b.ping(slices.MinFunc(peers, func(p, q *peer) int {
-			return cmp.Or(cmp.Compare(self, p.Node)-cmp.Compare(self, q.Node), cmp.Compare(p.Node, q.Node)) // names after self come first
+			// IDs after self sort first.
+			return cmp.Or(cmp.Compare(self, p.Node)-cmp.Compare(self, q.Node), cmp.Compare(p.Node, q.Node))
 		}), unanswered)
 	}
 	return swim.RetransmitLimit(len(peers) + 1)
 }
 
-// pingSome pings newsPings random members, and returns how many: 1 at least.
+// pingSome pings up to newsPings random members. It returns the number of pings, but at least 1.
 func (b *broadcaster) pingSome(unanswered chan struct{}) int {
 	peers := b.roster.peers()
 	b.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
@@ -87,22 +87,21 @@ func (b *broadcaster) pingSome(unanswered chan struct{}) int {
 	return max(1, len(peers))
 }
 
-// ping waits only while unanswered is full, so that members that are too busy to answer get fewer pings.
+// ping pings a member in the background. It blocks while the semaphore unanswered is full, so that members that are too busy
+// to answer get fewer pings.
 func (b *broadcaster) ping(p *peer, unanswered chan struct{}) {
 	select {
 	case unanswered <- struct{}{}:
 		b.life.launch(func() {
-			_ = b.net.ping(p.name, p.addr) // memberlist goes on trying without it
+			_ = b.net.ping(p.name, p.addr) // If the ping fails, memberlist's own gossip still spreads the update.
 			<-unanswered
 		})
 	case <-b.life.ctx.Done():
 	}
 }
 
-// compareNews makes sure that news of membership reaches all. memberlist sends each piece
-// of news a few times to random members and now and then misses one, which would learn
-// it only by a push/pull tens of seconds later. So a member that met another one soon
-// does a few more of these.
+// compareNews runs a few extra push/pulls after this member has met a new member. memberlist sends each membership update to
+// a few random members and sometimes misses one, which would otherwise wait tens of seconds for the next periodic push/pull.
 func (b *broadcaster) compareNews() {
 	for b.life.await(b.members.arrivals) {
 		wait := random.Duration(b.random, newsFirst)
@@ -114,11 +113,11 @@ func (b *broadcaster) compareNews() {
 			wait = newsMin + random.Duration(b.random, newsMax-newsMin)
 			peers := slices.DeleteFunc(b.roster.peers(), func(p *peer) bool { return asked[p.addr] || p.rumors.Stalled() })
 			if len(peers) == 0 || len(peers)+len(asked) < 2 || b.random.IntN(len(peers)) >= newsMembers {
-				continue // the news came from the only other one, or enough others ask
+				continue // The update came from the only peer, or enough other members do a push/pull.
 			}
 			p := peers[b.random.IntN(len(peers))]
 			if !b.roster.isDirect(p) {
-				continue // relay.repairMembership finds missed updates
+				continue // In a large cluster, relay.repairMembership finds missed updates.
 			}
 			asked[p.addr] = true
 			b.life.launch(func() { b.net.pushPull(p) })

@@ -10,27 +10,28 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// members is all that is known of this member and the others. The caller of its methods holds the guard.
+// members holds the state of all known members, including this member. Callers of its methods must hold the membership lock
+// (guard).
 type members struct {
 	*env
 
-	// Each of these holds a token while its event is not handled. They need no lock.
-	changed  chan struct{} // membership changed: look for duplicates
-	updates  chan struct{} // memberlist has updates to pass on
-	arrivals chan struct{} // a member was met: make sure that others hear of it
-	grown    chan struct{} // the cluster has become large
+	// Each of these channels holds a token until its event is handled. They need no lock.
+	changed  chan struct{} // Membership has changed, so node IDs must be checked for duplicates.
+	updates  chan struct{} // memberlist has membership updates to spread.
+	arrivals chan struct{} // A new member has arrived, and the other members must learn of it.
+	grown    chan struct{} // The cluster has become large.
 
-	large atomic.Bool // see neighbours.go; reading it needs no lock
+	large atomic.Bool // large is explained in neighbours.go. Reading it needs no lock.
 
-	self       string             // this member's name in memberlist
-	former     []string           // its latest earlier ones
-	byName     map[string]*member // by name in memberlist: each run of a node ID is a member of its own
-	past       pastMembers        // what remains of those that were forgotten
-	askedPast  bool               // another member has told its past members, see askPast
-	met        time.Time          // when the first other member was met
-	peak       int                // the most members that have lived at once
-	retiring   bool               // see Retire
-	duplicates map[string]string  // by node ID: why it is a duplicate
+	self       string             // self is this member's name in memberlist.
+	former     []string           // former lists this member's most recent earlier names.
+	byName     map[string]*member // byName is keyed by the name in memberlist, so each instance of a node ID has its own record.
+	past       pastMembers        // past keeps small records of the forgotten members.
+	askedPast  bool               // Another member has sent its forgotten members; see askPast.
+	met        time.Time          // met is when the first other member was met.
+	peak       int                // peak is the highest number of members that were alive at once.
+	retiring   bool               // See Cluster.Retire.
+	duplicates map[string]string  // duplicates says, by node ID, why the ID counts as used twice.
 }
 
 // living returns the node IDs that have a living member.
@@ -44,7 +45,7 @@ func (m *members) living() map[string]bool {
 	return living
 }
 
-// exceeds reports whether more than so many members live.
+// exceeds reports whether more than limit members are alive.
 func (m *members) exceeds(limit int) bool {
 	for _, r := range m.byName {
 		if !r.gone() {
@@ -56,7 +57,7 @@ func (m *members) exceeds(limit int) bool {
 	return false
 }
 
-// latestGone returns the latest run of each node ID that has no living member.
+// latestGone returns the most recently departed instance of each node ID that has no living member.
 func (m *members) latestGone() map[string]*member {
 	latest := make(map[string]*member)
 	for _, r := range m.byName {
@@ -64,7 +65,7 @@ func (m *members) latestGone() map[string]*member {
 			latest[r.Node] = r
 		}
 	}
-	if len(latest) == 0 { // as nearly always, and each answer to another member comes here
+	if len(latest) == 0 { // This common case is a hot path: each answer to another member calls latestGone.
 		return latest
 	}
 	for _, r := range m.byName {
@@ -89,7 +90,7 @@ func (m *members) peersWhere(match func(*member) bool) []*peer {
 	return peers
 }
 
-// of returns the member that p serves, nil if it is gone or has another peer by now.
+// of returns the member record of peer p, or nil if the member is gone or has a newer peer.
 func (m *members) of(p *peer) *member {
 	if r := m.byName[p.name]; r != nil && r.peer == p {
 		return r
@@ -105,11 +106,12 @@ func (m *members) ownAddr() string {
 	return ""
 }
 
-// goneLimit returns how many records of members that are gone are kept. A partition can take nearly all members at once.
+// goneLimit returns how many records of departed members are kept. The limit grows with the cluster, because a partition can
+// cut off nearly all members at once.
 func (m *members) goneLimit() int { return max(maxGone, m.peak) }
 
-// roomFor returns why a member of that name is not taken in; nil if it is. Anyone
-// with the key can make up names without end.
+// roomFor returns an error if admitting the named member would exceed a limit. The limits exist because anyone with the key
+// can invent any number of names.
 func (m *members) roomFor(name string, now time.Time) error {
 	known := m.byName[name]
 	if known != nil && !known.gone() || name == m.self || len(m.byName) < maxGone {
@@ -132,8 +134,8 @@ func (m *members) roomFor(name string, now time.Time) error {
 	return nil
 }
 
-// proofAge returns how long a proof lasts. In a cluster of more than proofFanout
-// members, proofs last for several rounds.
+// proofAge returns how long a successful comparison counts as evidence that a member is in sync. The time grows by one
+// proofPeriod for every proofFanout members.
 func (m *members) proofAge() time.Duration {
 	living := 0
 	for _, r := range m.byName {
@@ -145,14 +147,15 @@ func (m *members) proofAge() time.Duration {
 	return time.Duration(rounds) * m.cfg.proofPeriod()
 }
 
-// announceMaps announces the maps of this member to the direct members. Its next summary reaches the others.
+// announceMaps sends this member's list of maps to the members that it polls directly. The other members learn the list from
+// this member's next summary.
 func (m *members) announceMaps() {
 	for _, p := range m.peersWhere(m.direct) {
 		p.sync.Announce()
 	}
 }
 
-// learnPast takes over past members, but for those that live.
+// learnPast merges another member's list of forgotten members, and ignores those that are alive.
 func (m *members) learnPast(past wire.Past) {
 	m.past.add(past...)
 	for _, r := range m.byName {
@@ -165,8 +168,8 @@ func (m *members) learnPast(past wire.Past) {
 	}
 }
 
-// saved returns what a later run must know of the others, so that it misses those that it does
-// not meet. The living ones count as dead from now on.
+// saved returns the member records to persist, so that after a restart this member reports those that it does not meet again
+// as missing. Living members are saved as dead.
 func (m *members) saved(ls listings) (saved []savedMember) {
 	add := func(r *member, state string, since time.Time) {
 		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, ls.authority(r)})
@@ -183,7 +186,7 @@ func (m *members) saved(ls listings) (saved []savedMember) {
 	return saved
 }
 
-// savedPast returns the members that were forgotten, for a later run.
+// savedPast encodes the forgotten members for the state directory. It returns nil if there are none.
 func (m *members) savedPast() []byte {
 	if len(m.past) == 0 {
 		return nil

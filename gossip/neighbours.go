@@ -13,8 +13,8 @@ import (
 // neighbours and the members of releases without summaries. These members are direct. All others are distant, and known
 // by their summaries (summary.go). In a small cluster, all members are direct.
 
-// founders is the number of members that collect a map's entries from all members when no member of a large cluster has
-// filled the map yet. The other members then fill the map from a founder, or from each other.
+// founders is the number of members that collect a map's entries from all members, when no member of a large cluster has
+// finished the map's initial sync. The other members then sync from a founder, or from each other.
 const founders = 2
 
 // place identifies a member in summaries, and locates it on the rings from which neighbours are chosen.
@@ -43,8 +43,8 @@ func (m *members) preferDirect(match func(*member) bool) []*peer {
 	return m.peersWhere(match)
 }
 
-// expect notes the present or expected number of living members, and marks the cluster as large if that number
-// exceeds rumor.FullMesh.
+// expect records the current or expected number of living members, and marks the cluster as large if that number exceeds
+// rumor.FullMesh.
 func (m *members) expect(living int) {
 	m.peak = max(m.peak, min(living, maxMembers))
 	if living > rumor.FullMesh && relays(m.self) && !m.large.Swap(true) {
@@ -52,8 +52,8 @@ func (m *members) expect(living int) {
 	}
 }
 
-// pollRounds returns the number of rounds over which this member spreads the polls of its neighbours. A larger cluster
-// can poll more slowly, because its evidence stays valid for longer.
+// pollRounds returns the number of rounds over which this member spreads the polls of its neighbours. A larger cluster can
+// poll more slowly, because its evidence of being in sync stays valid for longer.
 func (m *members) pollRounds() int {
 	if m.proofAge() > 5*m.cfg.proofPeriod() {
 		return 2
@@ -61,9 +61,9 @@ func (m *members) pollRounds() int {
 	return 1
 }
 
-// isFounder reports whether this member is a founder of the map. Of the members that may have the map, the founders
-// have the lowest positions on the first ring. Members that have been silent for proofAge do not count, so that the
-// cluster does not wait for a founder that hangs.
+// isFounder reports whether this member must collect the map's entries from all members (see founders). Of the members that
+// may have the map, the founders have the lowest positions on the first ring. Members that have been silent for proofAge do
+// not count, so that the cluster does not wait for a founder that hangs.
 func (m *members) isFounder(ours *localMap) bool {
 	self, silentSince := overlay.PositionOf(m.cfg.Node), m.cfg.Boot()-int64(m.proofAge())
 	return len(m.peersWhere(func(r *member) bool {
@@ -71,7 +71,8 @@ func (m *members) isFounder(ours *localMap) bool {
 	})) < founders
 }
 
-// directPeers returns the living direct members, in no order.
+// directPeers returns the living members that this member polls itself, in no order. In a small cluster, these are all
+// peers.
 func (ro *roster) directPeers() []*peer {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
@@ -92,7 +93,8 @@ func (ro *roster) isDirect(p *peer) bool {
 	return r != nil && ro.members.direct(r)
 }
 
-// topology is a snapshot of this member's surroundings in a large cluster. It is zero in a small cluster.
+// topology is a snapshot of this member's neighbours and polling intervals in a large cluster. It is zero in a small
+// cluster.
 type topology struct {
 	large      bool
 	neighbours []*peer

@@ -11,10 +11,10 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// overload is how a host is short of CPU.
+// overload describes how a simulated host suffers from a shortage of CPU.
 type overload struct {
-	lag   time.Duration // of each call of the replica
-	stall time.Duration // the process handles nothing from the network for so long, between short runs
+	lag   time.Duration // lag delays each call of the replica.
+	stall time.Duration // stall is how long the process ignores the network between its short periods of activity.
 }
 
 // impose keeps a member overloaded until the returned function is called.
@@ -51,22 +51,23 @@ func overloadedWorld(t *testing.T, w *world, o overload) (a, b, slow *agent, end
 	return a, b, slow, end
 }
 
-// A member that stays overloaded gets what it missed, and the others get what only it has.
+// A member that stays overloaded receives the entries that it missed, and the other members receive the entries that only it
+// has.
 func TestOverloadedMemberCatchesUp(t *testing.T) {
 	need.Long(t)
 	for _, o := range []overload{
-		{lag: 1500 * time.Millisecond},                         // its digests always come late
-		{lag: 8 * time.Second},                                 // and reports of others pile up there
-		{lag: 500 * time.Millisecond, stall: 4 * time.Second},  // memberlist gives it up again and again
-		{lag: 500 * time.Millisecond, stall: 8 * time.Second},  // and takes it back late
-		{lag: 1500 * time.Millisecond, stall: 2 * time.Second}, // both
+		{lag: 1500 * time.Millisecond},                         // The member's digests always arrive late.
+		{lag: 8 * time.Second},                                 // The reports of other members also pile up.
+		{lag: 500 * time.Millisecond, stall: 4 * time.Second},  // memberlist repeatedly declares the member dead.
+		{lag: 500 * time.Millisecond, stall: 8 * time.Second},  // memberlist also readmits the member late.
+		{lag: 1500 * time.Millisecond, stall: 2 * time.Second}, // The member both lags and stalls.
 		{lag: 4 * time.Second, stall: 6 * time.Second},
 	} {
 		t.Run(fmt.Sprintf("lag=%v,stall=%v", o.lag, o.stall), func(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
 				a, b, slow, end := overloadedWorld(t, w, o)
 				defer end()
-				a.fill("flows", 10, 1) // their rumors were lost
+				a.fill("flows", 10, 1) // No rumors carry these entries, as if the rumors were lost.
 				slow.fill("flows", 10, 2)
 				t.Log("after", within(t, time.Hour, "all have the entries of both sides", func() bool {
 					return a.len("flows") == 20 && b.len("flows") == 20 && slow.len("flows") == 20
@@ -76,11 +77,11 @@ func TestOverloadedMemberCatchesUp(t *testing.T) {
 	}
 }
 
-// The slack delays the verdict on a slow member that dies, but only by so much. A member that has recovered has
-// no slack left.
+// A slow member's extra timeout delays the detection of its death by at most MaxSlack. A member that has recovered has no
+// extra timeout left.
 func TestOverloadedMemberDies(t *testing.T) {
 	need.Long(t)
-	const prompt = 15 * time.Second // memberlist's own time
+	const prompt = 15 * time.Second // memberlist alone detects a death within this time.
 	for _, test := range []struct{ rest, limit time.Duration }{{0, prompt + antientropy.MaxSlack}, {3 * time.Minute, prompt}} {
 		t.Run(fmt.Sprintf("rest=%v", test.rest), func(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
@@ -97,7 +98,7 @@ func TestOverloadedMemberDies(t *testing.T) {
 	}
 }
 
-// amongOverloaded returns two healthy members of a cluster that has an overloaded member for each worker.
+// amongOverloaded returns two healthy members of a cluster that has one overloaded member for each anti-entropy worker.
 func amongOverloaded(t *testing.T, w *world) (a, b *agent) {
 	a, b = w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
 	for i := range antientropy.Workers {
@@ -124,7 +125,7 @@ func TestOverloadedMembersDelayNobody(t *testing.T) {
 	})
 }
 
-// Changes reach a zone although the slow member that passed them on there has died, and is not given up yet.
+// Changes reach another zone although its slow relay has died and is not declared dead yet.
 func TestOverloadedRelayDies(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, func(c *Config) { c.Zone = "x" })
@@ -146,7 +147,7 @@ func TestOverloadedRelayDies(t *testing.T) {
 	})
 }
 
-// A member that stalled once is not taken for one of the overloaded members, behind which it would wait.
+// A member that stalled once is not classed as slow, so its repair does not queue behind the overloaded members.
 func TestOverloadedMembersDelayNoHealing(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -162,7 +163,8 @@ func TestOverloadedMembersDelayNoHealing(t *testing.T) {
 	})
 }
 
-// All queries of one stall are answered late, and each answer raises the slack. The member is still not slow.
+// A single stall makes several queries time out, and each late answer raises the member's extra timeout. The member must
+// still not be classed as slow.
 func TestOneStallMakesNoSlowMember(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -177,7 +179,7 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 
 		w.net.Stall(b.addr)
 		var queries sync.WaitGroup
-		for range 5 { // at once: memberlist would give b up during a longer stall
+		for range 5 { // The queries run concurrently, because memberlist would declare b dead during a longer stall.
 			queries.Go(func() { _, _, _ = stalled.sync.CompareDigests(t.Context()) })
 		}
 		queries.Wait()
@@ -192,7 +194,8 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 	})
 }
 
-// Overloaded members that were given up come back with their slack. They must not take all workers for that long.
+// Overloaded members that return after being declared dead keep their long timeouts. They must not occupy all anti-entropy
+// workers for that long.
 func TestOverloadedMembersReturnSlow(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {

@@ -22,8 +22,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// The reader of packets merges a single change itself. If that takes long, no probe fails for it, and
-// another goroutine reads on. Afterwards one of the two ends.
+// The goroutine that reads packets merges a single change itself. If the merge blocks, a second goroutine takes over the
+// reading, so no probe fails. After the merge, only one reader remains.
 func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	for phase := time.Duration(0); phase < 2*swim.ProbeInterval; phase += swim.ProbeInterval / 4 {
 		t.Run(phase.String(), func(t *testing.T) { slowMerge(t, phase, false) })
@@ -31,7 +31,7 @@ func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	t.Run("its own probe", func(t *testing.T) { slowMerge(t, 0, true) })
 }
 
-// calling returns how many goroutines wait within a method whose receiver or first argument is that pointer.
+// calling returns how many goroutines are blocked in the named method with pointer as the receiver or first argument.
 func calling(method string, pointer any) int {
 	synctest.Wait()
 	var stacks bytes.Buffer
@@ -42,7 +42,7 @@ func calling(method string, pointer any) int {
 func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, unsynced())
-		<-time.After(swim.ProbeInterval / 3) // so that their probes are apart
+		<-time.After(swim.ProbeInterval / 3) // This keeps the probes of the two members apart.
 		b := w.start("b", addrB, unsynced(addrA))
 		within(t, 3*time.Second, "two members", w.sees(2))
 		within(t, 3*time.Second, "ready", ready(a, b))
@@ -61,7 +61,7 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		}
 
 		<-time.After(2 * swim.ProbeInterval)
-		for i := range 10 { // their acknowledgements are packets
+		for i := range 10 { // The acknowledgements of these changes arrive by UDP.
 			b.put("flows", key(1), value(i))
 			<-time.After(time.Second)
 		}
@@ -79,7 +79,7 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 	})
 }
 
-// The reader of packets leaves a burst to another goroutine, so a probe waits for one merge at most.
+// The goroutine that reads packets hands a burst of merges to another goroutine, so a probe waits for at most one merge.
 func TestProbeOvertakesMerges(t *testing.T) {
 	const merge = 10 * time.Millisecond
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -100,7 +100,7 @@ func TestProbeOvertakesMerges(t *testing.T) {
 	})
 }
 
-// hangingDials is a port whose dials get no answer once hang is set.
+// hangingDials is a transport whose dials time out once hang is set.
 type hangingDials struct {
 	memberlist.Transport
 	hang *atomic.Bool
@@ -114,7 +114,8 @@ func (h hangingDials) DialTimeout(addr string, timeout time.Duration) (net.Conn,
 	return h.Transport.DialTimeout(addr, timeout)
 }
 
-// A merge can send by stream. If that hangs, changes of other members do not wait for it.
+// A merge may have to send its acknowledgement by TCP. If that dial hangs, the changes of other members must not wait for
+// it.
 func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var hang atomic.Bool
@@ -126,7 +127,7 @@ func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 		var batch wire.BatchWriter
 		batch.Reset(a.net.me().name, &flows)
 		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, rumor.FrameBytes)
-		frame := batch.Encode(wire.AllCapabilities, 1, true, 0) // it asks for an acknowledgement by stream
+		frame := batch.Encode(wire.AllCapabilities, 1, true, 0) // The batch requests its acknowledgement by TCP.
 		if _, err := a.net.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
 			t.Fatal(err)
 		}
@@ -143,9 +144,9 @@ func TestCloseAfterFailedMove(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.move(transport.Choice{}) // no address
+	c.move(transport.Choice{}) // The move fails, because there is no address.
 	<-c.life.fatal
-	if err := c.Close(); err != nil { // it waits for the reader of packets
+	if err := c.Close(); err != nil { // Close waits for the goroutine that reads packets.
 		t.Error(err)
 	}
 }

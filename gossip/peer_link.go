@@ -9,13 +9,14 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// peerLink sends frames to one run of another member. It is the Link of each package in internal. Safe for concurrent use.
+// peerLink sends frames to one instance of another member. It implements the Link interfaces of the packages in
+// gossip/internal. Safe for concurrent use.
 type peerLink struct {
 	*env
 	net *endpoint
 
 	wire.Meta
-	name string // name identifies the run in memberlist.
+	name string // name identifies the instance in memberlist.
 	addr string
 	node *memberlist.Node
 
@@ -29,7 +30,7 @@ func (p *peerLink) Capabilities() wire.Capabilities {
 	return wire.ImpliedCapabilities(p.Protocol, p.name) | wire.Capabilities(p.announced.Load())
 }
 
-// SendPacket does not block. The frame may get lost without an error.
+// SendPacket sends a frame by UDP without blocking. The frame may get lost without an error.
 func (p *peerLink) SendPacket(frame []byte) error {
 	if _, err := p.net.writePacket(swim.PacketWith(frame, p.cfg.Cluster, p.net.keys), memberlist.Address{Addr: p.addr, Name: p.name}); err != nil {
 		p.counters.sendErrors.Add(1)
@@ -45,14 +46,13 @@ func (p *peerLink) PacketCapacity() int {
 	packet := 1400
 	if p.net.transport != nil {
 		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
-			packet = min(packet, segment) // the way loses larger ones
+			packet = min(packet, segment) // The path drops larger packets.
 		}
 	}
 	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
 }
 
-// SendStream blocks until the network has taken the frame: up to 10 s for the connection
-// and 10 s for each write.
+// SendStream sends a frame by TCP, and blocks until it is written: up to 10 s for the connection and 10 s for each write.
 func (p *peerLink) SendStream(frame []byte) error {
 	err := p.net.me().list.SendReliable(p.node, frame)
 	if err != nil {

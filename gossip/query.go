@@ -13,20 +13,20 @@ import (
 
 // This file connects package rpc to the members.
 
-// Errors of queries to one member.
+// A query to one member can fail with these errors.
 var (
 	ErrNotAlive       = errors.New("it is not alive")
 	ErrEarlierRelease = rpc.ErrUnknownKind
 )
 
-// Remote is one run of another member. Queries to a Remote fail once that run has ended, even if the member
-// has restarted. Safe for concurrent use.
+// Remote is a handle for querying one instance of another member. Its queries fail once that instance has ended, even if the
+// member has restarted. Safe for concurrent use.
 type Remote struct {
 	peer *peer
 	life *lifecycle
 }
 
-// Remote returns the latest living run of a member, or ErrNotAlive.
+// Remote returns a handle for the latest living instance of a member, or ErrNotAlive.
 func (c *Cluster) Remote(node string) (Remote, error) {
 	if p := c.latestPeer(node); p != nil {
 		return Remote{p, c.life}, nil
@@ -61,7 +61,7 @@ func (c *Cluster) Handle(kind wire.AskKind, handler func(ctx context.Context, fr
 	})
 }
 
-// queries has the handlers and the callers of the queries about maps, keys and members.
+// queries sends and answers the queries about maps, keys and members.
 type queries struct {
 	*env
 	life    *lifecycle
@@ -72,7 +72,7 @@ type queries struct {
 	reports *reports
 	proofs  *proofs
 
-	keyring *keyring // nil without encryption
+	keyring *keyring // keyring is nil without encryption.
 }
 
 func (q *queries) register(s *rpc.Service[*peer]) {
@@ -89,7 +89,8 @@ func (q *queries) register(s *rpc.Service[*peer]) {
 	}
 }
 
-// isLossy is rpc.Config.Lossy. Only polls of what a member holds may get lost, unless they request a stream.
+// isLossy reports whether a query may travel by UDP (rpc.Config.Lossy). Only the periodic polls may, unless they request
+// TCP.
 func isLossy(kind wire.AskKind, body []byte) bool {
 	if kind != wire.AskHoldings && kind != wire.AskRoster && kind != wire.AskSummaries {
 		return false
@@ -98,15 +99,14 @@ func isLossy(kind wire.AskKind, body []byte) bool {
 	return err == nil && !stream
 }
 
-// Answer is what one living member answered to an ask that went to all.
+// Answer is one member's answer to a query that was sent to all living members.
 type Answer[T any] struct {
 	Node  string
 	Value T
-	Err   error // why there is no Value: "no answer within 3 s", or what the member said
+	Err   error // Err says why there is no Value: a timeout, or the error that the member returned.
 }
 
-// askAll asks all other living members at the same time. The answers are sorted by
-// node ID.
+// askAll sends a query to all other living members concurrently. The answers are sorted by node ID.
 func askAll[T any](ctx context.Context, q *queries, kind wire.AskKind, body []byte, decode func([]byte) (T, error)) []Answer[T] {
 	peers := q.roster.peers()
 	slices.SortFunc(peers, func(a, b *peer) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.name, b.name)) })
@@ -126,7 +126,7 @@ func askAll[T any](ctx context.Context, q *queries, kind wire.AskKind, body []by
 	return answers
 }
 
-// latestPeer returns the latest living run of a node ID, or nil.
+// latestPeer returns the latest living instance of a node ID, or nil.
 func (c *Cluster) latestPeer(node string) (p *peer) {
 	for _, q := range c.roster.peers() {
 		if q.Node == node && (p == nil || p.Earlier(q.Meta)) {

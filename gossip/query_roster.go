@@ -15,7 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/random"
 )
 
-// pollState tracks the periodic queries of what one member holds.
+// pollState tracks the periodic queries for the state of one member's maps.
 type pollState struct {
 	last        atomic.Int64 // last is the Config.Boot time of the latest periodic query.
 	legacy      atomic.Bool  // The member's release does not know wire.AskRoster.
@@ -28,12 +28,12 @@ type pollState struct {
 	pullFailed bool // The member may get no packets, so the next query for summaries goes by TCP.
 }
 
-// askHoldings asks the member what its maps hold, and compares that with this member's. If
-// it has been silent, it may get no packets: then question and answer go by stream.
+// askHoldings queries a member for its digests and missing entries, compares the digests with the local ones, and records
+// the result. A member that has been silent may not receive UDP, so its query and answer use TCP.
 func (q *queries) askHoldings(p *peer) error {
 	asked := q.cfg.Boot()
 	theirs, err := q.askRoster(p)
-	if errors.Is(err, rpc.ErrUnknownKind) { // the first release
+	if errors.Is(err, rpc.ErrUnknownKind) { // The member runs the first release.
 		q.proofs.noteRooms(p, asked)
 		return nil
 	}
@@ -65,8 +65,8 @@ func (q *queries) askHoldings(p *peer) error {
 	return nil
 }
 
-// holdings returns what the maps of this member hold. It reads the digests first: what is
-// missing in a kernel map is known once an entry is in its digest.
+// holdings returns the digest of each local map, and the number of entries that its kernel map is missing. The digests are
+// read first, because an entry that is in a digest is already counted if it is missing.
 func (q *queries) holdings(ctx context.Context) (wire.Holdings, error) {
 	digests, err := q.digests(ctx)
 	if err != nil {
@@ -85,7 +85,7 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 	return all, err
 }
 
-// askRoster asks the member for its Roster. A member of a released version answers a part of it, or
+// askRoster queries a member for its wire.Roster. A member of an earlier release returns only the Holdings, or
 // rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	stream := q.proofs.isOverdue(p)
@@ -129,8 +129,8 @@ func (q *queries) replyRoster(ctx context.Context, p *peer, body []byte) ([]byte
 	return s.Encode(p.Capabilities()), nil
 }
 
-// askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
-// returns after all others were replaced would make them miss the members of its time.
+// askPast fetches the list of forgotten members from the first member that has one. Without that list, a member that returns
+// after all others were replaced would make them wait for its long-gone peers.
 func (q *queries) askPast(p *peer) {
 	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.poll.queriedPast.Swap(true) {
 		return
@@ -140,22 +140,21 @@ func (q *queries) askPast(p *peer) {
 		p.poll.queriedPast.Store(false)
 		return
 	}
-	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // else that member may be new itself
+	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // An empty list may only mean that the member is new too.
 		q.roster.takePast(past)
 	}
 }
 
-// RefreshMember asks a member now for what Members shows of it, such as its role. It returns within 3 s. Without an
-// answer, the next regular query brings the same.
+// RefreshMember polls a member at once, to update what Members shows about it, such as its role. It returns within 3 s. If
+// the member does not answer, a later periodic poll brings the update.
 func (c *Cluster) RefreshMember(node string) {
 	if p := c.latestPeer(node); p != nil {
 		_ = c.queries.askHoldings(p)
 	}
 }
 
-// proofLoop asks the other members what their maps hold: up to proofFanout of them in one
-// round, those first that were not asked for the longest time. In a large cluster, it leaves all members
-// with summaries to the relay.
+// proofLoop periodically polls the other members for the state of their maps. Each round polls up to proofFanout members,
+// least recently polled first. In a large cluster, the relay handles the members that publish summaries.
 func (q *queries) proofLoop() {
 	interval := q.cfg.proofPeriod() / asksPerProof
 	for worker.Pause(q.life.ctx, q.net.untilBeat(interval-interval/10+random.Duration(q.random, interval/10))) {
@@ -169,7 +168,8 @@ func (q *queries) proofLoop() {
 	}
 }
 
-// poll queries what the member holds, and requests an exchange if its entries differ. It reports whether the member answered.
+// poll queries the state of a member's maps, and requests an exchange if the evidence of being in sync is stale. It reports
+// whether the member answered.
 func (q *queries) poll(p *peer) bool {
 	if err := q.askHoldings(p); err != nil {
 		q.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)

@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// three starts a, b and c.
+// three starts the members a, b and c, and waits until they are ready.
 func (w *world) three(change func(*Config)) (a, b, c *agent) {
 	w.t.Helper()
 	with := func(seeds ...string) func(*Config) {
@@ -30,7 +30,7 @@ func (w *world) three(change func(*Config)) (a, b, c *agent) {
 	return a, b, c
 }
 
-// TestRemove: who is alive to somebody is not given up there.
+// A member refuses to remove another member that it sees as alive.
 func TestRemove(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, _, c := w.three(nil)
@@ -49,7 +49,7 @@ func TestRemove(t *testing.T) {
 	})
 }
 
-// peerOf is how m sees another member.
+// peerOf returns m's peer for the given node ID, and fails the test if there is none.
 func peerOf(t *testing.T, m *agent, node string) *peer {
 	t.Helper()
 	for _, p := range m.roster.peers() {
@@ -154,7 +154,7 @@ func TestUnknownKindIsAnswered(t *testing.T) {
 	})
 }
 
-// Who is no member gets nothing.
+// A query from a sender that is not a member gets no answer.
 func TestStrangersGetNoAnswer(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		_, b, _ := w.three(nil)
@@ -162,7 +162,7 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 		stranger := "x-0123456789abcdef"
 		b.receiver.deliver(wire.Ask{Nonce: 5, Kind: wire.AskView}.Encode(stranger))
 		<-time.After(2 * strangerWait)
-		b.receiver.deliver(wire.Ask{Nonce: 6, Kind: wire.AskView}.Encode(stranger)) // puts the first away
+		b.receiver.deliver(wire.Ask{Nonce: 6, Kind: wire.AskView}.Encode(stranger)) // This evicts the first query.
 		<-time.After(time.Millisecond)
 		if n := b.Stats(); n.StrangerFrames != 1 || n.StreamFramesOut-before > 20 {
 			t.Errorf("%+v", n)
@@ -170,15 +170,14 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 	})
 }
 
-// A comparison gets all entries of another member once, in bounded chunks, and
-// merges nothing.
+// A Comparison reads each entry of another member once, in chunks of bounded size, and merges nothing.
 func TestComparisonReadsAll(t *testing.T) {
 	need.Long(t)
 	big := Map{Name: "big", Type: "hash", KeyBytes: 8, ValueBytes: 400 << 10}
 	virtual(t, lan, func(t *testing.T, w *world) {
 		quiet := func(c *Config) { c.SyncInterval = time.Hour; c.Maps = []Map{flows, big} }
 		a, b, _ := w.three(quiet)
-		<-time.After(time.Minute) // for the exchanges that joining asked for
+		<-time.After(time.Minute) // The exchanges that the join requested finish meanwhile.
 		b.fill("flows", 5000, 1)
 		bucket := crdt.BucketOf(key(0))
 		in := 0

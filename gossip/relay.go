@@ -22,16 +22,17 @@ const (
 	// halves the number, up to maxHalvings times.
 	repairsPerTick = 8
 	maxHalvings    = 4
-	// Evidence stays valid for proofAge. In that time, a member renews its summary renewalsPerProof times, and
-	// evaluates the chains of comparisons inferencesPerProof times. proofAge grows with the cluster, so the work per
-	// second does not.
+	// Evidence that a member is in sync stays valid for proofAge. In that time, a member renews its summary renewalsPerProof
+	// times, and evaluates the chains of comparisons inferencesPerProof times. proofAge grows with the cluster, so the work
+	// per second does not.
 	renewalsPerProof   = 4
 	inferencesPerProof = 20
-	// distantIdle is how long an unused connection to a distant member stays open.
+	// distantIdle is how long an unused connection to a member that is not a neighbour stays open.
 	distantIdle = 5 * time.Second
 )
 
-// relay does the periodic work of a member of a large cluster. It sleeps while the cluster is small.
+// relay polls this member's neighbours in a large cluster, and exchanges summaries with them. It sleeps while the cluster is
+// small.
 type relay struct {
 	*env
 	life      *lifecycle
@@ -44,13 +45,17 @@ type relay struct {
 	queries   *queries
 	grown     <-chan struct{} // grown signals that the cluster has become large.
 
-	topology        atomic.Pointer[topology]
-	wanted          atomic.Int64 // wanted is the latest argument of Cluster.Outdated that distant members have not met.
-	hurryUntil      atomic.Int64 // hurryUntil is the Config.Boot time until which the answers to a renewal are expected.
-	asked, renewing int64        // These are when this member last asked for a renewal, and began to serve one. Only summarize uses them.
-	published       publication  // Only summarize uses published, inferred and news.
+	topology atomic.Pointer[topology]
+	// wanted is the latest argument of Cluster.Outdated for which the evidence about a distant member was too old.
+	wanted atomic.Int64
+	// hurryUntil is the Config.Boot time until which polls run faster, to collect the answers to a renewal request.
+	hurryUntil atomic.Int64
+	// asked and renewing are when this member last requested a renewal of evidence, and began to serve one. Only summarize
+	// uses them.
+	asked, renewing int64
+	published       publication // Only summarize uses published, inferred and news.
 	inferred        int64
-	news            bool             // A summary that may change a verdict has arrived since the last inference.
+	news            bool             // A summary that may change who counts as in sync has arrived since the last inferAll.
 	recent          []overlay.Record // Only repairMembership uses recent and recentSeq.
 	recentSeq       uint64
 }
@@ -69,8 +74,8 @@ func (re *relay) run() {
 	repairer := worker.Worker{Launch: re.life.launch, Work: re.repairMembership}
 	re.topology.Store(new(topology))
 	for re.life.await(re.grown) {
-		// The budget stays in force for reapTime after the cluster has become small, because a large cluster looks
-		// small to an overloaded member that has lost most other members.
+		// The rate limit on repairs stays in force for reapTime after the cluster has become small, because a large cluster
+		// looks small to an overloaded member that has lost most other members.
 		for n, lastLarge := 0, time.Now(); time.Since(lastLarge) < reapTime; n++ {
 			if !worker.Pause(re.life.ctx, re.net.untilBeat(tick)) {
 				return
@@ -139,8 +144,8 @@ func (re *relay) replySummaries(_ context.Context, _ *peer, body []byte) ([]byte
 	return re.summaries.table.Answer(ask, re.cfg.Boot()).Encode(), nil
 }
 
-// summarize evaluates the summaries of other members, and publishes this member's if that is due. A member whose event
-// loop stalls publishes nothing, so the evidence about it expires everywhere.
+// summarize evaluates the summaries of other members, and publishes this member's summary if one is due. A member whose
+// event loop stalls publishes nothing, so it soon stops counting as in sync everywhere.
 func (re *relay) summarize() {
 	now, t, self := re.cfg.Boot(), re.topology.Load(), overlay.ID(re.net.me().name)
 	held, err := re.queries.holdings(re.life.ctx)
@@ -156,14 +161,16 @@ func (re *relay) summarize() {
 	}
 	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
 	urgent, served := re.summaries.urgentPart(s), re.serveRenewal(now)
-	// Anybody can query the status, so the whole cluster renews at most once in a proof period for this member.
+	// Anybody can query the status, so this member requests a cluster-wide renewal at most once per proofPeriod.
 	if re.wanted.Load() > re.asked && time.Duration(now-re.asked) >= re.cfg.proofPeriod() {
 		re.asked, served = now, true
 		re.hurry(now)
 	}
-	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod() // This summary may overtake the one that asked.
+	// The flag stays set for a while, because this summary may overtake the first one that carried the request.
+	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod()
 	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
-		re.news = re.news || urgent != last.urgent // Every path to another member begins with this member's own links.
+		// Every chain of comparisons to another member begins with this member's own links.
+		re.news = re.news || urgent != last.urgent
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())
 	}

@@ -7,13 +7,14 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 )
 
-// A comparison of two members' maps is evidence that they are in sync, and normally counts for proofAge. A command that
-// has just written needs a later comparison, and asks for that here. The members that this one exchanges with are
-// compared at once. In a large cluster, the request also travels in this member's summary. Each member then compares
-// its own neighbours, and sends the results in a new summary. So no member contacts more than its neighbours.
+// A comparison of two members' maps is evidence that they are in sync, and normally counts for proofAge. A command that has
+// just written needs evidence from after its write, and requests a renewal through this file. The members that this member
+// polls directly are compared at once. In a large cluster, the request also travels in this member's summary. Each member
+// then compares its own neighbours, and publishes the results in a new summary. So no member contacts more than its
+// neighbours.
 
-// Outdated returns the maps of the other living members whose evidence began before since, by Member.Name.
-// since is a time of Config.Boot. Outdated starts to renew that evidence, and does not wait.
+// Outdated returns, by Member.Name, the maps that have not been proven in sync with a living member since the given
+// Config.Boot time. It starts new comparisons for these members, and does not wait for them.
 func (c *Cluster) Outdated(since int64) map[string][]string {
 	outdated, direct, distant := c.proofs.olderThan(since)
 	for _, p := range direct {
@@ -25,7 +26,8 @@ func (c *Cluster) Outdated(since int64) map[string][]string {
 	return outdated
 }
 
-// olderThan returns the result of Cluster.Outdated, the direct members in it, and whether it has others.
+// olderThan computes the result of Cluster.Outdated. direct lists the outdated members that this member polls itself, and
+// distant reports whether any other member is outdated.
 func (pr *proofs) olderThan(since int64) (outdated map[string][]string, direct []*peer, distant bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -49,7 +51,8 @@ func (pr *proofs) olderThan(since int64) (outdated map[string][]string, direct [
 	return outdated, direct, distant
 }
 
-// renew makes the member's entries equal to ours and polls it, in the background. It does nothing while that runs.
+// renew runs anti-entropy with a member and then polls it, in the background. It does nothing if a renewal with that member
+// is already running.
 func (q *queries) renew(p *peer) {
 	if p.poll.renewing.Swap(true) {
 		return
@@ -66,8 +69,9 @@ func (q *queries) renew(p *peer) {
 	})
 }
 
-// serveRenewal compares the neighbours once after a request, and reports whether a summary is due. It is due when all
-// of them were compared, or after a proof period, so that a neighbour that hangs delays no other evidence.
+// serveRenewal serves a request for fresh evidence by comparing maps with each neighbour once. It reports whether a new
+// summary is due: when all neighbours were compared, or after proofPeriod, so that a hung neighbour does not delay the other
+// results.
 func (re *relay) serveRenewal(now int64) (due bool) {
 	if re.renewing == 0 {
 		if !re.summaries.requested.Swap(false) {
@@ -87,8 +91,8 @@ func (re *relay) serveRenewal(now int64) (due bool) {
 	return false
 }
 
-// hurry makes this member poll all its neighbours in each tick for a proof period. Summaries travel with polls, and at
-// the usual pace the answers to a request would wait for a whole round at each hop.
+// hurry makes this member poll all its neighbours in every tick, for one proofPeriod. Summaries travel with polls, so at the
+// usual pace the answers to a renewal request would wait a whole round at each hop.
 func (re *relay) hurry(now int64) { re.hurryUntil.Store(now + int64(re.cfg.proofPeriod())) }
 
 // ticksPerPoll returns the number of ticks within which this member polls each neighbour.

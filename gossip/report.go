@@ -11,19 +11,20 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// memberReport is what one member has last reported about its maps. The guard protects it.
+// memberReport is what one member has last reported about its maps. The membership lock (guard) protects it.
 type memberReport struct {
 	received bool                     // At least one report has arrived.
 	order    uint64                   // order is the sequence number of the latest report.
 	maps     map[string]wire.MapState // maps has the reported maps by name, without their Progress.
-	room     map[string]Room          // room is replaced by each report, because Cluster.Members hands it out.
-	receipts map[string]int64         // receipts says, by map name, up to when the member has our entries.
-	foreign  int                      // foreign counts the reported maps that this member did not have.
-	lacking  []string                 // lacking names the maps for which the member's host has no kernel map.
-	parts    map[string]Part          // parts has the member's role by map name. It is nil for releases that report none.
+	// room has the capacities by map name. Each report replaces the Go map, because Cluster.Members hands it out.
+	room     map[string]Room
+	receipts map[string]int64 // receipts says, by map name, up to when the member has our entries.
+	foreign  int              // foreign counts the reported maps that this member did not have.
+	lacking  []string         // lacking names the maps for which the member's host has no kernel map.
+	parts    map[string]Part  // parts has the member's role by map name. It is nil for releases that report none.
 }
 
-// reports keeps what members report of their maps, and makes the reports of this member.
+// reports stores the other members' reports about their maps, and builds this member's reports.
 type reports struct {
 	*env
 	mu        *guard
@@ -32,7 +33,8 @@ type reports struct {
 	readiness *readiness
 }
 
-// own returns this member's report without digests, the maps in it, and localMaps.changes as of that.
+// own returns this member's report without digests, the maps that the report covers, and the value of localMaps.changes at
+// that moment.
 func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -45,7 +47,7 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	return s, all, changes
 }
 
-// noteKnows notes that the member has answered a report that was made at localMaps.changes.
+// noteKnows records that member p has answered a report that was built when localMaps.changes had the value changes.
 func (re *reports) noteKnows(p *peer, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -53,28 +55,29 @@ func (re *reports) noteKnows(p *peer, changes uint64) {
 	re.readiness.fillAloneLocked()
 }
 
-// knowsAll reports whether the member has answered since all maps were announced to it.
+// knowsAll reports whether member p has answered a report that was built after the last change of the local maps.
 func (re *reports) knowsAll(p *peer) bool {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	return p.knows == re.maps.changes
 }
 
-// receive records a member's capabilities, outlines and maps. It returns the report with the maps of learnOutlines.
+// receive records the capabilities, field layouts and maps in a member's report. It returns the report with the layout IDs
+// that learnOutlines has filled in.
 func (re *reports) receive(p *peer, s wire.State) wire.State {
-	p.announced.Or(uint64(s.Capabilities)) // A push/pull announces none.
+	p.announced.Or(uint64(s.Capabilities)) // A report in a push/pull announces no capabilities.
 	s.Maps = re.learnOutlines(p, s)
 	re.learn(p, s)
 	return s
 }
 
-// learn takes over a member's report of its maps.
+// learn stores a member's report about its maps, unless a newer report has already arrived.
 func (re *reports) learn(p *peer, s wire.State) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	r := re.members.of(p)
 	if r == nil || s.Order <= r.report.order {
-		return // it is late: the member has reported again since
+		return // The member is gone, or a newer report has overtaken this one.
 	}
 	before, first := r.report.maps, !r.report.received
 	r.report.received, r.report.order, r.report.lacking = true, s.Order, s.Lacking
@@ -100,13 +103,12 @@ func (re *reports) learn(p *peer, s wire.State) {
 	}
 }
 
-// maxForeign bounds the maps that this member does not have and remembers, counted
-// for each member that reported one.
+// maxForeign limits how many reported maps this member remembers without having them itself. A map counts once for each
+// member that reported it.
 const maxForeign = 64 << 10
 
-// keepMapsLocked notes the maps that a member reported. Of those that this member does
-// not have, it leaves out what there is no room for: when this member adds a map, it asks
-// all members anyway.
+// keepMapsLocked stores the maps that a member reported. Beyond maxForeign, it skips the maps that this member does not
+// have. That is safe, because this member queries all members when it adds a map.
 func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 	room := maxForeign
 	if slices.ContainsFunc(reported, func(m wire.MapState) bool { return re.maps.find(m.Name) == nil }) {
@@ -145,7 +147,7 @@ func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.Ma
 	}
 }
 
-// trimOutlines removes the outlines that the member does not need from this member's report.
+// trimOutlines removes from this member's report the field layouts that member p does not need for a comparison.
 func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -161,8 +163,8 @@ func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 	}
 }
 
-// learnOutlines compares the new outlines in a member's report. It returns the report's maps, with the IDs of the
-// previous report where a push/pull has left them out.
+// learnOutlines compares the new field layouts in a member's report with the local ones, and returns the report's maps. A
+// push/pull carries no layout IDs, so its maps get the IDs from the member's previous report.
 func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	if !p.Capabilities().Has(wire.CapOptionalFields) {
 		return s.Maps
@@ -200,7 +202,8 @@ func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	return all
 }
 
-// withOutlineID adds the ID from the member's latest report to a map of a message that carries no ID.
+// withOutlineID returns theirs with the layout ID from the member's latest report. It serves messages that carry no layout
+// ID.
 func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -210,8 +213,8 @@ func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 	return theirs
 }
 
-// routeOf returns which members get changes in the map. It is worked out again after each
-// change of the members or of their maps.
+// routeOf returns the members to which changes of the map are sent. The route is cached until the members or their maps
+// change.
 func (re *reports) routeOf(m *localMap) *rumor.Route {
 	if to := m.route.Load(); to != nil {
 		return to
@@ -233,11 +236,11 @@ func (re *reports) routeOf(m *localMap) *rumor.Route {
 	return to
 }
 
-// A crdt.Progress has a mark of each member that ever took part in the map. Reports leave out the marks that
-// the receiver has (crdt.Report.Since), so that past members cost no traffic.
+// A crdt.Progress has a watermark (crdt.Mark) for each member that ever replicated the map. Reports omit the marks that the
+// receiver already has (crdt.Report.Since), so that past members cost no traffic.
 
-// MarkStep returns the step for crdt.Progress.SetStep with which the marks of living members cost the same traffic
-// in a cluster of any size. It is 0 in a small cluster.
+// MarkStep returns the argument for crdt.Progress.SetStep. The step grows with the cluster, so that watermarks cost the same
+// traffic at any size. It is 0 in a small cluster.
 func (c *Cluster) MarkStep() time.Duration {
 	if t := c.relay.topology.Load(); t != nil {
 		return t.proofAge
@@ -245,7 +248,7 @@ func (c *Cluster) MarkStep() time.Duration {
 	return 0
 }
 
-// abridge returns a report of this member without the marks that the member has.
+// abridge returns this member's progress report without the watermarks that member p already has.
 func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Report {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -255,8 +258,9 @@ func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Rep
 	return report
 }
 
-// abridgeForAll leaves the marks out of s that all living members have, because memberlist does not say whom a push/pull
-// is with. That of a join is with a stranger, and an exchange follows.
+// abridgeForAll prepares s for a push/pull, whose receiver memberlist does not reveal. It omits only the watermarks that all
+// living members have. For a join it shortens the report further, because the receiver is a stranger and a full exchange
+// follows.
 func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -278,22 +282,24 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	return s
 }
 
-// noteReceipts takes from a member's report up to when it has the entries of self, which is this member's node ID.
+// noteReceipts records, for each reported map, up to which time the reporting member has this member's entries. self is this
+// member's node ID.
 func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 	receipts := make(map[string]int64, len(mr.receipts))
 	for _, m := range reported {
-		if _, kept := mr.maps[m.Name]; kept && m.Filled { // else its store may be a new one
+		if _, kept := mr.maps[m.Name]; kept && m.Filled { // Before its initial sync is done, the member's store may be a new one.
 			receipts[m.Name] = max(mr.receipts[m.Name], m.Progress.Has(self))
 		}
 	}
 	mr.receipts = receipts
 }
 
-// maxStateMarks limits the marks in one report of all maps. This many fit in a frame, even with the longest node IDs.
+// maxStateMarks limits the watermarks in one report, over all maps. This many fit in a frame, even with the longest node
+// IDs.
 const maxStateMarks = 32 << 10
 
-// limitMarks reports empty progress for each map whose marks do not fit. Such a map
-// gets its marks across in a later report, once those of the other maps are abridged, or in a session of its own.
+// limitMarks empties the progress report of each map whose watermarks exceed the remainder of maxStateMarks. Such a map
+// sends its marks in a later report, once the other maps need fewer, or in an anti-entropy session.
 func limitMarks(all []wire.MapState) {
 	room := maxStateMarks
 	for i := range all {

@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// resolver finds the addresses of the seeds, and which addresses of contacts are this member's.
+// resolver resolves the names of the seeds, and finds out which of the known join addresses belong to this member.
 type resolver struct {
 	*env
 	mu        *guard
@@ -27,7 +27,7 @@ type resolver struct {
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// ownAddrs returns which addresses of contacts are this member's.
+// ownAddrs returns the known join addresses, of seeds and other contacts, that lead to this member itself.
 func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 	own := make(map[netip.AddrPort]bool)
 	if rs.net.transport == nil {
@@ -46,8 +46,8 @@ func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 		addrs = append(addrs, addr)
 	}
 	rs.mu.Unlock()
-	// The address of a service may be on each host, and still lead to others, as with IPVS.
-	host, _ := rs.net.transport.HostAddrs() // without them, none is known to be a service's
+	// A service address may be configured on every host and still lead to other hosts, as with IPVS.
+	host, _ := rs.net.transport.HostAddrs() // After an error, no address counts as a service address.
 	service := func(addr netip.AddrPort) bool {
 		return !addr.Addr().IsLoopback() && addr.String() != advertised &&
 			slices.ContainsFunc(host, func(a transport.HostAddr) bool { return a.Addr() == addr.Addr() && a.Role == transport.Service })
@@ -60,8 +60,8 @@ func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 	return own
 }
 
-// resolveSeeds resolves the names of all seeds again. A name keeps its addresses while
-// its lookup takes long or fails. It returns after lookupWait at the latest.
+// resolveSeeds resolves the names of all seeds again. A name keeps its old addresses while its lookup is slow or fails.
+// resolveSeeds returns after lookupWait at the latest.
 func (rs *resolver) resolveSeeds() {
 	var lookups sync.WaitGroup
 	rs.mu.Lock()
@@ -78,7 +78,7 @@ func (rs *resolver) resolveSeeds() {
 	}
 	rs.mu.Unlock()
 	done := make(chan struct{})
-	go func() { lookups.Wait(); close(done) }() // ends with the lookups
+	go func() { lookups.Wait(); close(done) }() // This goroutine ends with the lookups.
 	select {
 	case <-done:
 	case <-time.After(lookupWait):
@@ -113,8 +113,7 @@ func (rs *resolver) resolve(d *seed) {
 	}
 }
 
-// setProblem notes why a seed is of no use, empty for none. It logs the first reason
-// and each change.
+// setProblem records why a seed does not work, or "" if it works. It logs the first reason and each change.
 func (rs *resolver) setProblem(d *seed, why string) {
 	rs.mu.Lock()
 	before := d.problem
@@ -123,7 +122,7 @@ func (rs *resolver) setProblem(d *seed, why string) {
 	switch {
 	case why == "" && before != "":
 		rs.log.Info("seed works", "seed", d.text)
-	case why != "" && phrase.WithoutDigits(why) != phrase.WithoutDigits(before): // ports change each time
+	case why != "" && phrase.WithoutDigits(why) != phrase.WithoutDigits(before): // Port numbers differ each time.
 		rs.log.Warn("seed does not work; it is retried", "seed", d.text, "error", why)
 	}
 }

@@ -16,13 +16,13 @@ import (
 
 const virtualAddr = "10.96.0.1:7946"
 
-// service is a name, and a load balancer for TCP at virtualAddr. Safe for concurrent use.
+// service simulates a DNS name, and a TCP load balancer at virtualAddr. Safe for concurrent use.
 type service struct {
 	mu     sync.Mutex
 	addrs  []string
-	sticky map[string]string // by caller; others get the next one of addrs
+	sticky map[string]string // sticky pins a caller's address to a backend. Other callers are balanced round-robin.
 	next   int
-	slow   map[string]time.Duration // how long the lookup of a name takes; set it before the first one
+	slow   map[string]time.Duration // slow has the lookup delay of each name. Set it before the first lookup.
 }
 
 func (s *service) list(addrs ...string) {
@@ -31,7 +31,7 @@ func (s *service) list(addrs ...string) {
 	s.addrs = addrs
 }
 
-// as configures a member that sees the service, and has these seeds.
+// as returns an option that gives a member these seeds, and routes its lookups and dials through the service.
 func (s *service) as(seeds ...string) func(*Config) {
 	return func(c *Config) {
 		patient(seeds...)(c)
@@ -70,7 +70,8 @@ func (t servedTransport) DialAddressTimeout(to memberlist.Address, timeout time.
 	return t.NodeAwareTransport.DialAddressTimeout(to, timeout)
 }
 
-// whole reports whether the members are one cluster with so many entries, and none complains of a seed.
+// whole returns a condition: the members form one cluster, each has the given number of entries, and none reports a problem
+// with a seed.
 func whole(entries int, members ...*agent) func() bool {
 	return func() bool {
 		for _, m := range members {
@@ -82,8 +83,8 @@ func whole(entries int, members ...*agent) func() bool {
 	}
 }
 
-// TestSeedsRebuiltTogether: new hosts with new names and empty disks take the addresses of all seeds, and
-// are a cluster before the others reach them.
+// New hosts with new names and empty disks take the addresses of all seeds, and form a cluster before the old member reaches
+// them. The two clusters must merge under the older ID.
 func TestSeedsRebuiltTogether(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		config := patient(addrA, addrB)
@@ -105,7 +106,8 @@ func TestSeedsRebuiltTogether(t *testing.T) {
 	})
 }
 
-// TestPoolScaledToZero: the name lists nobody at first. New hosts start before the one with the data.
+// A pool's DNS name lists no host at first. Later, new hosts start before the host with the data returns, and all must end
+// in the older cluster.
 func TestPoolScaledToZero(t *testing.T) {
 	for _, company := range []bool{true, false} {
 		t.Run(fmt.Sprint("company ", company), func(t *testing.T) {
@@ -142,8 +144,8 @@ func TestPoolScaledToZero(t *testing.T) {
 	}
 }
 
-// TestEqualTextIsNotEnough: two clusters have the same name as their seed. One is scaled down until its name
-// lists nobody, and the other one inherits an address.
+// Two clusters use the same DNS name as their seed, but resolve it differently. One cluster shrinks until its name lists no
+// host, and the other inherits one of its addresses. The clusters must not merge.
 func TestEqualTextIsNotEnough(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var ours, theirs service
@@ -164,8 +166,7 @@ func TestEqualTextIsNotEnough(t *testing.T) {
 	})
 }
 
-// TestSeedIntoAnotherCluster: both ends list it for as long as it lasts, although another address of the
-// seed works.
+// Both ends report a seed that leads into another cluster for as long as it does, even if another address of the seed works.
 func TestSeedIntoAnotherCluster(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var name service
@@ -189,10 +190,11 @@ func TestSeedIntoAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestSeedOfYoungClusterLeadsHere: the caller has only just got its first peer, and has not told its new stage yet.
+// Both ends report a split even if the joining member has only just met its first peer, and has not announced its new stage
+// yet.
 func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	need.Long(t)
-	for jitter := range uint64(60) { // with some, the next call comes that soon
+	for jitter := range uint64(60) { // Some of these random seeds make the next join come early enough.
 		t.Run(fmt.Sprint(jitter), func(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
 				w.seed += jitter
@@ -200,7 +202,7 @@ func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 				a := w.start("a", addrA, patient(addrB))
 				w.start("b", addrB, patient(addrA))
 				for end := time.Now().Add(time.Minute); len(a.Members()) < 2 && time.Now().Before(end); {
-					<-time.After(time.Millisecond) // within polls too seldom
+					<-time.After(time.Millisecond) // The helper within would poll too seldom.
 				}
 				if err := a.SetSeeds([]string{addrB, addrC}); err != nil {
 					t.Fatal(err)
@@ -214,8 +216,8 @@ func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	}
 }
 
-// TestClonedIdentity: two hosts start from an image with the state of an agent that ran alone. One joins a cluster, and the other
-// one founds a second cluster with the image's ID. That is no reason for the two clusters to merge.
+// Two hosts start from an image with the state of an agent that ran alone. One host joins a cluster, and the other founds a
+// second cluster with the image's ID. The two clusters must not merge.
 func TestClonedIdentity(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const addrClone = "10.0.0.99:7946"
@@ -241,7 +243,7 @@ func TestClonedIdentity(t *testing.T) {
 	})
 }
 
-// TestSlowLookups: no round of joining waits for the name. Two clusters still become one once it lists both.
+// The DNS lookup takes longer than any round of joining waits. Two clusters that the name lists must still merge.
 func TestSlowLookups(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := service{slow: map[string]time.Duration{"peers": 5 * time.Second}}
@@ -257,7 +259,8 @@ func TestSlowLookups(t *testing.T) {
 	})
 }
 
-// TestSlowLookupsHideNoSplit: three names list a member of another cluster, and nearly always one of them is being looked up.
+// Three DNS names list a member of another cluster, and a slow lookup is nearly always in progress. The split must be
+// reported without interruption.
 func TestSlowLookupsHideNoSplit(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -277,7 +280,7 @@ func TestSlowLookupsHideNoSplit(t *testing.T) {
 	})
 }
 
-// TestSeedsLeadToEachOther: two clusters without a common seed.
+// Two clusters without a common seed merge if their seeds lead to each other.
 func TestSeedsLeadToEachOther(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.pair("a", addrA, "b", addrB)
@@ -293,12 +296,12 @@ func TestSeedsLeadToEachOther(t *testing.T) {
 	})
 }
 
-// TestVirtualAddress: the only seed is a load balancer, which may lead back to the caller.
+// Members form one cluster although their only seed is a load balancer, which may lead back to the caller.
 func TestVirtualAddress(t *testing.T) {
 	all := []string{addrA, addrB, addrC, addrD}
 	for name, c := range map[string]struct {
 		sticky map[string]string
-		cut    bool // at first, so that two clusters form
+		cut    bool // cut partitions the network at first, so that two clusters form.
 	}{
 		"round robin":  {},
 		"two clusters": {cut: true},
@@ -323,7 +326,8 @@ func TestVirtualAddress(t *testing.T) {
 	}
 }
 
-// TestFirstBehindVirtualAddress: the first host is ready, and the second one is not ready by itself.
+// Behind a load balancer, the first host becomes ready alone. The second host must not become ready without the first host's
+// entries, although most of its joins lead back to itself.
 func TestFirstBehindVirtualAddress(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		balancer := service{addrs: []string{addrA}}
@@ -339,7 +343,8 @@ func TestFirstBehindVirtualAddress(t *testing.T) {
 	})
 }
 
-// TestNameOfItselfAndADeadHost: the name leads to a member, which is this one. It holds no deletes back.
+// A DNS name that lists only the member itself and a dead host counts as a working seed, so it does not delay the removal of
+// tombstones.
 func TestNameOfItselfAndADeadHost(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := service{addrs: []string{addrA, addrC}}

@@ -10,27 +10,27 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/budget"
 )
 
-// env is what every part of a Cluster may use, without a lock. It has no methods.
+// env holds the configuration and the helpers that every component of a Cluster may use without a lock. It has no methods.
 type env struct {
 	cfg      Config
 	log      *slog.Logger
-	random   *rand.Rand // of Config.Random
+	random   *rand.Rand // random draws from Config.Random.
 	budget   *budget.Budget
 	counters counters
-	writers  sync.Pool // of *wire.BatchWriter
+	writers  sync.Pool // writers recycles *wire.BatchWriter.
 }
 
-// guard is the one mutex of membership. It protects members, localMaps, contacts and identity together,
-// because an update of one changes the others. Its holder does not block, log or call memberlist.
+// guard is the membership lock. It protects members, localMaps, contacts and identity together, because an update of one
+// changes the others. Its holder must not block, log or call memberlist.
 type guard struct {
 	sync.Mutex
 	deferred []func()
 }
 
-// afterUnlock has fn called when the holder unlocks.
+// afterUnlock schedules fn to run right after the current holder releases the lock.
 func (g *guard) afterUnlock(fn func()) { g.deferred = append(g.deferred, fn) }
 
-// logLater has a line written when the holder unlocks: a log may be slow, and its receiver may call the Cluster.
+// logLater defers a log line until the lock is released, because a log handler may be slow or may call the Cluster.
 func (g *guard) logLater(write func(string, ...any), message string, args ...any) {
 	g.afterUnlock(func() { write(message, args...) })
 }
@@ -44,22 +44,22 @@ func (g *guard) Unlock() {
 	}
 }
 
-// lifecycle is how far a Cluster is between Open and Close, and its goroutines.
+// lifecycle tracks the state of a Cluster between Open and Close, and owns its goroutines.
 type lifecycle struct {
-	begun   atomic.Bool // Run was called
-	running atomic.Bool // from Run to Close, but while the member moves: frames are handled
-	leaving atomic.Bool // Leave was called
-	closed  bool        // Close was called; under the guard
-	fatal   chan error  // ends Run
+	begun   atomic.Bool // Run was called.
+	running atomic.Bool // Frames are handled: true from Run to Close, except during a change of address.
+	leaving atomic.Bool // Leave was called.
+	closed  bool        // Close was called. The membership lock protects this field.
+	fatal   chan error  // An error on fatal ends Run.
 
-	ctx       context.Context // ends with Close
+	ctx       context.Context // Close cancels ctx.
 	cancel    context.CancelFunc
-	wg        sync.WaitGroup // of launch
-	launching sync.Mutex     // held while ctx ends, and while a goroutine starts
+	wg        sync.WaitGroup // wg counts the goroutines that launch has started.
+	launching sync.Mutex     // launching keeps launch from starting a goroutine while stop cancels ctx.
 }
 
-// launch starts a goroutine that Close waits for; it must end with ctx. After Close it starts
-// none, and returns false. It may be called with the guard held.
+// launch runs fn on a goroutine that Close waits for, so fn must return when ctx ends. After Close, launch starts nothing
+// and returns false. It may be called with the membership lock held.
 func (l *lifecycle) launch(fn func()) bool {
 	l.launching.Lock()
 	defer l.launching.Unlock()
@@ -70,7 +70,7 @@ func (l *lifecycle) launch(fn func()) bool {
 	return true
 }
 
-// await waits for a token. It returns false after Close.
+// await waits for a signal on the channel. It returns false after Close.
 func (l *lifecycle) await(token <-chan struct{}) bool {
 	select {
 	case <-token:
@@ -87,7 +87,7 @@ func (l *lifecycle) stop() {
 	l.cancel()
 }
 
-// fail ends Run with the first error that it is given.
+// fail makes Run return err. Only the first error counts.
 func (l *lifecycle) fail(err error) {
 	select {
 	case l.fatal <- err:
@@ -95,7 +95,7 @@ func (l *lifecycle) fail(err error) {
 	}
 }
 
-// wake puts a token into a channel that has room for one.
+// wake signals on a channel with a buffer of one, without blocking.
 func wake(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -2,13 +2,13 @@ package gossip
 
 import "fmt"
 
-// Split is a seed that leads from this cluster to another one, or from another one to this one.
-// No member at either end is in sync while it lasts.
+// Split describes a seed that connects two separate clusters: one of our seeds leads to another cluster, or one of its seeds
+// leads here. While a split lasts, no member at either end counts as in sync.
 type Split struct {
-	Seed    string // as this member has it configured; empty: the other member's seed leads here
-	Node    string // a member of the other cluster
-	Addr    string // IP:port that it advertises
-	Merging bool   // the two are about to become one, so this member may be missing entries
+	Seed    string // Seed is our seed as configured, or empty if the other member's seed leads here.
+	Node    string // Node is a member of the other cluster.
+	Addr    string // Addr is the IP:port that Node advertises.
+	Merging bool   // The two clusters are about to merge, so this member may be missing entries.
 }
 
 // String returns the cause and the remedy.

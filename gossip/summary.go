@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A summary has all that a member would answer to a poll, and counts as such an answer from the time at which it was made.
-// It shows in one of two ways that the member's entries are equal to ours:
+// A summary contains everything that a member would answer to a poll, and counts as such an answer from the time at which it
+// was made. It can show in two ways that the member's entries equal ours:
 //
 //   - Its digest equals ours.
 //   - Under continuous writes, digests rarely match. So a summary also lists when its member last found each neighbour equal,
@@ -33,7 +33,8 @@ const linkPeriods = 4
 
 func (c *Config) isOverdue(age time.Duration) bool { return age > linkPeriods*c.proofPeriod() }
 
-// summaries makes this member's summary, and turns those of other members into reports and evidence.
+// summaries builds this member's summary, and turns the summaries of other members into map reports and evidence of being in
+// sync.
 type summaries struct {
 	*env
 	mu        *guard
@@ -43,10 +44,10 @@ type summaries struct {
 	reports   *reports
 
 	table     overlay.Table
-	requested atomic.Bool // Another member has asked for a renewal, see renewal.go.
+	requested atomic.Bool // Another member has requested fresh comparisons; see renewal.go.
 }
 
-// appliedSummary is what remains of a member's latest summary once it has updated the member's report.
+// appliedSummary keeps the parts of a member's latest summary that are still needed after the summary was applied.
 type appliedSummary struct {
 	version uint64
 	made    int64 // made is a Config.Boot time.
@@ -85,7 +86,7 @@ func (su *summaries) own(held wire.Holdings, neighbours []*peer, now int64) wire
 	return s
 }
 
-// needsOutlineLocked reports whether a living member has another outline of the map, and must compare it with ours.
+// needsOutlineLocked reports whether a living member has another field layout for the map, and needs ours to compare them.
 func (su *summaries) needsOutlineLocked(ours Map) bool {
 	for _, r := range su.members.byName {
 		theirs := r.report.maps[ours.Name].Map
@@ -99,7 +100,7 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 // urgentPart encodes the fields of a summary whose changes must be published at once. It omits the fields that change
 // with every write.
 func (su *summaries) urgentPart(s wire.Summary) string {
-	var linked []byte // Other members cannot prove a new member before its first link.
+	var linked []byte // The first link is urgent, because other members need it to find a new member in sync.
 	for _, links := range s.Links {
 		linked = append(linked, byte(min(len(links), 1)))
 	}
@@ -115,7 +116,8 @@ func (su *summaries) urgentPart(s wire.Summary) string {
 	return string(append(s.Encode(), linked...))
 }
 
-// overdueLinks returns the overdue links of each map, sorted and without their ages. It returns nil if there are none.
+// overdueLinks returns, for each map, the comparisons with neighbours that were not repeated in time, sorted and without
+// their ages. It returns nil if there are none.
 func (su *summaries) overdueLinks(s wire.Summary) (overdue [][]wire.Link) {
 	for i, links := range s.Links {
 		for _, l := range links {
@@ -134,8 +136,8 @@ func (su *summaries) overdueLinks(s wire.Summary) (overdue [][]wire.Link) {
 	return overdue
 }
 
-// applyNew applies the summaries of living members that have not been applied yet, and reports whether one may change
-// a verdict: it has an overdue link, or its member has no proof. held has this member's digests.
+// applyNew applies the new summaries of living members. It reports whether one of them may change who counts as in sync: the
+// summary has an overdue link, or its member is not yet proven equal. held has this member's digests.
 func (su *summaries) applyNew(held wire.Holdings) (news bool) {
 	su.mu.Lock()
 	due := su.members.peersWhere(func(r *member) bool { return su.table.Get(r.place.id).Version > r.evidence.summary.version })
@@ -206,7 +208,7 @@ func (su *summaries) wallTime(boot int64) time.Time {
 	return su.cfg.Now().Add(time.Duration(boot - su.cfg.Boot()))
 }
 
-// compareLocked records which digests of the member's summary equal ours. It returns the other shared maps.
+// compareLocked records which digests in the member's summary equal ours. It returns the shared maps whose digests differ.
 func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*localMap) {
 	for _, ours := range held.Maps {
 		m := su.maps.find(ours.Name)
@@ -227,7 +229,8 @@ func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*loc
 	return differ
 }
 
-// inferAll compares all summaries with this member's digests again, and follows the chains of the maps that differ.
+// inferAll compares all summaries with this member's digests again. Where digests differ, it looks for a chain of pairwise
+// comparisons that shows the member to be in sync.
 func (su *summaries) inferAll(self uint64, held wire.Holdings) {
 	differ := make(map[*localMap][]*member)
 	su.mu.Lock()

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// translator is the transport as memberlist sees it. It also opens and closes the second seal of package swim.
+// translator wraps the transport that memberlist uses. It edits push/pulls for earlier releases and for joins, and adds and
+// removes the outer encryption layer of package swim.
 type translator struct {
 	memberlist.Transport
 	net      *endpoint
@@ -15,13 +16,14 @@ type translator struct {
 	unifier  *unifier
 	receiver *receiver
 
-	editor  listEditor // each stream gets a copy
+	editor  listEditor // Each stream gets a copy of editor.
 	streams chan net.Conn
 }
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
 
-// translated wraps c.net.under. Close ends the goroutines that it starts.
+// translated wraps c.net.under in a translator. It starts the goroutines that read packets and accept streams, which end
+// with Close.
 func (c *Cluster) translated() *translator {
 	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
 		editor: c.newListEditor(), streams: make(chan net.Conn)}

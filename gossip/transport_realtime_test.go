@@ -41,7 +41,7 @@ func TestRealSockets(t *testing.T) {
 			t.Errorf("%d frames by stream used %d sessions out, %d in", s.StreamFramesOut, s.SessionsOut, s.SessionsIn)
 		}
 		began := time.Now()
-		// On a starved machine, the time to hand over can run out. No other failure is right.
+		// On a starved machine, Leave may run out of time to send its entries. Any other failure is a bug.
 		if err := c.Leave(context.Background()); err != nil && time.Since(began) < leaveLimit-leaveEnd {
 			t.Error(err)
 		}
@@ -81,11 +81,11 @@ func TestGarbageOnThePort(t *testing.T) {
 		switch i % 4 {
 		case 0:
 			p = noise(1 + rng.IntN(1400))
-		case 1: // a user message of garbage
+		case 1: // The packet is a user message with random content.
 			p = append(append(bytes.Clone(label), 8), noise(1+rng.IntN(200))...)
-		case 2: // a truncated frame
+		case 2: // The packet holds a truncated frame.
 			p = append(append(bytes.Clone(label), 8), frame[:rng.IntN(len(frame))]...)
-		case 3: // any message of memberlist, broken
+		case 3: // The packet is a corrupt memberlist message of any type.
 			p = append(append(bytes.Clone(label), byte(rng.IntN(14))), noise(rng.IntN(100))...)
 		}
 		if _, err := udp.Write(p); err != nil {
@@ -100,22 +100,22 @@ func TestGarbageOnThePort(t *testing.T) {
 		switch i % 4 {
 		case 0:
 			_, err = conn.Write(noise(100))
-		case 1: // truncated handshake
+		case 1: // The handshake is truncated.
 			_, err = conn.Write([]byte(preamble)[:5])
-		case 2: // handshake, then no yamux
+		case 2: // Random bytes follow the handshake instead of yamux.
 			_, err = conn.Write(append([]byte(preamble), noise(1000)...))
-		case 3: // a frame as if the port were plain
+		case 3: // A frame arrives without any handshake.
 			_, err = conn.Write(frame)
 		}
 		if err != nil && !errors.Is(err, io.EOF) && !strings.Contains(err.Error(), "reset") && !strings.Contains(err.Error(), "pipe") {
 			t.Fatal(err)
 		}
 		if i%4 == 1 {
-			defer conn.Close() // held open: the handshake has a deadline
+			defer conn.Close() // The connection stays open, so the handshake's deadline must end it.
 			continue
 		}
 		_ = conn.(*net.TCPConn).CloseWrite()
-		_, _ = io.Copy(io.Discard, conn) // until the member hangs up
+		_, _ = io.Copy(io.Discard, conn) // The copy ends when the member closes the connection.
 		_ = conn.Close()
 	}
 	within(t, time.Minute, "connections are counted", func() bool { return a.Stats().BadConnections >= 30 })
@@ -125,10 +125,11 @@ func TestGarbageOnThePort(t *testing.T) {
 		b.put("flows", key(1000+i), value(i))
 	}
 	within(t, time.Minute, "still at work", func() bool { return same("flows", a, b)() && a.len("flows") == 200 })
-	within(t, time.Minute, "both see both", func() bool { return alive(a) == 2 && alive(b) == 2 }) // a busy host may be suspect
+	// A busy host may be suspect for a while.
+	within(t, time.Minute, "both see both", func() bool { return alive(a) == 2 && alive(b) == 2 })
 	if n := a.logged.count("level=WARN"); n > 30 {
 		t.Errorf("%d warnings for 340 pieces of garbage:\n%s", n, a.logged)
 	}
-	// Those that said nothing are hung up on.
+	// The member closes the connections that never completed the handshake.
 	within(t, time.Minute, "silent connections end", func() bool { return a.Stats().SessionsIn <= 1 })
 }
