@@ -19,25 +19,25 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// unshared is a map of the programs that is not replicated.
+// unshared is a map that the programs use and the agent does not replicate.
 type unshared struct {
 	mapwatch.ProgramMap
 	pins    []string
 	uses    []code.Use
-	carried []code.Member // see carriedBytes
+	carried []code.Member // carried is the result of carriedBytes.
 
-	local   bool   // the configuration says so
-	filled  bool   // programs insert elements, so the elements may be sessions
-	risky   bool   // it is filled, or may be an allocator: local must be confirmed
-	share   string // the line that replicates it; empty: the agent cannot, or that could harm another host
-	before  string // the step that the operator must take before the agent can open the map
-	needed  bool   // there is evidence that connections need what another host has in it
-	asked   string // the evidence of a finding of Run, which Compare replaces if the map is needed
-	numbers string // the bytes of a replicated map by which programs look it up
-	selects bool   // it says which of two replicated tables programs use
+	local   bool   // local is true if the configuration declares the map local.
+	filled  bool   // filled is true if programs insert elements, which may then be sessions.
+	risky   bool   // risky is true if the map is filled or may be an allocator, so a local declaration must be confirmed.
+	share   string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
+	before  string // before is the step that the operator must take before the agent can open the map.
+	needed  bool   // needed is true if there is evidence that connections need the other host's elements.
+	asked   string // asked is the evidence of Run's finding about the map, which Compare replaces if the map is needed.
+	numbers string // numbers names the bytes of a replicated map that programs use as a key into this map.
+	selects bool   // selects is true if the map decides which of two replicated tables programs use.
 }
 
-// target names the map in the configuration.
+// target returns the target by which the configuration would name the map.
 func (m unshared) target() string {
 	if len(m.pins) > 0 {
 		return m.pins[0]
@@ -45,7 +45,7 @@ func (m unshared) target() string {
 	return "name:" + m.Name
 }
 
-// title names the map for people.
+// title returns the name of the map for messages.
 func (m unshared) title() string {
 	if len(m.pins) > 0 {
 		return option.NameOf(m.pins[0])
@@ -53,7 +53,7 @@ func (m unshared) title() string {
 	return m.Name
 }
 
-// here returns a target that is unique on this host.
+// here returns a target that identifies the map uniquely on this host.
 func (m unshared) here() string {
 	if len(m.pins) > 0 {
 		return m.pins[0]
@@ -69,14 +69,16 @@ func (m unshared) hasElements() bool {
 		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}, m.Type)
 }
 
-// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code.
+// isOutputOrCode reports whether the map only carries output, like a ring buffer, or is part of the programs' code, like
+// .rodata.
 func (m unshared) isOutputOrCode() bool {
 	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
-// question returns a finding about the map. Its remedy begins with first, and ends with the line that declares the map
-// local. That line is never the first answer for a needed map, because it could give a wrong yes.
+// question returns a finding that asks the user about the map. The remedy begins with the argument named first, and ends with
+// the line that declares the map local. For a map that connections need, that line is never the first answer, because it could
+// make a rehearsal say yes wrongly.
 func (m unshared) question(first, format string, args ...any) finding.Finding {
 	evidence := fmt.Sprintf(format, args...)
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
@@ -99,7 +101,7 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 	return f
 }
 
-// First remedies for maps that no single line can replicate safely.
+// These remedies are offered first for maps that no single configuration line can replicate safely.
 const (
 	makeEqual = "if traffic depends on it, let your loader fill it alike on both hosts"
 	suggest   = "if traffic depends on it, take its options from 'mapgossip suggest'"
@@ -147,8 +149,8 @@ func localLine(target string, confirmed bool) string {
 	return "local: [" + target + "]"
 }
 
-// account notes why each map in the reach needs no replication, or else a finding. The result keeps the maps that
-// only another host can account for. uses is nil if the code cannot be read.
+// account adds a finding for each unreplicated map of the programs, unless the map clearly needs no replication. Maps that need
+// a comparison with another host go to r.others. uses is nil if the code cannot be read.
 func (r *Result) account(ctx context.Context, in reach, replicated, allocators []uint32, uses []code.Use) {
 	s, pins := r.setup, r.setup.pins()
 	known := slices.Concat(replicated, allocators)
@@ -161,13 +163,14 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			known = append(known, s.idsAt(named.Target)...)
 		}
 		for _, f := range c.FieldList {
-			if f.Kind == schema.Number { // a rehearsal finds each entry's row in the table
+			if f.Kind == schema.Number { // The table needs no replication, because a rehearsal looks up each entry's row in it.
 				known = append(known, s.idsAt(f.In)...)
 				r.askUntranslated(f, uses)
 			}
 		}
 	}
-	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() }) // a profile was written from the source
+	// Built-in profiles were written from the programs' source code.
+	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
@@ -216,7 +219,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 	}
 }
 
-// numbersOf returns unshared.numbers.
+// numbersOf names the bytes of a replicated map that programs use as a key into m, or returns "".
 func (s Setup) numbersOf(m unshared) string {
 	table, err := m.open(s.Kernel)
 	if err != nil {
@@ -231,11 +234,11 @@ func (s Setup) numbersOf(m unshared) string {
 	return ""
 }
 
-// askUntranslated asks about other members that have the same numbers as a Number field, and no field. The field
-// accounts for its table, so no comparison of the table would show that they are wrong on another host.
+// askUntranslated adds a question for each struct member that indexes the same table as a field of the kind number, but has no
+// field itself. That table is not compared between hosts, so nothing else would show that the member is wrong on another host.
 func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
 	table, err := r.setup.Kernel.Open(number.In)
-	if err != nil { // the status says why
+	if err != nil { // The status of the map reports this error.
 		return
 	}
 	defer table.Close()
@@ -256,7 +259,7 @@ func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
 	}
 }
 
-// isAt reports whether a member has some bytes of a field, which is at p.
+// isAt reports whether the struct member m overlaps the field f, which is located at p.
 func isAt(m code.Member, f schema.Field, p schema.Place) bool {
 	return m.Key == strings.HasPrefix(f.Name, "key") && schema.Overlap(m.At, m.Bytes, p.At, p.Bytes)
 }
@@ -269,26 +272,26 @@ func (s Setup) excludes(pin string) bool {
 	})
 }
 
-// isStatistic reports whether a use counts or notes the time in bytes that programs never read.
+// isStatistic reports whether a use updates a counter or a timestamp that programs never read.
 func isStatistic(u code.Use, uses []code.Use) bool {
 	return !u.Key && (u.Does == code.Adds || u.Does == code.StoresClock) && !slices.ContainsFunc(uses, func(o code.Use) bool {
 		return !o.Key && o.Does > code.Subtracts && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
 	})
 }
 
-// changesDecisions reports whether programs write more to a map than statistics. Such a map is not accounted for
-// by being equal, as two empty tables are.
+// changesDecisions reports whether programs write anything but statistics to a map. Such a map may need replication even if it
+// is equal on both hosts at present, as two empty tables are.
 func changesDecisions(uses []code.Use) bool {
 	return slices.ContainsFunc(uses, func(u code.Use) bool { return code.Writes([]code.Use{u}, u.Map) && !isStatistic(u, uses) })
 }
 
-// Ask queries another member about the map with this pin or name or, without both, about the maps that it replicates.
+// Ask queries another member about the map with this pin or name. If both are empty, it asks which maps the member replicates.
 type Ask func(ctx context.Context, pin, name string) (Survey, error)
 
 // Compare returns the findings for a rehearsal with another member, and may read large maps on both hosts. A nil ask stands
 // for a member that is gone.
 func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list finding.List) {
-	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // the audit has to be repeated
+	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // The audit must be repeated with more privileges first.
 		return r.Findings
 	}
 	var there Survey
@@ -324,10 +327,10 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	return list
 }
 
-// carriedBytes returns the bytes of a map's values that may go into packets or keys. The analysis replaces a frozen
-// constant by its value, and cannot say where it goes, so all bytes of a frozen map count.
+// carriedBytes returns the bytes of a map's values that programs may copy into packets or keys. All bytes of a frozen array
+// count, because the analysis replaces a frozen constant by its value and cannot trace where it goes.
 func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (carried []code.Member) {
-	d, _ := s.Kernel.Describe(m.here()) // Without the privilege, the name decides.
+	d, _ := s.Kernel.Describe(m.here()) // If this process may not describe the map, its name decides.
 	if d.Frozen && shape.IsArray() || strings.HasSuffix(m.Name, ".rodata") {
 		return []code.Member{{Bytes: shape.ValueBytes}}
 	}
@@ -387,7 +390,7 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	return f, why != ""
 }
 
-// read returns the digest of a map, and what the code, the types and the elements say about its bytes.
+// read returns the digest of a map, and the meaning of its bytes as inferred from the code, the types and the elements.
 func (s Setup) read(ctx context.Context, of unshared) (Digest, meaning, error) {
 	m, err := of.open(s.Kernel)
 	if err != nil {

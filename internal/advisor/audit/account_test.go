@@ -26,7 +26,8 @@ func words(numbers ...uint32) (b []byte) {
 	return b
 }
 
-// withSettings returns a host whose interface lan0 has an index, and whose programs use a map with one value or none.
+// withSettings returns a host whose interface lan0 has the given index, and whose programs use a map of settings. That map has
+// one element, or none if value is nil.
 func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent, Setup) {
 	a := newAgent("")
 	a.flows.SetUses(use(code.Reads))
@@ -39,7 +40,7 @@ func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent
 	return a, a.onHost(lan0)
 }
 
-// onHost returns the Setup of a on a host whose interface lan0 has an index.
+// onHost returns the agent's Setup on a host whose interface lan0 has the given index.
 func (a *agent) onHost(lan0 int) Setup {
 	s, _ := OfAgent(a, hosttest.View, a.configured, a.maps)
 	s.NewView = func() *host.View {
@@ -63,7 +64,8 @@ func compareWith(t *testing.T, here, there Setup) finding.List {
 	}).With(finding.Harmful | finding.Suspect)
 }
 
-// TestAccount: a map that is not replicated is equal, local or inert, or else it is a finding.
+// TestAccount checks that an unreplicated map causes a finding unless it is equal on both hosts, declared local, or without
+// effect on packets.
 func TestAccount(t *testing.T) {
 	first := func(does code.Doing) code.Use { return code.Use{Member: code.Member{Bytes: 4}, Does: does} }
 	reads, inserts := first(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
@@ -73,7 +75,7 @@ func TestAccount(t *testing.T) {
 		uses                           []code.Use
 		local                          string
 		shared, selects, hidden, table bool
-		want                           string // in the only finding; empty: there is none
+		want                           string // want is part of the only finding, or empty if there is none.
 	}{
 		"equal":                  {here: words(100, 200), there: words(100, 200)},
 		"both empty":             {},
@@ -126,8 +128,8 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestConstants: a loader sets the variables in .rodata, and one may be a NAT address, so a difference is a question
-// without a safe answer. The compiler's literals are code.
+// TestConstants checks that a difference in .rodata is a question without a safe answer, because a loader may have set a NAT
+// address there. The compiler's literals count as code, and are not compared.
 func TestConstants(t *testing.T) {
 	for name, want := range map[string]int{"nat.rodata": 1, ".rodata": 1, ".rodata.str1.1": 0, ".rodata.cst16": 0, "nat.kconfig": 0} {
 		var hosts []Setup
@@ -146,7 +148,7 @@ func TestConstants(t *testing.T) {
 	}
 }
 
-// TestSettingsInPackets: local is no answer if the very bytes that differ go into packets.
+// TestSettingsInPackets checks that declaring a map local is not offered if the bytes that differ go into packets.
 func TestSettingsInPackets(t *testing.T) {
 	for sent, answers := range map[int]int{0: 1, 4: 0} {
 		uses := []code.Use{use(code.Reads), {Member: code.Member{At: sent, Bytes: 4}, Does: code.Sends}}
@@ -158,7 +160,8 @@ func TestSettingsInPackets(t *testing.T) {
 	}
 }
 
-// TestRehearsalsAgree: rehearsals in a row ask the same questions in the same order, although connections begin between them.
+// TestRehearsalsAgree checks that consecutive rehearsals ask the same questions in the same order, although connections begin
+// between them.
 func TestRehearsalsAgree(t *testing.T) {
 	a, here := withSettings(t, 3, words(100, 200), nil)
 	b, there := withSettings(t, 8, words(100, 201), nil)
@@ -180,7 +183,8 @@ func TestRehearsalsAgree(t *testing.T) {
 	}
 }
 
-// TestGuessesOfAnother: an agent that may not read programs takes each small number for an interface index. The code decides.
+// TestGuessesOfAnother covers another member that may not read programs, and so takes any small number for an interface index.
+// The code on this host must decide.
 func TestGuessesOfAnother(t *testing.T) {
 	for does, want := range map[code.Doing]int{code.Reads: 0, code.StoresOther: 0, code.Inserts: 1} {
 		hosts := [2]*agent{newAgent(""), newAgent("")}
@@ -195,13 +199,13 @@ func TestGuessesOfAnother(t *testing.T) {
 	}
 }
 
-// tailCalls has program 2 in the prog_array 10, and cannot read outer maps.
+// tailCalls is a kernel that has program 2 in every prog_array, and cannot read outer maps.
 type tailCalls struct{ mapwatch.Kernel }
 
 func (tailCalls) Callees(uint32) ([]uint32, error) { return []uint32{2}, nil }
 func (tailCalls) Inner(string) ([]string, error)   { return nil, mapwatch.ErrPermission }
 
-// TestReach: tail calls count in both directions, and unrelated programs do not count.
+// TestReach checks that related maps are found through tail calls in both directions, and not in unrelated programs.
 func TestReach(t *testing.T) {
 	programs := []mapwatch.Program{
 		{ID: 1, Maps: []mapwatch.ProgramMap{{ID: 1}, {ID: 10, Type: "prog_array"}}},
@@ -215,7 +219,8 @@ func TestReach(t *testing.T) {
 	}
 }
 
-// TestOffers: no offered line lets this host overwrite the other one, and local is not the first for a map that this host lacks.
+// TestOffers checks that no offered configuration line lets this host overwrite the other host's map, and that local is not the
+// first offer if this host lacks the elements.
 func TestOffers(t *testing.T) {
 	const local = "local: [" + dir + "other]"
 	const share = "{target: " + dir + "other, deletes: newest} or " + local
@@ -226,8 +231,8 @@ func TestOffers(t *testing.T) {
 	for name, test := range map[string]struct {
 		shape    mapwatch.Shape
 		uses     []code.Use
-		elements [2]uint32 // here and there
-		want     []string  // the answers of each question
+		elements [2]uint32 // elements counts the elements on this host and on the other.
+		want     []string  // want has the answers to each question.
 	}{
 		"a daemon's sessions":   {uses: reads, elements: [2]uint32{0, 20}, want: []string{share}},
 		"that programs change":  {uses: writes, elements: [2]uint32{0, 20}, want: []string{share}},
@@ -263,7 +268,8 @@ func TestOffers(t *testing.T) {
 	}
 }
 
-// TestOfferWithoutAPin: a target name: is offered only to an agent that has kept the capability for it, or the reload would fail.
+// TestOfferWithoutAPin checks that a "name:" target is offered only to an agent that has kept CAP_SYS_ADMIN, because the reload
+// would fail otherwise.
 func TestOfferWithoutAPin(t *testing.T) {
 	for target, want := range map[string]string{dir + "flows": "bpftool map pin id 2 /sys/fs/bpf/sessions_pin'", "name:flows": "add '{target: name:sessions,"} {
 		a := newAgent("")
@@ -277,7 +283,8 @@ func TestOfferWithoutAPin(t *testing.T) {
 	}
 }
 
-// TestValuesOfTheOwner: the other host's values decide, because this host's map is empty or has foreign indexes.
+// TestValuesOfTheOwner checks that the other host's values decide whether bytes are an interface index, because this host's map
+// is empty or has only copies.
 func TestValuesOfTheOwner(t *testing.T) {
 	for value, want := range map[uint32]string{8: "value[0:4]: interface 8 (lan0)", 0x0500000a: "", 0: "value[0:4]: same 0"} {
 		for _, copied := range []bool{false, true} {
@@ -307,7 +314,7 @@ func TestValuesOfTheOwner(t *testing.T) {
 	}
 }
 
-// FuzzProbe: no probe of another member makes the agent panic.
+// FuzzProbe checks that no probe from another member makes the agent panic.
 func FuzzProbe(f *testing.F) {
 	for _, probe := range []string{"value[0:8]: time s", "key[1:8]: interface", "value[4:99]: same", "value: time jiffies", ""} {
 		f.Add(probe)
@@ -323,7 +330,8 @@ func FuzzProbe(f *testing.F) {
 	})
 }
 
-// TestOldPinOnTheOtherHost: its agent replicates a map that no program writes, so the stores are equal and prove nothing.
+// TestOldPinOnTheOtherHost checks for a finding if the other host replicates a map that no program uses. Equal stores then
+// prove nothing.
 func TestOldPinOnTheOtherHost(t *testing.T) {
 	here, there := newAgent(""), newAgent("")
 	there.Unload(dir + "flows")
@@ -332,7 +340,7 @@ func TestOldPinOnTheOtherHost(t *testing.T) {
 	}
 }
 
-// TestOwnMapOfTheOtherHost: a fault of a map that is not for this host says nothing about a failover to this host.
+// TestOwnMapOfTheOtherHost checks that a fault in a map that only the other host has does not affect a failover to this host.
 func TestOwnMapOfTheOtherHost(t *testing.T) {
 	there := newAgent("").onHost(2)
 	there.Configs = append(there.Configs, option.Parse(option.MapConfig{Name: "own", Target: dir + "own",
@@ -342,7 +350,8 @@ func TestOwnMapOfTheOtherHost(t *testing.T) {
 	}
 }
 
-// TestGuessedInterface: an agent that may not read programs asks what the code refutes. Its status says who can decide.
+// TestGuessedInterface covers an agent that may not read programs, and so suspects an interface that the code would refute. Its
+// remedy must be a rehearsal with more privileges.
 func TestGuessedInterface(t *testing.T) {
 	for err, want := range map[error]int{nil: 0, mapwatch.ErrPermission: 1} {
 		a := newAgent("")
@@ -358,7 +367,8 @@ func TestGuessedInterface(t *testing.T) {
 	}
 }
 
-// TestOldPinLikeADaemonsMap: only a host whose programs use the map can tell the two apart.
+// TestOldPinLikeADaemonsMap checks that only a host whose programs use a map tells an old pin on the other host from a daemon's
+// own map.
 func TestOldPinLikeADaemonsMap(t *testing.T) {
 	withLeases := func(used bool) Setup {
 		a, pin := newAgent(""), dir+"leases"

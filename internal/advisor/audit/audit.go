@@ -21,20 +21,20 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Setup is what an agent replicates at one moment.
+// Setup is the input of an audit: a snapshot of an agent's configuration and maps.
 type Setup struct {
-	// RunAs says how the user can let the audit read programs, see privilege.As. Empty means as root: an agent has
-	// dropped its own capabilities, and does not know those of the user.
+	// RunAs tells the user how to get the privileges for reading programs; see privilege.As. Empty means "as root", which an
+	// agent uses because it has dropped its own capabilities and does not know the user's.
 	RunAs string
 
 	Kernel     mapwatch.Kernel
 	Log        *slog.Logger
-	Configs    option.Set // in force, with patterns expanded
-	Maps       []Map      // those of Configs that have a kernel map
-	Configured option.Set // with patterns
+	Configs    option.Set // Configs is the configuration in force, with patterns expanded.
+	Maps       []Map      // Maps are the maps of Configs that exist in the kernel.
+	Configured option.Set // Configured is the configuration as written, with its patterns.
 	Local      option.Local
-	Constants  Constants         // see ReadConstants
-	NewView    func() *host.View // nil: of this host
+	Constants  Constants         // Constants is the result of ReadConstants.
+	NewView    func() *host.View // NewView is nil to use the real host's clock and interfaces.
 }
 
 func (s Setup) view() *host.View {
@@ -60,8 +60,8 @@ func NewMap(c option.Parsed, m advisor.TypedMap, ids []uint32, view *host.View) 
 	return Map{c, ids, m.Shape(), sample.HasTimer(value), advisor.NewSampler(m, ids[0], c.Types, c.FieldList, view)}
 }
 
-// OfAgent returns the Setup of an agent in another process, from its configuration and the status of its maps.
-// ok is false if the kernel has other maps at these targets, and so is not the agent's. newView is Setup.NewView.
+// OfAgent returns the Setup of an agent that runs in another process, given its configuration and the status of its maps. ok is
+// false if the targets lead to other kernel maps than the agent's, as on another host. newView becomes Setup.NewView.
 func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []option.MapConfig, bound []status.MapStatus) (s Setup, ok bool) {
 	s = Setup{Kernel: kernel, Log: slog.New(slog.DiscardHandler), NewView: newView}
 	var configs []option.MapConfig
@@ -73,12 +73,12 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 		c := option.MapConfig{Name: m.Name, Target: m.Target}
 		if i >= 0 {
 			c.MapOptions = configured[i].MapOptions
-			c.Members = "" // the agent has the map
+			c.Members = "" // The agent replicates the map, so the option members includes it.
 		}
-		if c.Fields == "" && c.Profile == "" { // /v1/config of an earlier release has none
+		if c.Fields == "" && c.Profile == "" { // An earlier release leaves the fields out of /v1/config.
 			c.Fields = fieldsAt(m.Fields)
 		}
-		// Several kernel maps together have an ID that no kernel knows.
+		// A map that combines several kernel maps has a synthetic ID, which cannot be checked.
 		if d, err := kernel.Describe(m.Target); m.Bound && !option.HasCopies(c) && (err != nil || d.ID != m.ID) {
 			return Setup{}, false
 		}
@@ -89,7 +89,7 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 	}
 	s.Configs, _ = option.InForce(configs, "")
 	for i, c := range s.Configs {
-		if !c.AdoptsTimers() { // it may be implied
+		if !c.AdoptsTimers() { // idle-timeout may imply the option timer.
 			c.Timer = time.Duration(bound[i].Timer * float64(time.Second))
 		}
 		written := s.idsAt(c.Target)
@@ -100,7 +100,7 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 		if option.IsInner(target) {
 			target = mapwatch.Target{ID: written[0]}.String()
 		}
-		if m, err := kernel.Open(target); err == nil { // else the agent's status says why
+		if m, err := kernel.Open(target); err == nil { // The agent's status reports a map that cannot be opened.
 			s.Maps = append(s.Maps, NewMap(c, m, append(written, s.idsAt(c.Into)...), s.view()))
 			m.Close()
 		}
@@ -108,11 +108,11 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 	return s, true
 }
 
-// fieldsAt returns an option Fields that covers the places in status.MapStatus.Fields. It keeps what an audit
-// compares: the bytes, times and interfaces. Of fields that share bytes, as in a union, it keeps the first.
+// fieldsAt converts the text of status.MapStatus.Fields to the syntax of the option fields. It preserves what an audit
+// compares: byte ranges, times and interfaces. If fields overlap, as in a union, the first field wins.
 func fieldsAt(places string) string {
 	var lines []string
-	end := make(map[string]int) // of the latest field, in the key and in the value
+	end := make(map[string]int) // end is where the latest field of the key and of the value ends.
 	for text := range strings.SplitSeq(places, ", ") {
 		var part, kind, unit string
 		var from, to int
@@ -143,7 +143,7 @@ func (s Setup) idsAt(target string) (ids []uint32) {
 	return ids
 }
 
-// Options returns the findings that the options of valid maps show by themselves.
+// Options returns the findings that follow from the options of valid maps alone.
 func Options(maps []option.MapConfig) (list finding.List) {
 	for _, w := range option.Warnings(maps) {
 		f := finding.Finding{Map: w.Map, Kind: finding.Expiry, Evidence: "map " + w.Map + ": " + w.Text}
@@ -155,13 +155,14 @@ func Options(maps []option.MapConfig) (list finding.List) {
 	return list
 }
 
-// ConfigFindings returns the findings that need no program. Run leaves them out, because --check has them already.
+// ConfigFindings returns the findings that do not depend on any program. Run leaves them out, because agent --check reports
+// them separately.
 func (s Setup) ConfigFindings() finding.List {
 	list := Options(s.Configs.Configs())
 	for _, m := range s.Maps {
 		targets := []string{cmp.Or(m.Into, m.Target)}
 		if option.IsInner(targets[0]) {
-			targets, _ = s.Kernel.Inner(targets[0]) // the status of the map has the error
+			targets, _ = s.Kernel.Inner(targets[0]) // The status of the map reports this error.
 		}
 		for _, target := range targets {
 			if f, found := Unwritable(s.Kernel, m.MapConfig, target); found {
@@ -186,18 +187,18 @@ func Unwritable(kernel mapwatch.Kernel, c option.MapConfig, target string) (f fi
 	return finding.Finding{Map: c.Name, Kind: finding.Unwritable, Severity: finding.Harmful, Evidence: "cannot write to " + target + ": " + why}, true
 }
 
-// Result is an audit of one host.
+// Result is the outcome of an audit of one host.
 type Result struct {
 	Findings finding.List
-	ReadCode bool // the code of the programs was read
+	ReadCode bool // ReadCode is true if the code of the programs was read.
 
 	setup      Setup
-	others     []unshared // that are local, or may be equal on another host
-	ofDaemons  []string   // see unusedMaps
-	hidesInner bool       // programs may use those maps through an outer map
+	others     []unshared // others are the unreplicated maps that are local or may be equal on another host.
+	ofDaemons  []string   // ofDaemons names the replicated maps that no program uses, but that a daemon may use.
+	hidesInner bool       // hidesInner is true if programs may use the maps of ofDaemons through an unreadable outer map.
 }
 
-// add adds a finding, unless another map of the same name has the same.
+// add adds a finding unless it is a duplicate, as it can be if two maps have the same name.
 func (r *Result) add(f finding.Finding) {
 	if !slices.ContainsFunc(r.Findings, func(o finding.Finding) bool { return o.Evidence == f.Evidence }) {
 		r.Findings = append(r.Findings, f)
@@ -212,7 +213,7 @@ func (s Setup) replicated() (ids []uint32, targets map[uint32]string) {
 	targets = make(map[uint32]string)
 	for _, c := range s.Configs {
 		if d, err := s.Kernel.Describe(strings.TrimSuffix(c.Target, "/*")); err == nil {
-			if targets[d.ID] = c.Target; !slices.Contains(ids, d.ID) { // an outer map, or a reload has just added the map
+			if targets[d.ID] = c.Target; !slices.Contains(ids, d.ID) { // The map is an outer map, or a reload has just added it.
 				ids = append(ids, d.ID)
 			}
 		}
@@ -220,10 +221,10 @@ func (s Setup) replicated() (ids []uint32, targets map[uint32]string) {
 	return ids, targets
 }
 
-// Run returns where the configuration and the programs differ. It can block for a second per program.
+// Run compares the configuration with the loaded programs, and returns the differences. It can block for a second per program.
 //
-// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if this process
-// may not. The result then has a finding of the kind Unreadable, unless the configuration leaves nothing open.
+// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if a privilege is missing. The
+// result then has a finding of the kind Unreadable, unless the configuration already answers every question.
 func Run(ctx context.Context, s Setup) (*Result, error) {
 	replicated, targets := s.replicated()
 	programs, errPrograms := s.Kernel.Programs()
@@ -232,7 +233,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 	uses = in.withInner(uses, replicated)
 	r := &Result{setup: s, ReadCode: err == nil && errPrograms == nil}
 	for _, m := range s.Maps {
-		if open, err := s.Kernel.Open(m.Target); err == nil { // else the status says why
+		if open, err := s.Kernel.Open(m.Target); err == nil { // The status of the map reports a failure to open it.
 			m.sampler.Read(ctx, open)
 			open.Close()
 		}
@@ -266,7 +267,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 
 const vouch = "value: " + string(schema.Same)
 
-// rerun returns the remedy for what this process may not read.
+// rerun returns the remedy for a missing privilege, which is to run the rehearsal with more privileges.
 func (s Setup) rerun() string {
 	return "run 'mapgossip rehearse' " + cmp.Or(s.RunAs, "as root") + " on this host"
 }
@@ -280,7 +281,8 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
 		found := m.missingField(f, sample.Answers(f))
-		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface { // any small number looks like an index
+		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface {
+			// Any small number looks like an interface index.
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
 				rerun, f.Name, schema.Same, found.Setting)
 		}
@@ -298,10 +300,10 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
 			"give the fields with that unit, see 'mapgossip profiles "+m.Profile+"'", "")
 	}
-	if m.HasBuiltInProfile() || !readCode { // a profile was written from the source
+	if m.HasBuiltInProfile() || !readCode { // Built-in profiles were written from the programs' source code.
 		return list
 	}
-	// The option timer is wrong for a timer that deletes nothing, and for elements that others keep.
+	// The option timer is wrong for a bpf_timer that deletes nothing, and for elements that other elements refer to.
 	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)
 	if m.hasTimer && !m.AdoptsTimers() && (ends || m.IdleTimeout == 0) {
 		var severity finding.Severity

@@ -27,13 +27,13 @@ var (
 	deletesByTimer = code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.DeletesByTimer}
 )
 
-// agent is a kernel with the map flows, and what an agent says of that map.
+// agent is a fake kernel with the map flows, together with an agent's configuration and status for that map.
 type agent struct {
 	*fake.Kernel
 	flows      *fake.Map
 	configured []option.MapConfig
 	maps       []status.MapStatus
-	second     string // the pin of the map with ID 2
+	second     string // second is the pin of the map with ID 2.
 	usesErr    error
 	local      option.Local
 }
@@ -45,7 +45,7 @@ func newAgent(mapType string) *agent {
 	return a
 }
 
-// Open knows the second map by its ID as well.
+// Open also finds the second map by its ID.
 func (a *agent) Open(target string) (mapwatch.Map, error) {
 	return a.Kernel.Open(strings.Replace(target, "id:2", a.second, 1))
 }
@@ -87,7 +87,7 @@ func use(does code.Doing) code.Use {
 	return code.Use{Member: code.Member{Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }
 
-// TestRun: each difference is one finding, and a configuration that covers it has none.
+// TestRun checks that each difference between programs and configuration is one finding, which the right option removes.
 func TestRun(t *testing.T) {
 	clock := func(a *agent) { a.flows.SetUses(use(code.StoresClock), use(code.ComparesClock)) }
 	timer := func(a *agent) {
@@ -100,7 +100,7 @@ func TestRun(t *testing.T) {
 		program  func(*agent)
 		options  option.MapOptions
 		pattern  bool
-		kind     finding.Kind // 0: there is no finding
+		kind     finding.Kind // kind is 0 if there is no finding.
 		severity finding.Severity
 		says     string
 	}{
@@ -146,7 +146,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestRunKeptTimer: suggest gives no option timer to a map that another one keeps, so that costs no rehearsal.
+// TestRunKeptTimer checks that a missing option timer does not fail a rehearsal if another map refers to the map, because
+// suggest leaves the option out there.
 func TestRunKeptTimer(t *testing.T) {
 	a := newAgent("")
 	a.flows.SetLayouts(layout.Layout{}, timerValue)
@@ -158,7 +159,8 @@ func TestRunKeptTimer(t *testing.T) {
 	}
 }
 
-// TestRunUnshared: a map that the manual or suggest leaves out is a question, and one with connections an obstacle.
+// TestRunUnshared checks that an unreplicated map is an obstacle if it holds connections, and only a question if the manual or
+// suggest would leave it out.
 func TestRunUnshared(t *testing.T) {
 	copies := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: 1, Bytes: 4}}
 	refreshes := use(code.StoresClock)
@@ -190,7 +192,7 @@ func TestRunUnshared(t *testing.T) {
 			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != cmp.Or(test.severity, finding.Suspect) {
 				t.Fatalf("%+v, %v", list, err)
 			}
-			// The setting settles the finding. A pattern that excludes the map leaves a question.
+			// The setting resolves the finding. A pattern that excludes the map leaves a question.
 			a.local = option.Local{strings.Trim(strings.TrimPrefix(list[0].Setting, "local: "), "[]")}
 			if list, err := a.audit(t); err != nil || len(list) != 0 {
 				t.Errorf("%+v, %v", list, err)
@@ -208,7 +210,7 @@ func TestRunUnshared(t *testing.T) {
 	}
 }
 
-// TestRunProfile: a map beside those of a profile is a question, and no obstacle.
+// TestRunProfile checks that an unreplicated map next to the maps of a profile is a question, and not an obstacle.
 func TestRunProfile(t *testing.T) {
 	a := newAgent("")
 	a.configured[0].Profile = "katran"
@@ -218,7 +220,7 @@ func TestRunProfile(t *testing.T) {
 	}
 }
 
-// TestRunWithoutPrivilege: it is still known which maps no program uses, and the missing code is a question.
+// TestRunWithoutPrivilege checks that an audit that cannot read code still finds unused maps, and reports the unreadable code.
 func TestRunWithoutPrivilege(t *testing.T) {
 	a := newAgent("")
 	a.flows.SetUses(use(code.StoresClock))
@@ -229,13 +231,13 @@ func TestRunWithoutPrivilege(t *testing.T) {
 	}
 }
 
-// TestOfAgentFields: /v1/config has no fields. The status of a map has them, by their places.
+// TestOfAgentFields checks that OfAgent takes the fields from a map's status if /v1/config has none.
 func TestOfAgentFields(t *testing.T) {
 	clock := []code.Use{use(code.StoresClock), use(code.ComparesClock)}
 	for _, test := range []struct {
 		fields string
 		uses   []code.Use
-		want   finding.Kind // 0: no finding
+		want   finding.Kind // want is 0 if there is no finding.
 	}{
 		{"value[0:8]: time", clock, 0},
 		{"value[0:8]: local bits 6-63 initial", clock[:1], 0},
@@ -260,7 +262,7 @@ func TestOfAgentFields(t *testing.T) {
 	}
 }
 
-// TestOfAgentElsewhere: a kernel that has another map at the target is that of another host.
+// TestOfAgentElsewhere checks that OfAgent refuses a kernel that has another map at the target, as another host's kernel would.
 func TestOfAgentElsewhere(t *testing.T) {
 	a := newAgent("")
 	a.maps[0].ID++
@@ -269,7 +271,7 @@ func TestOfAgentElsewhere(t *testing.T) {
 	}
 }
 
-// TestOptions: of the warnings about expire, only the one that ends connections is harmful.
+// TestOptions checks that a warning about the option expire is harmful only if the option would delete live connections.
 func TestOptions(t *testing.T) {
 	list := Options([]option.MapConfig{
 		{Name: "early", Target: dir + "early", MapOptions: option.MapOptions{Timer: time.Hour, Expire: time.Minute}},
@@ -281,7 +283,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// TestGlobals: replicated global variables are a question until a field says whose they are.
+// TestGlobals checks that replicated global variables are a question until a field declares them local or the same on all
+// hosts.
 func TestGlobals(t *testing.T) {
 	for fields, want := range map[string]int{"": 1, "value[0:4]: local confirmed": 0, vouch: 0} {
 		a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "bss", Target: dir + "bss", MapOptions: option.MapOptions{Fields: fields}}}}
@@ -294,7 +297,8 @@ func TestGlobals(t *testing.T) {
 	}
 }
 
-// TestLocalCounter: the field kind local settles a port counter in a replicated map only if it is confirmed.
+// TestLocalCounter checks that a local field removes the finding about a port counter in a replicated map only if the field is
+// confirmed.
 func TestLocalCounter(t *testing.T) {
 	for _, does := range []code.Doing{code.Sends, code.MakesKeys, code.GoesRound} {
 		for kind, want := range map[string]int{"local": 1, "local confirmed": 0} {
@@ -309,7 +313,8 @@ func TestLocalCounter(t *testing.T) {
 	}
 }
 
-// TestGuessNamesItsAnswer: a rehearsal as root does not change what the agent knows, so the advice names the field that removes it.
+// TestGuessNamesItsAnswer checks that the advice about a guessed interface names the field that removes the advice. A rehearsal
+// as root does not change what the agent knows.
 func TestGuessNamesItsAnswer(t *testing.T) {
 	const answer = "value.ifindex: same"
 	for fields, want := range map[string]int{"": 1, answer: 0} {

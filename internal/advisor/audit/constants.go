@@ -15,7 +15,7 @@ import (
 // programs, and a program that is loaded again gets a map with another ID.
 type Constants map[uint32]constant
 
-// constant is a scan.Map with the only element of a data section.
+// constant is a copy of the single element of a data section. It implements scan.Map.
 type constant struct {
 	shape mapwatch.Shape
 	value []byte

@@ -18,24 +18,24 @@ import (
 // Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their maps differ. Members
 // of different releases compare digests, so the computation never changes.
 //
-// An element has a raw form and a named form. In the named form, the host's own interface indexes and hardware addresses
-// stand for the name of their interface. Its IP addresses do not: a NAT with another address ends all connections.
+// An element has a raw form and a named form. The named form replaces the host's own interface indexes and hardware addresses
+// by the name of their interface. IP addresses are not replaced, because a NAT with another address breaks all connections.
 //
 // Sums has one row for the keys, and one for each column of the values. A row has four sums over all elements, one
 // for each form of the key and of the column.
 type Digest struct {
 	Shape      string   `json:"shape"`
 	Elements   int      `json:"elements"`
-	Interfaces uint64   `json:"interfaces"` // of the names and indexes of the host's interfaces
+	Interfaces uint64   `json:"interfaces"` // Interfaces is a hash of the names and indexes of the host's interfaces.
 	Sums       []uint64 `json:"sums"`
 }
 
 const (
 	wordBytes  = 4
-	maxColumns = 256 // word i of a value is in column i % maxColumns
+	maxColumns = 256 // Word i of a value belongs to column i % maxColumns.
 )
 
-// form is a form of a key or a value.
+// form selects the raw or the named form of a key or a value; see Digest.
 type form int
 
 const (
@@ -51,19 +51,20 @@ func (d Digest) sum(row int, key, value form) *uint64 {
 
 func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
 
-// lacksMostOf reports whether another host has filled a map, and this host has not. An array has all its elements on both.
+// lacksMostOf reports whether the other host's map is populated and this host's is mostly empty. An array has the same number
+// of elements on both hosts, so it counts as empty if all its values are zero.
 func (d Digest) lacksMostOf(there Digest) bool {
 	blank := func(d Digest) bool { return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 }) }
 	return 2*d.Elements < there.Elements || d.Elements > 1 && blank(d) && !blank(there)
 }
 
-// identity is what a host's settings may have of the host itself.
+// identity has the interface indexes and hardware addresses of a host, which may appear in its maps of settings.
 type identity struct {
-	interfaces map[uint32]string // names by index
-	addresses  map[string]string // names by hardware address
+	interfaces map[uint32]string // interfaces has the interface names by index.
+	addresses  map[string]string // addresses has the interface names by hardware address.
 }
 
-// name returns the named form of a key or a value, in the memory of to.
+// name returns the named form of the key or value b, reusing the first argument as its buffer.
 func (id identity) name(to, b []byte) []byte {
 	to = append(to[:0], b...)
 	for at := 0; at+wordBytes <= len(b); {
@@ -76,7 +77,8 @@ func (id identity) name(to, b []byte) []byte {
 	return to
 }
 
-// find returns the interface whose address or index begins at a place in b, and how many bytes that has.
+// find returns the name of the interface whose hardware address or index begins at b[at], and the length of the match. n is 0
+// if nothing matches.
 func (id identity) find(b []byte, at int) (name string, n int) {
 	const addressBytes = 6
 	if name := id.addresses[string(b[at:min(at+addressBytes, len(b))])]; name != "" {
@@ -104,7 +106,7 @@ func mix(h uint64) uint64 {
 	return h ^ h>>31
 }
 
-// digestOf reads a whole map with at most half of a CPU. A scan marks no element of an LRU map as used.
+// digestOf computes the Digest of a whole map, using at most half a CPU. The scan does not mark elements of an LRU map as used.
 func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	shape := m.Shape()
 	columns := min((shape.ValueBytes+wordBytes-1)/wordBytes, maxColumns)
@@ -122,7 +124,7 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 			key, element := c.Key(i), c.Value(i)
 			buffer = id.name(buffer, key)
 			hashes := [forms]uint64{hash(key), hash(buffer)}
-			if d.Elements++; !shape.IsArray() { // an array has all keys
+			if d.Elements++; !shape.IsArray() { // The keys of an array are the same on every host.
 				*d.sum(0, raw, raw) += hashes[raw]
 				*d.sum(0, named, raw) += hashes[named]
 			}
@@ -134,7 +136,7 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 				words[raw], words[named] = appendWords(words[raw], value), appendWords(words[named], id.name(buffer, value))
 			}
 			for f := range forms {
-				if shape.CPUs > 0 { // hosts have different numbers of CPUs
+				if shape.CPUs > 0 { // Hosts have different numbers of CPUs, so each distinct word counts once.
 					slices.Sort(words[f])
 				}
 				for _, word := range slices.Compact(words[f]) {
@@ -149,7 +151,7 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	return d, err
 }
 
-// appendWords appends the words of a value that are not zero, each with its index in the upper half.
+// appendWords appends each nonzero 32-bit word of a value to the slice, with the word's index in the upper 32 bits.
 func appendWords(to []uint64, value []byte) []uint64 {
 	for at := 0; at < len(value); at += wordBytes {
 		var word [wordBytes]byte
@@ -160,16 +162,16 @@ func appendWords(to []uint64, value []byte) []uint64 {
 	return to
 }
 
-// meaning says how programs take the bytes of a map.
+// meaning says how programs interpret the bytes of a map, and so which bytes a comparison of digests considers.
 type meaning struct {
 	valueBytes int
-	unread     map[int]bool // words of the value on which no decision depends
-	interfaces map[int]bool // words of the value that are interface indexes
-	inKeys     bool         // keys have an interface index
-	unaligned  bool         // an interface index is no whole word
+	unread     map[int]bool // unread marks the words of the value on which no decision of a program depends.
+	interfaces map[int]bool // interfaces marks the words of the value that are interface indexes.
+	inKeys     bool         // inKeys is true if the keys contain an interface index.
+	unaligned  bool         // unaligned is true if some interface index is not a whole, aligned word.
 }
 
-// only returns the meaning in which nothing but some bytes of the value are compared.
+// only returns a copy of m that limits the comparison of values to the given struct members.
 func (m meaning) only(members []code.Member) meaning {
 	m.unread = maps.Clone(m.unread)
 	for at := 0; at < m.valueBytes; at += wordBytes {
@@ -180,7 +182,7 @@ func (m meaning) only(members []code.Member) meaning {
 	return m
 }
 
-// difference returns where two maps differ for their programs, or "" if they are equal.
+// difference describes where two maps differ in a way that matters to their programs, or returns "".
 func (m meaning) difference(here, there Digest) string {
 	switch {
 	case here.Shape != there.Shape || len(here.Sums) != len(there.Sums):
@@ -204,7 +206,8 @@ func (m meaning) difference(here, there Digest) string {
 	return why
 }
 
-// firstDifference compares the values of the elements, with keys in one form.
+// firstDifference describes the first column in which the values of two maps differ, or returns "". Elements are matched by the
+// given form of their keys.
 func (m meaning) firstDifference(here, there Digest, key form) string {
 	for column := range here.rows() - 1 {
 		read, isInterface := false, false

@@ -2,16 +2,18 @@
 // findings: fields that are missing or wrong, maps with state that are not replicated, port allocators that no
 // map names, and replicated maps that no program uses.
 //
-// It is the only such comparison. agent --check prints its findings, a running agent keeps them for the
-// status, and a rehearsal takes them for obstacles. So these three cannot disagree about one program.
+// All callers use this one comparison, so they cannot disagree about a program: agent --check prints the findings, a running
+// agent shows them in its status, and a rehearsal reports them as obstacles.
 //
-// An audit only reads, and does not use the event loop. Most findings need the code of the programs, which
-// takes privileges that an agent usually gives up. A command that has them audits for the agent, see OfAgent.
+// An audit only reads, and does not use the event loop. Most findings need the code of the programs, and reading that code
+// needs privileges that an agent usually drops. A privileged command can audit on the agent's behalf; see OfAgent.
 //
-// Start at Run in audit.go. reach.go finds the other maps of the programs, and account.go decides about each. For
-// those that may be equal, Result.Compare asks another member, which answers in survey.go with a Digest.
+// Start at Run in audit.go. reach.go finds the programs' unreplicated maps, and account.go decides whether each needs
+// replication. For maps that may be equal on both hosts, Result.Compare queries another member, which answers with a Digest
+// (survey.go).
 //
-// HAZARD: the code cannot be read. Then a finding says so, and the absence of other findings proves nothing.
+// HAZARD: the code of the programs may be unreadable. Then a finding says so, and the absence of other findings proves nothing.
 //
-// HAZARD: a number differs between two hosts just as the indexes of one interface do. Then the maps count as equal.
+// HAZARD: an ordinary number may differ between two hosts in exactly the way that the index of one interface does. Then the two
+// maps wrongly count as equal.
 package audit

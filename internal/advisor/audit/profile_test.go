@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// TestProfileLocal: a profile answers for the maps that it calls local, and for no others.
+// TestProfileLocal checks that a profile removes the question about the maps that it declares local, and about no others.
 func TestProfileLocal(t *testing.T) {
 	for name, questions := range map[string]int{"fc_v4_map": 0, "sessions": 1} {
 		a := newAgent("")
@@ -25,7 +25,7 @@ func TestProfileLocal(t *testing.T) {
 	}
 }
 
-// TestProfileClock: jiffies where a profile expects seconds are an obstacle.
+// TestProfileClock checks for an obstacle if a field holds jiffies where the profile expects seconds.
 func TestProfileClock(t *testing.T) {
 	seconds := uint64(hosttest.Uptime / time.Second)
 	for lifetime, obstacles := range map[uint64]int{seconds + 8000: 0, (1<<32 + 250*seconds) / 256: 1} {
@@ -40,7 +40,7 @@ func TestProfileClock(t *testing.T) {
 	}
 }
 
-// TestUntranslatedNumber: one field for a table does not answer for a second number of that table.
+// TestUntranslatedNumber checks for a question if a value has two row numbers of one table, and only the first has a field.
 func TestUntranslatedNumber(t *testing.T) {
 	const number = ": number in " + dir + "servers by value\n"
 	for second, want := range map[string]string{"": "value[4:8]" + number, "value[4:8]" + number: "", "value[4:8]: same": ""} {

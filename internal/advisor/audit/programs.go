@@ -15,10 +15,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// unusedMaps returns the replicated maps that no program uses: as findings, and the names of those that may be a daemon's.
+// unusedMaps returns a finding for each replicated map that no program uses. Unused maps that may hold a daemon's own state are
+// listed in ofDaemons instead.
 func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
-	used, names := make(map[uint32]bool), make(map[string]bool) // kernel maps that programs use
-	dirs := make(map[string]bool)                               // with the pin of a replicated map that programs use
+	used, names := make(map[uint32]bool), make(map[string]bool) // These sets have the IDs and the names of the maps that programs use.
+	// dirs has the pin directories of the replicated maps that programs use.
+	dirs := make(map[string]bool)
 	for _, m := range in.maps {
 		used[m.ID], names[m.Name] = true, true
 		if pin := pins[m.ID]; path.IsAbs(pin) {
@@ -40,10 +42,10 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 		if slices.ContainsFunc(append(s.idsAt(strings.TrimSuffix(m.Target, "/*")), m.ids...), func(id uint32) bool { return used[id] }) {
 			continue
 		}
-		// A daemon keeps its own state in a map beside those of its programs. The programs use no map of that
-		// name, so no other map has taken its place. And it has no options for connections.
+		// A daemon may pin a map with its own state next to the maps of its programs. The map is taken for such a map if no
+		// program uses a replacement of the same name, and it has no options for connections.
 		//
-		// HAZARD: a program that is not loaded can have a map of its own there. Its entries then count as going on.
+		// HAZARD: the map may instead belong to a program that is not loaded. A rehearsal then counts its entries as surviving.
 		if dirs[path.Dir(m.Target)] && !names[m.shape.Name] && !s.Configs.IsLinked(&m.Parsed) && !m.HasFields() && m.Deletes != option.DeletesNewest {
 			ofDaemons = append(ofDaemons, m.Name)
 			continue
@@ -71,8 +73,8 @@ func idsOf(inner []string) (ids []uint32) {
 	return ids
 }
 
-// hasSessions reports whether a map has state without doubt: programs add elements and read them, and they refresh them,
-// delete them by a timer, or fill them from replicated maps.
+// hasSessions reports whether a map clearly holds sessions: programs insert and read its elements, and also update their
+// timestamps, delete them by a timer, or fill them from replicated maps.
 func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	if !of.filled || !slices.ContainsFunc(of.uses, func(u code.Use) bool { return u.Does == code.Reads && !u.Key }) {
 		return false
@@ -89,17 +91,18 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	return advisor.HostLocalMember(key) == "" && !sample.IsStatistics(of.title()) && (refreshed || sample.Does(of.uses, code.DeletesByTimer) || copied && !counters)
 }
 
-// unnamedAllocators returns the queues and port counters from which programs allocate for elements of the
-// replicated maps, and that the option free of no map names.
+// unnamedAllocators returns a finding for each queue or port counter that programs allocate from, but that no option free
+// names. It also returns the IDs of those maps.
 func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list finding.List, ids []uint32) {
-	sources := make(map[uint32]code.Use) // only the code shows what a queue is for
+	sources := make(map[uint32]code.Use) // Only the code shows what a queue is for.
 	for _, u := range uses {
 		_, replicated := pins[u.Map]
 		switch {
 		case u.Does == code.Copies && replicated && sources[u.From.Map].Does <= code.Copies:
 			sources[u.From.Map] = u
 		case u.Does == code.GoesRound && (!replicated || s.isUnconfirmedLocal(u.Member)) && u.First >= sample.LowestPort,
-			u.Does == code.GoesBetween: // also if it is replicated: daemons write their subscribers anew
+			u.Does == code.GoesBetween:
+			// Replication does not protect a subscriber's counter, because daemons rewrite their subscribers.
 			sources[u.Map] = u
 		}
 	}
@@ -129,7 +132,7 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 	return list, ids
 }
 
-// isUnconfirmedLocal reports whether a member of a replicated map is in a local field that is not confirmed.
+// isUnconfirmedLocal reports whether a struct member of a replicated map lies in a local field that the user has not confirmed.
 func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 	return slices.ContainsFunc(s.Maps, func(m Map) bool {
 		return m.ids[0] == member.Map && slices.ContainsFunc(m.FieldList, func(f schema.Field) bool {
@@ -139,7 +142,8 @@ func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 	})
 }
 
-// allocatorFinding has the option free for an allocator as its setting, with a placeholder for the port.
+// allocatorFinding returns the finding about an allocator that the configuration lacks. Its setting is a line of the option
+// free, with a placeholder for the port.
 func allocatorFinding(program, target string, u code.Use) finding.Finding {
 	does, setting := "counts ports up in "+target, "free: "+target+"=PORT"
 	switch u.Does {
@@ -159,7 +163,7 @@ func (s Setup) targetOf(id uint32, name string) string {
 	return unshared{ProgramMap: mapwatch.ProgramMap{Name: name}, pins: s.pins()[id]}.target()
 }
 
-// hasNext reports whether a queue has an element. A queue of events is mostly empty.
+// hasNext reports whether a queue is not empty. This distinguishes a free list from a queue of events, which is usually empty.
 func (s Setup) hasNext(target string) bool {
 	list, err := s.Kernel.FreeList(target)
 	if err != nil {

@@ -19,24 +19,24 @@ type tailCaller interface {
 	Callees(array uint32) ([]uint32, error)
 }
 
-// reach is the maps that packets meet together with the replicated maps: those of their programs, of the programs
-// that share a map with these, and of the programs before and after a tail call.
+// reach is the set of maps that are related to the replicated maps: the maps of the programs that use them, of the programs
+// that share a map with those programs, and of the programs before and after a tail call.
 type reach struct {
 	maps   map[uint32]mapwatch.ProgramMap
-	inner  map[uint32][]uint32 // by outer map
-	hidden map[uint32]error    // why it is not known what is in an outer map or a prog_array, also outside the reach
+	inner  map[uint32][]uint32 // inner has the IDs of the inner maps of each outer map.
+	hidden map[uint32]error    // hidden says why an outer map or a prog_array cannot be read. It covers all programs of the host.
 
-	hidesInner bool     // some outer map of this host cannot be read
-	otherNames []string // of the maps of all programs, also outside the reach
+	hidesInner bool     // hidesInner is true if some outer map of this host cannot be read.
+	otherNames []string // otherNames has the map names of all programs of the host.
 }
 
 func isOuter(m mapwatch.ProgramMap) bool { return strings.HasSuffix(m.Type, "_of_maps") }
 
-// reachOf returns the reach of some kernel maps.
+// reachOf returns the maps that are related to the kernel maps with the IDs in from; see reach.
 func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 	r := reach{maps: make(map[uint32]mapwatch.ProgramMap), inner: make(map[uint32][]uint32), hidden: make(map[uint32]error)}
-	callees, seen := make(map[uint32][]uint32), make(map[uint32]bool) // by prog_array; by map
-	calledBy := make(map[uint32][]uint32)                             // the prog_arrays that have a program
+	callees, seen := make(map[uint32][]uint32), make(map[uint32]bool) // callees is keyed by prog_array, and seen by map.
+	calledBy := make(map[uint32][]uint32)                             // calledBy lists the prog_arrays that contain each program.
 	caller, knowsCalls := s.Kernel.(tailCaller)
 	for _, p := range programs {
 		for _, m := range p.Maps {
@@ -92,7 +92,7 @@ func (r reach) sorted() []mapwatch.ProgramMap {
 	})
 }
 
-// withInner returns uses, and each use of an outer map also as a use of those inner maps that are in of.
+// withInner extends uses, so that each use of an outer map also applies to those of its inner maps whose IDs are given.
 func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
 	for _, u := range uses {
 		for _, id := range r.inner[u.Map] {
@@ -104,7 +104,8 @@ func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
 	return uses
 }
 
-// pins returns the pins of kernel maps: those beside the pins in the configuration, and where loaders pin by default.
+// pins returns the pins of kernel maps by map ID. It searches the directories of the configured pins, and the directories that
+// loaders use by default.
 func (s Setup) pins() map[uint32][]string {
 	targets := s.Local.Pins()
 	for _, c := range s.Configs {
@@ -118,7 +119,7 @@ func (s Setup) pins() map[uint32][]string {
 	}
 	byID := make(map[uint32][]string)
 	for _, dir := range dirs {
-		pins, _ := s.Kernel.Match(dir + "/*") // without its pin, a map goes by its name
+		pins, _ := s.Kernel.Match(dir + "/*") // A map whose pin is not found is identified by its name.
 		for _, pin := range pins {
 			if d, err := s.Kernel.Describe(pin); err == nil {
 				byID[d.ID] = append(byID[d.ID], pin)
@@ -128,8 +129,8 @@ func (s Setup) pins() map[uint32][]string {
 	return byID
 }
 
-// opensByID reports whether the agent may open maps that have no pin. It keeps CAP_SYS_ADMIN only if the configuration
-// with which it started has such a target, and a reload cannot add the first one.
+// opensByID reports whether the agent may open maps that have no pin. The agent keeps CAP_SYS_ADMIN only if its initial
+// configuration has such a target, so a reload cannot add the first such target.
 func (s Setup) opensByID() bool {
 	return slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return !path.IsAbs(c.Target) || option.IsInner(c.Target) })
 }
@@ -146,7 +147,7 @@ func pinCommand(id uint32, name string) string {
 	return fmt.Sprintf("rm -f %[1]s; bpftool map pin id %[2]d %[1]s", "/sys/fs/bpf/"+cmp.Or(name, "map")+"_pin", id)
 }
 
-// pinFirst returns the remedy for a map without a pin that the configuration has to name, or "" if the agent can open it.
+// pinFirst returns a remedy that tells the user to pin a map, or "" if the agent can already open the map.
 func (s Setup) pinFirst(id uint32, name, target string) string {
 	if path.IsAbs(target) || s.opensByID() {
 		return ""

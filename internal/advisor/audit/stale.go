@@ -9,16 +9,16 @@ import (
 // Replacement is a kernel map that a program uses in place of a replicated one.
 type Replacement struct {
 	Program string
-	ID      uint32 // of the kernel map
+	ID      uint32 // ID identifies the kernel map that the program uses.
 }
 
-// Replacements returns the stale ones of the replicated kernel maps, by ID. A map is stale if no program uses it, and
-// a program uses an unreplicated map with the same name, type, key size and value size. The capacity may differ,
-// because programs are often reloaded to enlarge a map. A map that was found by its name is also stale while a program
-// uses any other map of that name. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
+// Replacements returns the replacement of each stale replicated map, keyed by the stale map's ID. A map is stale if no program
+// uses it, and a program uses an unreplicated map with the same name, type, key size and value size. The capacity may differ,
+// because programs are often reloaded to enlarge a map. A map that was found by its name is also stale while a program uses any
+// other map of that name. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
 //
-// HAZARD: without that capability, a map that programs reach only through an outer map looks unused. It then counts
-// as stale if a program directly uses its namesake.
+// HAZARD: without CAP_SYS_ADMIN, a map that programs reach only through an outer map looks unused. It then counts as stale if a
+// program directly uses another map of the same name.
 func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicated []mapwatch.Shape) map[uint32]Replacement {
 	unused, ours := make(map[uint32]mapwatch.Shape), make(map[uint32]bool)
 	for _, s := range replicated {
@@ -37,7 +37,7 @@ func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicate
 			}
 		}
 	}
-	if len(found) > 0 { // Outer maps can be large, so they are read only now.
+	if len(found) > 0 { // Outer maps can be large, so they are read only if a map looks stale.
 		for _, inner := range (Setup{Kernel: kernel}).reachOf(programs, nil).inner {
 			for _, id := range inner {
 				delete(found, id)

@@ -16,25 +16,27 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Survey is what a member says about its kernel maps, for the rehearsal of another member. The JSON names are a contract.
+// Survey is a member's description of its kernel maps, which another member requests for a rehearsal. The JSON names are a
+// contract.
 type Survey struct {
-	Shared   []string  `json:"shared"` // the targets of the maps that it replicates
+	Shared   []string  `json:"shared"` // Shared has the targets of the maps that the member replicates.
 	Suspects []Suspect `json:"suspects"`
-	Digest   Digest    `json:"digest"` // of the map that was asked for
+	Digest   Digest    `json:"digest"` // Digest describes the map that the query named.
 }
 
-// Suspect is bytes of a replicated map that seem to be valid on one host only. What a daemon has written shows that
-// only on the daemon's host. Without Settings, the whole map is suspect, and Evidence follows its name.
+// Suspect describes bytes of a replicated map that seem to be valid on one host only. The other member reports them because
+// values that a daemon writes reveal this only on the daemon's host. If Settings is empty, the whole map is suspect, and
+// Evidence continues a sentence that begins with the map's name.
 type Suspect struct {
 	Map      string   `json:"map"`
 	Evidence string   `json:"evidence"`
-	Settings []string `json:"settings"` // each of these lines settles it
+	Settings []string `json:"settings"` // Any one of these configuration lines resolves the suspicion.
 }
 
-// unusedEvidence is part of the protocol: Compare recognizes it.
+// unusedEvidence is part of the protocol between members, because Compare recognizes this exact text.
 const unusedEvidence = "is used by no program: check that its target is not an old pin"
 
-// Answer answers an Ask of another member. It reads only maps that belong with the replicated maps.
+// Answer answers another member's Ask. It reads only the replicated maps and the maps that are related to them.
 func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err error) {
 	if probe, mapName, is := strings.Cut(name, probeMark); is {
 		return s.answerProbe(ctx, probe, mapName)
@@ -49,12 +51,12 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 			answer.Suspects = append(answer.Suspects, Suspect{Map: c.Name, Evidence: why})
 		}
 	}
-	r, _ := Run(ctx, s) // without the code, the elements are the evidence
+	r, _ := Run(ctx, s) // If the code cannot be read, the sampled elements still give evidence.
 	for _, f := range r.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
 		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
-		for _, name := range r.ofDaemons { // only a host whose programs use the map can tell it from an old pin
+		for _, name := range r.ofDaemons { // Only a host whose programs use the map can tell a daemon's map from an old pin.
 			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
 		}
 	}
@@ -64,9 +66,9 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	return answer, ctx.Err()
 }
 
-// digestRelated returns the Digest of a map in the reach of the replicated maps. A name may stand for several equal maps,
-// as when a program is loaded once for each interface. A pin that no program is known to use comes last, because it may
-// be left from an earlier load.
+// digestRelated returns the Digest of a map that is related to the replicated maps; see reach. A name may stand for several
+// equal maps, as when a program is loaded once for each interface. A pin that no program is known to use is the last resort,
+// because it may be left over from an earlier load.
 func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, error) {
 	programs, err := s.Kernel.Programs()
 	replicated, _ := s.replicated()

@@ -14,14 +14,16 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// A standby's map is empty, or has the times and interface indexes of the active host. The active host's agent usually
-// may not read programs. So a rehearsal finds the suspect bytes here, and lets the other member examine their values.
+// Neither host can judge host-specific bytes alone. A standby's map is empty, or has the times and interface indexes of the
+// active host, whose agent usually may not read programs. So a rehearsal finds the suspect bytes on this host, and lets the
+// other member examine their values.
 
-// probeMark is part of the protocol: the name in an Ask can be a probe, this mark, and the name of a replicated map.
-// The answer has a sample.Opinion as the evidence of its only Suspect. An earlier release answers that it has no such map.
+// probeMark is part of the protocol between members. The name in an Ask can consist of a field to examine (the probe), this
+// mark, and the name of a replicated map. The answer then has one Suspect, whose evidence is a sample.Opinion in JSON. An
+// earlier release answers that it has no such map.
 const probeMark = " of map "
 
-// suspectBytes returns a question about bytes of a map. Each of the answers settles it.
+// suspectBytes returns a finding that asks about bytes of a map. Each answer is a configuration line that resolves it.
 func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
 		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
@@ -29,7 +31,8 @@ func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 
 const unaccounted = ", and the map's 'fields' do not account for that"
 
-// missingField returns the finding about suspect bytes. Without answers, it leaves the choice to the user.
+// missingField returns the finding about bytes that may need a field. If answers is nil, the finding recommends no setting and
+// leaves the choice to the user.
 func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	either := sample.Answers(f)
 	if answers != nil {
@@ -49,13 +52,13 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	return found
 }
 
-// examine tests this host's values against a probe. It opens the kernel map, because the sampler of m can have the
-// layout of replicated entries instead of the layout of elements. With watch, it waits to see whether possible timestamps
-// move with the clock.
+// examine tests whether this host's values fit the kind of the field probe. It opens the kernel map, because the sampler of m
+// can have the layout of replicated entries instead of the layout of elements. If watch is true, examine waits to see whether
+// possible timestamps move with the clock.
 func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch bool) sample.Opinion {
 	targets := []string{m.Target}
 	if option.IsInner(m.Target) {
-		targets, _ = s.Kernel.Inner(m.Target) // The status of the map has the error.
+		targets, _ = s.Kernel.Inner(m.Target) // The status of the map reports this error.
 	}
 	var o sample.Opinion
 	for _, target := range targets {
@@ -77,7 +80,7 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch boo
 	return o
 }
 
-// answerProbe examines the bytes that the rehearsal of another member suspects.
+// answerProbe answers another member's request to examine the values of one field in a replicated map.
 func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, error) {
 	fields, _ := schema.ParseFields(probe)
 	i := slices.IndexFunc(s.Maps, func(m Map) bool { return m.Name == mapName })
@@ -88,14 +91,15 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
 }
 
-// weigh returns the finding about suspect bytes, unless the values on both hosts leave no question.
+// weigh returns the finding about bytes that may be host-specific, or nil if the values on both hosts refute the suspicion.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
 	o, own := s.examine(ctx, m, probe, false), true
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
-		o.Support = max(o.Support, sample.Silent) // Copies of the other member's values cannot refute a kind.
+		// This host's values may be copies of the other member's, so they cannot refute a kind.
+		o.Support = max(o.Support, sample.Silent)
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
 		o, own = there, false
 	}
@@ -141,8 +145,9 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 	return list
 }
 
-// offerOneLine adds a first answer such as "value: same" to all questions about the key or the value, so that one line
-// settles them. It does so only if there are several, and the first answer to each is same or confirms a local field.
+// offerOneLine prepends a common answer, such as "value: same", to all findings about the key or the value, so that one line
+// resolves them all. It does so only if there are several findings, and the first answer to each is the kind same or confirms a
+// local field.
 func (m Map) offerOneLine(list finding.List, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
 	var about []*finding.Finding

@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// withMembers returns a host whose map flows has values of 64-bit members, and whose clock reads uptime at present.
+// withMembers returns a host with the given uptime, whose map flows has values with the named 64-bit members.
 func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
 	value := layout.Layout{Kind: layout.Struct, Type: "struct session", Bytes: 8 * len(names)}
 	for i, name := range names {
@@ -31,13 +31,14 @@ func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
 	return a, s
 }
 
-// TestTimeOrIdentifier: a daemon writes numbers as large as the clock. Only those that move with it get time as their first answer.
+// TestTimeOrIdentifier covers a daemon that writes numbers as large as the clock. Only numbers that advance with the clock get
+// the kind time as their first answer.
 func TestTimeOrIdentifier(t *testing.T) {
 	const uptime, subscriber = 400*time.Hour + 1234567, 262_010_000_000_001
 	for name, test := range map[string]struct {
 		quiet  bool
 		number func(i uint64, now time.Duration) uint64
-		want   string // the first answer, if one is safe
+		want   string // want is the first answer, or empty if no answer is safe.
 	}{
 		"identifiers":                {false, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, "value.n: same"},
 		"identifiers near the clock": {false, func(i uint64, _ time.Duration) uint64 { return uint64(uptime+time.Hour) + 7*i }, "value.n: same"},
@@ -77,7 +78,8 @@ func TestTimeOrIdentifier(t *testing.T) {
 	}
 }
 
-// TestOneLineForAllChoices: if same is the first answer for all suspect bytes of a value, one line gives it, and leaves no question.
+// TestOneLineForAllChoices checks that one line resolves all questions about a value, if the first answer to each is the kind
+// same.
 func TestOneLineForAllChoices(t *testing.T) {
 	var names []string
 	var uses []code.Use
@@ -100,7 +102,7 @@ func TestOneLineForAllChoices(t *testing.T) {
 	}
 }
 
-// TestOneLineConfirmsAll: one line confirms all local fields that go into packets.
+// TestOneLineConfirmsAll checks that one line confirms all local fields that go into packets.
 func TestOneLineConfirmsAll(t *testing.T) {
 	const fields, line = "value.a: local initial\nvalue.b: local initial\n", "value: same confirmed"
 	a, here := withMembers(time.Hour, "a", "b")
