@@ -9,14 +9,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// queryMaps asks the living members for a summary of their maps, and notes how long each takes to notice a new connection.
+// queryMaps queries the live members for a summary of their maps, and records how long each takes to notice a new connection.
 func (r *run) queryMaps(ctx context.Context) error {
 	summaries := r.view.Summaries(ctx)
 	for _, t := range r.tallies {
 		t.summaries, t.MapDelays = summaries[t.Host], make(map[string]float64)
 		var ofConnections, ofAny float64
 		for _, m := range t.summaries {
-			if m.NoticeDelay == 0 { // The member is of an earlier release, or has not bound the map.
+			if m.NoticeDelay == 0 { // The member runs an earlier release, or has not bound the map.
 				continue
 			}
 			delay := float64(m.NoticeDelay.Milliseconds()) / 1000
@@ -32,8 +32,8 @@ func (r *run) queryMaps(ctx context.Context) error {
 	return nil
 }
 
-// hasConnections reports whether a map has entries that its options declare to be connections. An idle map beside such a map, like
-// a blocklist, is scanned less often, and its delay costs no connection.
+// hasConnections reports whether a map has entries and its options mark them as connections. Other maps, such as a blocklist,
+// are scanned less often when idle, but that delay loses no connection.
 func (r *run) hasConnections(m gossip.MapView) bool {
 	return m.Entries > 0 && slices.ContainsFunc(r.order, func(c option.Parsed) bool {
 		return c.Name == m.Name && (c.IdleTimeout > 0 || c.DeclaresActivity() || r.order.IsLinked(&c))

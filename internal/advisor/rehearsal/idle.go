@@ -9,17 +9,18 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// cleanupDelay is how late a program's cleanup and its agent may be, beyond a second timeout.
+// cleanupDelay is the slack for a program's cleanup and its agent. An element may be idle for twice the timeout plus this delay
+// before the timeout is questioned.
 const cleanupDelay = 10 * time.Second
 
-// idleness is how long a member has kept the connections of one map without a packet.
+// idleness records the longest time for which a member has kept an idle connection in one map.
 type idleness struct {
 	longest   time.Duration
-	deadlines bool // A time was in the future, so the times that have passed are deadlines, too.
+	deadlines bool // deadlines is true if some timestamp was in the future, which shows that the map stores deadlines.
 }
 
-// noteIdle measures the connection in r.path. A kept element lives as long as its keeper, so it counts only
-// together with the elements that it keeps in turn, as the two directions of a connection do.
+// noteIdle records how long the connection in r.path has been idle. An element that others refer to lives as long as they do.
+// So it is measured only together with the elements that it refers to in turn, as with the two directions of a connection.
 func (r *run) noteIdle(t *tally) {
 	m, parts := r.path[0].in, r.path
 	kept := r.order.IsKept(m.Name)
@@ -40,7 +41,8 @@ func (r *run) noteIdle(t *tally) {
 	t.idle[m.Name] = idleness{max(before.longest, idle+t.member.ClockOffset), before.deadlines || ahead}
 }
 
-// askIdle asks about the timeouts of a map that would delete connections after a failover which their owner keeps.
+// askIdle adds a question if the member keeps idle connections much longer than the map's idle-timeout or timer. A failover
+// would delete such connections.
 func (t *tally) askIdle(m *Map) {
 	idle := t.idle[m.Name]
 	if idle.deadlines || t.State != gossip.StateAlive { // The entries of a dead member age, whatever its program would do.

@@ -16,15 +16,16 @@ import (
 // writes again. No configuration prevents these brief gaps, so the verdict is no only if an entry stays missing.
 
 const (
-	// maxWait is how long a rehearsal waits for one kind of obstacle to pass. It covers several scans and polls.
+	// maxWait is how long a rehearsal waits for one kind of obstacle to clear. It covers several scans and polls.
 	maxWait = 15 * time.Second
-	// steady is how long a restored element must stay, because a cleanup that keeps deleting it does end its connection.
+	// steady is how long a restored element must stay in the map, because a cleanup that keeps deleting it does break its
+	// connection.
 	steady = 2 * time.Second
 	// The pause between two checks doubles from firstPause to longestPause.
 	firstPause, longestPause = 16 * time.Millisecond, 256 * time.Millisecond
 )
 
-// await repeats check until it finds nothing left, or maxWait has passed since began. It returns the last result.
+// await repeats check until it returns false or an error, or until maxWait has passed since began. It returns the last result.
 func await(ctx context.Context, began time.Time, check func() (left bool, err error)) (left bool, err error) {
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		if left, err = check(); !left || err != nil || time.Since(began) >= maxWait {
@@ -36,7 +37,7 @@ func await(ctx context.Context, began time.Time, check func() (left bool, err er
 	}
 }
 
-// postponed is a connection whose obstacle may pass: one of its elements is in the store, and not in the kernel map.
+// postponed is a connection whose obstacle may be temporary: one of its elements is in the store, but not in the kernel map.
 type postponed struct {
 	of      *tally
 	mapName string
@@ -45,10 +46,10 @@ type postponed struct {
 	seen    time.Time // seen is when a check last found an obstacle.
 }
 
-// postpone leaves the connection in r.path to awaitPostponed if its obstacle may pass, and reports whether it did.
+// postpone queues the connection in r.path for awaitPostponed if its obstacle may be temporary, and reports whether it did.
 func (r *run) postpone(t *tally, why cause) bool {
 	if why.kind != KindRemoved && why.kind != KindLate || len(r.postponed) >= maxLate ||
-		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has waited for these.
+		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has already waited for late entries.
 		return false
 	}
 	first := r.path[0]
@@ -56,7 +57,7 @@ func (r *run) postpone(t *tally, why cause) bool {
 	return true
 }
 
-// awaitPostponed counts the postponed connections, each once it is complete or the wait is over.
+// awaitPostponed counts each postponed connection as soon as all its elements are present, or when the wait times out.
 //
 // A connection that its owner deletes during the wait is normally left out, because this host's cleanup was merely
 // earlier. If most connections of a map are deleted before their copies are restored, they count as lost.
@@ -107,7 +108,7 @@ func (r *run) firstElement(p postponed) (first element, exists bool) {
 	return first, !first.entry.Deleted && !store.IsOld(first.slot, first.entry) && !store.IsOver(first.slot)
 }
 
-// recheck reports whether the obstacle of a postponed connection has passed.
+// recheck reports whether the obstacle of a postponed connection has cleared.
 func (r *run) recheck(p *postponed, first element) bool {
 	if why := r.trace(p.of, first); why.kind != "" {
 		p.why, p.seen = why, time.Now()
@@ -116,7 +117,7 @@ func (r *run) recheck(p *postponed, first element) bool {
 	return p.why.kind == KindLate || time.Since(p.seen) >= steady
 }
 
-// awaitBehind gives the agents of living members the time to finish the keys that they were processing.
+// awaitBehind waits for the agents of live members to finish the keys that they were processing.
 func (r *run) awaitBehind(ctx context.Context) error {
 	_, err := await(ctx, time.Now(), func() (left bool, _ error) {
 		for _, m := range r.view.Members() {
@@ -137,7 +138,7 @@ func (r *run) awaitBehind(ctx context.Context) error {
 	return err
 }
 
-// awaitHealthy gives this host the time to become healthy and ready, as it must after a reload. It does not wait if an
+// awaitHealthy waits for this host to become healthy and ready, which takes a moment after a reload. It does not wait if an
 // obstacle has already decided a rehearsal.
 func (r *run) awaitHealthy(ctx context.Context) error {
 	unwell := func() bool { return len(r.host.Findings.With(finding.Unhealthy|finding.NotReady)) > 0 }

@@ -11,9 +11,10 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
-// TestObstaclesMustLast: what passes within seconds is no reason for a no, and what returns again and again is one.
+// TestObstaclesMustLast checks that an obstacle that clears within seconds does not fail a rehearsal, and that a recurring
+// obstacle does.
 func TestObstaclesMustLast(t *testing.T) {
-	const slow = 6 * time.Second // A busy host needs this long.
+	const slow = 6 * time.Second // A busy host may need this long.
 	newEntry := map[string][]crdt.Entry{"flows": {entry("there", 10, 1)}}
 	for name, test := range map[string]struct {
 		want string

@@ -18,13 +18,13 @@ const maxLate = 64 << 10
 
 // lateEntries are the entries of one map that a member has written, and that have not arrived here.
 type lateEntries struct {
-	missing map[string]crdt.Entry // by key; zero once it is part of a counted connection
-	stale   map[string]crdt.Entry // by key; this member has an older version
-	more    int                   // missing ones beyond maxLate
-	oldest  int64                 // wall: when the first of them was written
+	missing map[string]crdt.Entry // missing has the entries that this member lacks, by key. A counted entry is zeroed.
+	stale   map[string]crdt.Entry // stale has the entries of which this member has an older version, by key.
+	more    int                   // more counts the missing entries beyond maxLate.
+	oldest  int64                 // oldest is the wall time at which the oldest of these entries was written.
 }
 
-// queryLate finds the late entries of each living member.
+// queryLate queries each live member for the entries that it has written and that have not arrived here.
 func (r *run) queryLate(ctx context.Context) error {
 	began := time.Now()
 	for _, t := range r.tallies {
@@ -33,7 +33,7 @@ func (r *run) queryLate(ctx context.Context) error {
 		}
 		for _, c := range r.order {
 			if t.member.OtherLayouts[c.Name] != "" {
-				continue // noteMap reports the layout.
+				continue // noteMap reports that the layouts differ.
 			}
 			var err error
 			_, _ = await(ctx, began, func() (bool, error) { // A busy member may miss one query. await fails only if ctx has ended.
@@ -43,7 +43,7 @@ func (r *run) queryLate(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if err != nil { // if the replicator has stopped, the next read fails
+			if err != nil { // If the replicator has stopped, the next read fails.
 				t.note(cause{c.Name, KindBehind, err.Error()})
 			}
 		}
@@ -63,7 +63,8 @@ func (r *run) queryLateIn(ctx context.Context, t *tally, name string) error {
 	})
 }
 
-// lag reports whether e would win over what the store has for its key: over no live entry, or over an older one.
+// lag reports whether the store is behind the entry e. missing means that the store has no live entry for the key, and stale
+// that it has an older version. Both are false if e would lose against the store's version.
 func lag(s Store, e crdt.Entry) (missing, stale bool) {
 	slot, known := s.Find(e.Key)
 	if !known {
@@ -135,8 +136,8 @@ func (r *run) awaitLate(ctx context.Context) error {
 	return err
 }
 
-// keepOnly removes the entries that the earlier query did not report, because they are merely in flight. It removes
-// none if several entries of the earlier query never arrived, because replication is then stalled.
+// keepOnly removes the entries that the earlier query did not report, because they are merely in flight. It removes nothing if
+// several entries of the earlier query never arrived, because replication is then stalled.
 func (l *lateEntries) keepOnly(earlier *lateEntries) {
 	isNew := func(key string, _ crdt.Entry) bool {
 		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil
@@ -161,7 +162,7 @@ func (l *lateEntries) removeArrived(m *Map) {
 	}
 }
 
-// writtenAt returns when an entry was written, or found by an agent (wall).
+// writtenAt returns the wall time at which an entry was written or, for a pre-existing element, first seen by an agent.
 func writtenAt(e crdt.Entry) int64 {
 	if at, found := e.Version.Time.FoundAt(); found {
 		return at
@@ -169,7 +170,7 @@ func writtenAt(e crdt.Entry) int64 {
 	return e.Version.Time.Wall
 }
 
-// walkLate counts the connections that begin in a map with a late entry.
+// walkLate counts the connections whose first element belongs to the named map and has not arrived here yet.
 func (r *run) walkLate(ctx context.Context, name string) error {
 	for _, t := range r.tallies {
 		late := t.late[name]

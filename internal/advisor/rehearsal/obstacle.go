@@ -16,42 +16,43 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Obstacle is a reason why connections would not go on. The JSON names are a contract.
+// Obstacle is a reason why connections would not survive a failover. The JSON names are a contract.
 type Obstacle struct {
-	Map  string `json:"map"`  // empty: it is about the whole host
-	Kind string `json:"kind"` // one of the Obstacle constants
-	Ends int    `json:"ends"` // connections that would end because of this. Each counts once. 0: not known, or it harms them later
-	Text string `json:"text"` // the cause, and the way out
+	Map  string `json:"map"`  // Map is empty if the obstacle concerns the whole host.
+	Kind string `json:"kind"` // Kind is one of the Kind constants.
+	// Ends counts the connections lost, each under one obstacle. It is 0 if unknown or if the harm comes later.
+	Ends int    `json:"ends"`
+	Text string `json:"text"` // Text gives the cause and the remedy.
 }
 
-// Kinds of obstacles. The values are a contract; more may come.
+// These are the kinds of obstacles. The values are a contract, and later releases may add more.
 const (
-	KindMap       = "map"       // this host lacks the map, or it has another layout
-	KindProgram   = "program"   // no program on this host uses the map
-	KindDirection = "direction" // the map never gets entries of other hosts
-	KindFrozen    = "frozen"    // likewise, because its loader has frozen it
-	KindStandby   = "standby"   // nothing would make this host take over
-	KindInterface = "interface" // this host lacks a network interface
-	KindRow       = "row"       // a table of this host lacks a row that entries name
-	KindRoom      = "room"      // the map is too small
-	KindRefused   = "refused"   // the kernel does not take the entries
-	KindRemoved   = "removed"   // something on this host has removed them
-	KindLate      = "late"      // they are not here yet
-	KindTime      = "time"      // the clocks of the two hosts differ, so times in the entries are over here
-	KindFields    = "fields"    // bytes of the map mean something else here
-	KindFree      = "free"      // new connections would get ports or the like that are in use
-	KindBehind    = "behind"    // the other host's latest changes may be missing
-	KindKeeps     = "keeps"     // the option keeps of the map leads nowhere
-	KindTimer     = "timer"     // values have a bpf_timer, and the map lacks the option timer
-	KindUnshared  = "unshared"  // programs keep state in a map that is not replicated
-	KindExpire    = "expire"    // the option expire ends connections that the program would keep
-	KindOther     = "other"     // a finding that has no kind of obstacle of its own
+	KindMap       = "map"       // This host lacks the map, or has it with another layout.
+	KindProgram   = "program"   // No program on this host uses the map.
+	KindDirection = "direction" // The option direction keeps other hosts' entries out of the map.
+	KindFrozen    = "frozen"    // The loader has frozen the map, so the agent cannot write to it.
+	KindStandby   = "standby"   // The map is on standby, and nothing would make this host take over.
+	KindInterface = "interface" // This host lacks a network interface.
+	KindRow       = "row"       // A table of this host lacks a row that entries refer to.
+	KindRoom      = "room"      // The map is too small.
+	KindRefused   = "refused"   // The kernel refuses the entries.
+	KindRemoved   = "removed"   // Something on this host has removed the elements.
+	KindLate      = "late"      // The entries have not arrived yet.
+	KindTime      = "time"      // The clocks of the hosts differ, so times in the entries have already passed here.
+	KindFields    = "fields"    // Some bytes of the map mean something else on this host.
+	KindFree      = "free"      // New connections would get ports or addresses that are in use.
+	KindBehind    = "behind"    // The other host's latest changes may be missing.
+	KindKeeps     = "keeps"     // A line of the option keeps leads to no element.
+	KindTimer     = "timer"     // The values have a bpf_timer, and the map lacks the option timer.
+	KindUnshared  = "unshared"  // Programs keep state in a map that is not replicated.
+	KindExpire    = "expire"    // The option expire deletes connections that the program would keep.
+	KindOther     = "other"     // The obstacle is a finding that fits no other kind.
 )
 
-// cause is an Obstacle without its number and its text.
+// cause identifies an Obstacle, without its count of connections and its text.
 type cause struct{ mapName, kind, detail string }
 
-// conclude adds what is known of each map as a whole, and puts the causes into words.
+// conclude completes the Rehearsal of a member: it adds the obstacles that concern whole maps, and writes the text of each.
 func (r *run) conclude(t *tally) Rehearsal {
 	for name, entries := range t.unknown {
 		if !r.countedElsewhere(name) {
@@ -76,7 +77,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
 			Text: fmt.Sprintf("all entries of %s name rows that it lacks, or services that the option only leaves out: check its tables, and run this again under traffic", t.Host)})
 	}
-	if len(t.Obstacles) == 0 { // most faults of this host show as an obstacle, which says more
+	if len(t.Obstacles) == 0 { // Most faults of this host also appear as an obstacle, which is more specific.
 		for _, f := range r.host.Findings.With(finding.Unhealthy | finding.NotReady) {
 			t.Questions = append(t.Questions, Question{Map: f.Map, Kind: KindHost, Settings: []string{},
 				Text: "this host is not healthy or not ready ('mapgossip status' says what to do): " + f.Evidence})
@@ -116,7 +117,7 @@ func foldNames(all []Obstacle) []Obstacle {
 	return all
 }
 
-// noteMap notes what harms the connections in a map, and ends none of them at once.
+// noteMap records the obstacles that concern a map as a whole, rather than a single connection.
 func (r *run) noteMap(t *tally, m *Map) {
 	note := func(kind, detail string) { t.note(cause{m.Name, kind, detail}) }
 	if layout := t.member.OtherLayouts[m.Name]; layout != "" {
@@ -163,7 +164,7 @@ func AddFindings(to []Rehearsal, findings finding.List, configs option.Set) (add
 }
 
 func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (added bool) {
-	// Sampling and the code of programs can word the missing fields of one map differently.
+	// Sampling and code analysis can describe the same missing fields in different words, so only one report is kept.
 	sampled := make(map[string]bool)
 	for _, o := range to.Obstacles {
 		sampled[o.Map] = sampled[o.Map] || o.Kind == KindFields
@@ -202,7 +203,8 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 			to.Questions, added = append(to.Questions, q), true
 		}
 	}
-	if added || to.Verdict != "" || to.Questions != nil { // else an earlier release has made the rehearsal
+	if added || to.Verdict != "" || to.Questions != nil {
+		// A rehearsal from an earlier release has no verdict, and gets one only if something was added.
 		to.decide()
 	}
 	return added
@@ -212,7 +214,7 @@ func missingFields(c option.MapConfig, fields string) string {
 	return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s'), with the kind same for bytes that mean the same on all hosts", c.Name, fields, c.Target)
 }
 
-// explain says what the cause is, and how to remove it.
+// explain returns the text of an obstacle, which gives the cause and the remedy.
 func (r *run) explain(t *tally, why cause) string {
 	here, m := r.host.Node, r.mapNamed(why.mapName)
 	switch why.kind {
@@ -275,7 +277,8 @@ func (r *run) explain(t *tally, why cause) string {
 	return why.detail
 }
 
-// dangles reports whether a link has led to no element, although the other map has elements that nothing keeps.
+// dangles reports whether line i of the option keeps has never led to an element, although the other map has elements that no
+// link leads to.
 //
 // In a profile, links with the same key are alternatives, as with one map for TCP and one for UDP, so one of them is
 // enough. A link from a map to itself is also accepted if the same link works in the map for the other version of IP,

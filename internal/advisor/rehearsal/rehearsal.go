@@ -13,24 +13,26 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// Rehearsal says what would become of the connections of another host if that died now: whether programs of
-// this host would find them. The JSON names are a contract.
+// Rehearsal says what would happen to the connections of another host if that host died now: whether the programs of this host
+// would find them. The JSON names are a contract.
 type Rehearsal struct {
-	Host      string     `json:"host"`      // node ID
-	State     string     `json:"state"`     // of the member: alive, suspect, dead or left
-	Counted   string     `json:"counted"`   // what the numbers count: connections; entries, if no map has the option keeps; or connections and other entries
-	Total     int        `json:"total"`     // that the other host has
-	GoOn      int        `json:"go_on"`     // of these, the ones that would go on here
-	Takeover  bool       `json:"takeover"`  // they would once this host has taken over: some maps are on standby
-	OK        bool       `json:"ok"`        // the verdict is yes
-	Obstacles []Obstacle `json:"obstacles"` // those that end most connections first
+	Host  string `json:"host"`  // Host is the node ID of the other host.
+	State string `json:"state"` // State is the member's state: alive, suspect, dead or left.
+	// Counted is the unit of the numbers: "connections", "entries" (no map has keeps) or "connections and other entries".
+	Counted   string     `json:"counted"`
+	Total     int        `json:"total"`     // Total is how many connections the other host has.
+	GoOn      int        `json:"go_on"`     // GoOn is how many of them would survive on this host.
+	Takeover  bool       `json:"takeover"`  // Takeover is true if they survive only after a takeover, because some maps are on standby.
+	OK        bool       `json:"ok"`        // OK is true if the verdict is yes.
+	Obstacles []Obstacle `json:"obstacles"` // Obstacles are sorted by the number of lost connections, highest first.
 
-	Verdict   string     `json:"verdict"` // no if there are obstacles, else cannot tell if there are questions, else yes
+	// Verdict is "no" if there are obstacles, else "cannot tell" if there are questions, else "yes".
+	Verdict   string     `json:"verdict"`
 	Questions []Question `json:"questions"`
-	ReadCode  bool       `json:"read_code"` // the code of the programs was read
+	ReadCode  bool       `json:"read_code"` // ReadCode is true if the code of the programs was read.
 
-	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A crash would lose younger
-	// connections, whatever the verdict. MapDelays has that delay for each map.
+	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A crash would lose any
+	// connection that is more recent, whatever the verdict. MapDelays has that delay for each map.
 	NoticeDelay float64            `json:"notice_delay_seconds,omitempty"`
 	MapDelays   map[string]float64 `json:"map_notice_delay_seconds,omitempty"`
 }
@@ -39,42 +41,42 @@ type Rehearsal struct {
 type run struct {
 	view    View
 	host    Host
-	order   option.Set        // see linkOrder
-	tallies map[string]*tally // by node ID
+	order   option.Set        // order has the maps as linkOrder sorts them.
+	tallies map[string]*tally // tallies is keyed by node ID.
 	audited *audit.Result
-	entries bool // some store has one
+	entries bool // entries is true if any store has an entry.
 
-	unused   map[string]bool     // maps that no program uses
-	overflow map[string]int      // by map on standby: how many entries a takeover could not write
-	counted  map[string][]uint64 // by map: a bit for each slot that is part of a counted connection
-	dangling map[linkID]int      // how often a link led to no element; -1: once it led to one
-	begins   map[string]int      // by map: how many of its elements no link has led to
+	unused   map[string]bool     // unused marks the maps that no program uses.
+	overflow map[string]int      // overflow counts, for each map on standby, the entries that would not fit at a takeover.
+	counted  map[string][]uint64 // counted has, for each map, a bitmap of the slots that belong to a counted connection.
+	dangling map[linkID]int      // dangling counts how often each link led to no element, or is -1 once it has led to an element.
+	begins   map[string]int      // begins counts, for each map, the elements that no link has led to.
 
-	postponed []postponed // see postpone
+	postponed []postponed // postponed has the connections that awaitPostponed checks again.
 
-	// These are valid during one iteration of the event loop.
+	// The following fields are valid during one iteration of the event loop.
 	lookup  func(name string) *Map
-	maps    map[string]*Map // what lookup has returned
-	lookups int             // in kernel maps
-	path    []element       // of the connection that is being counted
+	maps    map[string]*Map // maps caches the results of lookup.
+	lookups int             // lookups counts the lookups in kernel maps.
+	path    []element       // path has the elements of the connection that is being counted.
 }
 
-// tally is the Rehearsal of one member while it is being counted.
+// tally accumulates the Rehearsal of one member.
 type tally struct {
 	Rehearsal
 	member    gossip.Member
 	summaries []gossip.MapView
 	findings  finding.List
-	ends      map[cause]int           // how many connections each cause ends
-	moot      int                     // connections that are not counted, see isMoot
-	late      map[string]*lateEntries // by map
-	behind    map[string]int          // by map: how many keys the member's agent has not finished
-	idle      map[string]idleness     // by map
-	unknown   map[string]int          // by map that this host has never had: how many entries the member has
+	ends      map[cause]int           // ends counts the connections that each cause would break.
+	moot      int                     // moot counts the connections that are ignored; see isMoot.
+	late      map[string]*lateEntries // late is keyed by map name.
+	behind    map[string]int          // behind counts, for each map, the keys that the member's agent is still processing.
+	idle      map[string]idleness     // idle is keyed by map name.
+	unknown   map[string]int          // unknown counts the member's entries in each map that this host has never had.
 }
 
-// Select returns the member of that name or, without a name, all other members that live or are missed, by
-// node ID. It fails only if no other member has the name.
+// Select returns the members to rehearse for, sorted by node ID: the member with the given name or, if name is empty, all other
+// members that are alive, suspect or absent. It fails only if no other member has the name.
 func Select(members []gossip.Member, self, name string) ([]gossip.Member, error) {
 	selected := make(map[string]gossip.Member)
 	var others []string
@@ -86,7 +88,7 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 		if counts {
 			others = append(others, m.Node)
 		}
-		// Of several runs of one member, the living one counts.
+		// If a member has restarted and is listed several times, the live instance counts.
 		if (name == m.Node || name == "" && counts) && selected[m.Node].State != gossip.StateAlive {
 			selected[m.Node] = m
 		}
@@ -105,8 +107,8 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 	return nil, fmt.Errorf("no member is named %q: name one of %s", name, strings.Join(others, ", "))
 }
 
-// Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million
-// entries, and waits for obstacles that may pass. Errors are those of the view, and the cause of the end of ctx.
+// Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million entries, and waits for
+// temporary obstacles to clear. It fails only if the view fails or ctx is done.
 func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehearsal, err error) {
 	r := run{view: view, tallies: make(map[string]*tally), unused: make(map[string]bool), overflow: make(map[string]int),
 		counted: make(map[string][]uint64), dangling: make(map[linkID]int), begins: make(map[string]int), maps: make(map[string]*Map)}
@@ -145,7 +147,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	return list, ctx.Err()
 }
 
-// compare completes the audit with each member.
+// compare completes the audit by comparing this host's maps with those of each member.
 func (r *run) compare(ctx context.Context) error {
 	for _, t := range r.tallies {
 		t.findings = Compare(ctx, r.audited, t.Rehearsal, func(ctx context.Context, pin, name string) (audit.Survey, error) {
@@ -157,7 +159,7 @@ func (r *run) compare(ctx context.Context) error {
 
 // read runs f in one iteration of the event loop. Only f may call mapNamed.
 func (r *run) read(ctx context.Context, f func()) error {
-	if ctx.Err() != nil { // Read may still succeed then
+	if ctx.Err() != nil { // View.Read may succeed even though ctx is done.
 		return context.Cause(ctx)
 	}
 	return r.view.Read(ctx, func(lookup func(string) *Map) {
@@ -167,7 +169,7 @@ func (r *run) read(ctx context.Context, f func()) error {
 	})
 }
 
-// readMap is read for one map. It skips f if this host has never had the map.
+// readMap is like read, but passes one map to f. It skips f if this host has never had the map.
 func (r *run) readMap(ctx context.Context, name string, f func(*Map)) error {
 	return r.read(ctx, func() {
 		if m := r.mapNamed(name); m.Store != nil {
@@ -185,12 +187,12 @@ func (r *run) mapNamed(name string) *Map {
 	return m
 }
 
-// linkOrder returns the maps so that each comes before those that it refers to. The walk then meets each
-// connection at its first element.
+// linkOrder sorts the maps so that each comes before the maps that it refers to. The walk then meets each connection at its
+// first element.
 func linkOrder(configs option.Set) (order option.Set) {
 	rest := slices.Clone(configs)
 	for len(rest) > 0 {
-		first := max(0, slices.IndexFunc(rest, func(c option.Parsed) bool { // 0: they refer to each other
+		first := max(0, slices.IndexFunc(rest, func(c option.Parsed) bool { // If the remaining maps form a cycle, the first is taken.
 			return !slices.ContainsFunc(rest, func(o option.Parsed) bool { return o.Name != c.Name && o.KeepsMap(c.Name) })
 		}))
 		order = append(order, rest[first])
@@ -199,7 +201,8 @@ func linkOrder(configs option.Set) (order option.Set) {
 	return order
 }
 
-// unit says what the numbers count. Elements of several maps are one connection only if keeps says so.
+// unit returns the value of Rehearsal.Counted. Elements of several maps form one connection only if the option keeps links
+// them.
 func unit(configs option.Set) string {
 	linked := 0
 	for _, c := range configs {
@@ -244,7 +247,7 @@ func (r *run) countUnknown(ctx context.Context) error {
 	return nil
 }
 
-// add counts connections. Without a cause, they would go on.
+// add adds connections to the total. They count as surviving if the cause is zero, and as lost otherwise.
 func (t *tally) add(why cause, connections int) {
 	t.Total += connections
 	if why.kind == "" {
@@ -254,5 +257,5 @@ func (t *tally) add(why cause, connections int) {
 	}
 }
 
-// note records a cause that ends no connection at once, or an unknown number of them.
+// note records an obstacle without a count, because it breaks no connection at once or an unknown number of them.
 func (t *tally) note(why cause) { t.ends[why] += 0 }

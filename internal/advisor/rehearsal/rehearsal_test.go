@@ -23,28 +23,28 @@ import (
 
 var errStopped = errors.New("stopped")
 
-// fakeView is the host "here", which has a map "flows" with entries of the host "there".
+// fakeView is a View of the host "here", whose maps have entries of the host "there".
 type fakeView struct {
 	host      Host
 	maps      map[string]*fakeMap
 	there     gossip.Member
-	lacks     []string                // maps that this host lacks
-	sizes     map[string]int          // of the maps of there
-	remote    map[string][]crdt.Entry // what Differing passes
+	lacks     []string                // lacks names the maps that this host lacks.
+	sizes     map[string]int          // sizes counts the entries in each map of the other host.
+	remote    map[string][]crdt.Entry // remote has the entries that Differing returns.
 	queryErr  error
 	surveyErr error
 	findings  finding.List
 
 	reads      int
-	maxLookups int         // in one Read
-	beforeRead func() bool // false: the replicator has stopped
+	maxLookups int         // maxLookups is the most lookups in one Read.
+	beforeRead func() bool // beforeRead returns false to stop the replicator.
 }
 
-// fakeMap has an element for each entry, but for the exceptions. Its links lead to the key that is in the value.
+// fakeMap has an element for each entry, unless the test marks an exception. Its links use an entry's value as the key.
 type fakeMap struct {
 	Map
 	*crdt.Store
-	absent, pending, evicted, old, passed map[uint32]bool // by key
+	absent, pending, evicted, old, passed map[uint32]bool // These sets mark the exceptions, by key.
 	idle                                  map[uint32]time.Duration
 	keyErr, valueErr                      error
 	lookups                               int
@@ -135,7 +135,7 @@ func (m *fakeMap) merge(t *testing.T, e crdt.Entry) {
 	}
 }
 
-// add adds a map with so many entries of there, whose elements keep those of another map unless keeps is "".
+// add adds a map with the given number of entries from the other host. Unless keeps is "", they refer to the map of that name.
 func (v *fakeView) add(t *testing.T, name string, entries uint32, keeps string) *fakeMap {
 	c := option.MapConfig{Name: name, Target: "/sys/fs/bpf/" + name}
 	m := &fakeMap{Store: crdt.NewStore(4, 4)}
@@ -188,7 +188,7 @@ func keys(ids ...uint32) map[uint32]bool {
 	return set
 }
 
-// TestObstacles: each state of a map has its obstacle, with the number of entries that it ends, and a remedy.
+// TestObstacles checks the obstacle, the number of lost entries and the remedy for each state of a map.
 func TestObstacles(t *testing.T) {
 	noInterface := &schema.MissingInterface{Name: "wan0"}
 	for _, test := range []struct {
@@ -245,7 +245,8 @@ func TestObstacles(t *testing.T) {
 	}
 }
 
-// TestLinks: the elements of a connection count once, in any order of the maps, and it ends with any of them.
+// TestLinks checks that the linked elements of a connection count once, in any order of the maps, and that the connection is
+// lost if any element is missing.
 func TestLinks(t *testing.T) {
 	for want, build := range map[string]func(v *fakeView){
 		"5 of 5 connections": func(v *fakeView) { v.add(t, "reverse", 5, ""); v.add(t, "flows", 5, "reverse") },
@@ -284,7 +285,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestLinkOfATwin: a link from a map to itself that only IPv4 uses is right for IPv6, too, and proves nothing for other maps.
+// TestLinkOfATwin checks that a map's link to itself is accepted for IPv6 if it works in the IPv4 map. That proves nothing for
+// unrelated maps.
 func TestLinkOfATwin(t *testing.T) {
 	for name, want := range map[string]string{"flows_v6": "9 of 9 connections", "logins": "9 of 9 connections; 0 keeps logins"} {
 		v := newView()
@@ -301,8 +303,8 @@ func TestLinkOfATwin(t *testing.T) {
 	}
 }
 
-// TestShortReads: no iteration of the event loop looks up more than a chunk. Run fails wherever the replicator
-// stops, and ends wherever a reload removes the map.
+// TestShortReads checks that no iteration of the event loop looks up more than chunkKeys keys. Run must fail if the replicator
+// stops at any point, and must finish if a reload removes the map at any point.
 func TestShortReads(t *testing.T) {
 	v := newView()
 	m := v.add(t, "flows", 3*chunkSlots, "")
@@ -324,7 +326,8 @@ func TestShortReads(t *testing.T) {
 	}
 }
 
-// TestSelect: of several runs of a member, the living one counts. One that left for good counts only by name.
+// TestSelect checks that the live instance of a restarted member is chosen, and that a member that has left is chosen only by
+// name.
 func TestSelect(t *testing.T) {
 	members := []gossip.Member{{Node: "here", Self: true, State: gossip.StateAlive}, {Node: "c", State: gossip.StateLeft},
 		{Node: "b", State: gossip.StateDead, Absent: true}, {Node: "b", State: gossip.StateAlive}, {Node: "b", State: gossip.StateSuspect},
@@ -341,7 +344,8 @@ func TestSelect(t *testing.T) {
 	}
 }
 
-// TestFindings: a harmful finding is an obstacle, and a suspect one a question. A command that finds the same adds nothing.
+// TestFindings checks that a harmful finding becomes an obstacle and a suspect finding a question, and that repeated findings
+// add nothing.
 func TestFindings(t *testing.T) {
 	v := newView()
 	v.add(t, "flows", 10, "")
@@ -369,7 +373,7 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// TestEachCauseOnce: many missing interfaces of one map are one obstacle, which counts all their connections.
+// TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which counts all their connections.
 func TestEachCauseOnce(t *testing.T) {
 	all := []Obstacle{{"other", KindInterface, 3, "wan0"}}
 	for i := range 56 {
@@ -380,7 +384,7 @@ func TestEachCauseOnce(t *testing.T) {
 	}
 }
 
-// TestNoEvidence: an empty list of obstacles is no yes.
+// TestNoEvidence checks that the absence of obstacles is not enough for a yes.
 func TestNoEvidence(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeView){
 		"0 of 0 entries; ? empty":  func(v *fakeView) { v.add(t, "flows", 0, "") },

@@ -12,32 +12,34 @@ import (
 	"github.com/mapgossip/mapgossip/internal/survey"
 )
 
-// Values of Rehearsal.Verdict. They are a contract.
+// These are the values of Rehearsal.Verdict. They are a contract.
 const (
 	Yes        = "yes"
 	No         = "no"
 	CannotTell = "cannot tell"
 )
 
-// Question is a reason why a rehearsal cannot say yes, and no reason to say no. The JSON names are a contract.
+// Question is an uncertainty that keeps a rehearsal from saying yes, but does not justify a no. The JSON names are a contract.
 type Question struct {
-	Map      string   `json:"map"`      // empty: it is about the whole host
-	Kind     string   `json:"kind"`     // as of an Obstacle, or one of those below
-	Text     string   `json:"text"`     // the evidence, and what settles the question
-	Settings []string `json:"settings"` // each of these lines of the configuration settles it; the first is the safest
+	Map  string `json:"map"`  // Map is empty if the question concerns the whole host.
+	Kind string `json:"kind"` // Kind is a kind of Obstacle, or one of the kinds below.
+	Text string `json:"text"` // Text gives the evidence, and says how to resolve the question.
+	// Settings are configuration lines, any one of which resolves the question. The first is the safest.
+	Settings []string `json:"settings"`
 
-	// Cause is the part of Text that other bytes or maps can share. Values has a few sampled values of suspect bytes.
+	// Cause is the part of Text that questions about other bytes or maps can have in common. Values has a few sampled values of
+	// the bytes in question.
 	Cause  string `json:"cause,omitempty"`
 	Values string `json:"values,omitempty"`
 }
 
-// Kinds that only questions have. The values are a contract; more may come.
+// These kinds occur only in questions. The values are a contract, and later releases may add more.
 const (
-	KindCode   = "code"   // the programs cannot be read
-	KindMember = "member" // the other member does not say what its maps hold
-	KindEmpty  = "empty"  // no map has an entry
-	KindIdle   = "idle"   // the other host keeps idle elements for much longer than idle-timeout or timer
-	KindHost   = "host"   // this host is not healthy or not ready, or one of its patterns matches no map
+	KindCode   = "code"   // The programs cannot be read.
+	KindMember = "member" // The other member does not report what its maps hold.
+	KindEmpty  = "empty"  // No map has an entry.
+	KindIdle   = "idle"   // The other host keeps idle elements for much longer than idle-timeout or timer.
+	KindHost   = "host"   // This host is not healthy or not ready, or one of its patterns matches no map.
 )
 
 // kindOf returns the kind of the obstacle or question for a finding.
@@ -80,7 +82,8 @@ func (r *Rehearsal) decide() {
 	r.OK = r.Verdict == Yes
 }
 
-// Complete gives the rehearsal of an agent of an earlier release a verdict. Its OK is no evidence.
+// Complete adds a question and a verdict to a rehearsal that came from an agent of an earlier release. Such an agent does not
+// compare the hosts' maps, so its OK cannot be trusted.
 func (r *Rehearsal) Complete() {
 	if r.Verdict == "" {
 		r.Questions = append(r.Questions, Question{Kind: KindCode, Settings: []string{}, Text: "this agent is of an earlier release, which does not compare the maps of two hosts: update it"})
@@ -88,13 +91,13 @@ func (r *Rehearsal) Complete() {
 	}
 }
 
-// Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
+// Revise replaces the questions from an agent that cannot read programs with the findings of a privileged audit.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
 	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost && q.Kind != KindIdle })
 	addFindings(r, findings, configs)
 }
 
-// Compare returns the findings of an audit for one member, those that take the member included.
+// Compare returns the findings of an audit for one member, including the findings that need a query to that member.
 func Compare(ctx context.Context, result *audit.Result, r Rehearsal, ask audit.Ask) finding.List {
 	if r.State != gossip.StateAlive && r.State != gossip.StateSuspect {
 		ask = nil
@@ -116,7 +119,7 @@ func AskMember(ctx context.Context, c *gossip.Cluster, member, pin, name string)
 	return s, err
 }
 
-// Answerer returns the other end of AskMember. setup returns what this member replicates at present.
+// Answerer returns the handler for the queries that AskMember sends. setup returns what this member replicates at present.
 func Answerer(setup func(context.Context) (audit.Setup, error)) func(context.Context, gossip.Remote, []byte) ([]byte, error) {
 	return survey.Handler[gossip.Remote](func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
 		s, err := setup(ctx)

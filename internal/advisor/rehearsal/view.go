@@ -15,7 +15,7 @@ import (
 // View is the replicator as a rehearsal sees it. No method changes a store or a kernel map. Once the
 // replicator has stopped, Host, Read and Audit fail.
 type View interface {
-	// Host returns the facts that a rehearsal takes for constant.
+	// Host returns the facts about this host that a rehearsal treats as constant.
 	Host(ctx context.Context) (Host, error)
 	// Read runs f in one iteration of the event loop. lookup never returns nil, and its results are valid
 	// until f returns.
@@ -31,41 +31,42 @@ type View interface {
 	Members() []gossip.Member
 	// Summaries queries the living members for a summary of each of their maps.
 	Summaries(ctx context.Context) (byMember map[string][]gossip.MapView)
-	// Differing passes chunks of a member's entries to each: at least those that differ from this member's.
-	// It passes none if either member lacks the map.
+	// Differing passes chunks of a member's entries to a callback, including all entries that differ from this member's. It
+	// passes none if either member lacks the map.
 	Differing(ctx context.Context, member, mapName string, each func([]crdt.Entry) error) error
 }
 
-// Host is the host that is to take over.
+// Host describes the local host, which would take over the connections.
 type Host struct {
-	Node    string
-	Maps    option.Set // in force, with patterns expanded
-	HasRole bool       // something has given the host a role since it booted, and so is likely to order a takeover
+	Node string
+	Maps option.Set // Maps is the configuration in force, with patterns expanded.
+	// HasRole is true if the host was made active or standby since it booted, so something is likely to order a takeover.
+	HasRole bool
 	Kernel  mapwatch.Kernel
 
-	Findings finding.List // about the agent, as its probes have them
+	Findings finding.List // Findings are the agent's own problems, as its health probes report them.
 }
 
 // Map is the state of one map during one View.Read.
 type Map struct {
-	option.Parsed // zero but for Name if the configuration lacks the map
+	option.Parsed // Only Name is set if the configuration lacks the map.
 
-	Store    Store    // nil: this host has never had the map
-	Elements Elements // nil: there is no kernel map
-	Unusable error    // why there is no kernel map, or why the target no longer leads to it
+	Store    Store    // Store is nil if this host has never had the map.
+	Elements Elements // Elements is nil if there is no kernel map.
+	Unusable error    // Unusable says why there is no kernel map, or why the target does not lead to it.
 
 	Shape    mapwatch.Shape
 	Frozen   bool
 	Standby  bool
-	Capacity int    // of an LRU map: how many entries are recent
-	Refusal  error  // why the kernel has refused the pending entries
-	Compiled []Link // the lines of the option keeps, in this kernel map
+	Capacity int    // Capacity is how many entries of an LRU map count as recent.
+	Refusal  error  // Refusal says why the kernel has refused the pending entries.
+	Compiled []Link // Compiled has the lines of the option keeps, compiled for this kernel map.
 
-	Writable       int    // how many elements the agent can insert, if WritableReason is set
-	WritableReason string // why that is less than Shape.MaxEntries, and the remedy
+	Writable       int    // Writable is how many elements the agent can insert, if WritableReason is set.
+	WritableReason string // WritableReason says why Writable is less than Shape.MaxEntries, and gives the remedy.
 
-	AllocatorFault error  // why the option free does not work
-	NeedsFields    string // the fields that sampling has found to be missing
+	AllocatorFault error  // AllocatorFault says why the option free does not work.
+	NeedsFields    string // NeedsFields lists the fields that sampling has found to be missing.
 }
 
 // limit returns how many elements the agent can insert.
@@ -78,14 +79,14 @@ func (m *Map) limit() int {
 
 // Link is one line of the option keeps.
 type Link struct {
-	Text     string // the line
-	To       string // name of the map that it refers to
-	Parts    string // of the key, as written
-	Resolved bool   // it has led the replicator to an element
-	Misfit   error  // why it makes no keys of that map
+	Text     string // Text is the whole line.
+	To       string // To is the name of the map that the link refers to.
+	Parts    string // Parts is the expression that builds that map's key, as written.
+	Resolved bool   // Resolved is true once the link has led the replicator to an element.
+	Misfit   error  // Misfit says why the link cannot build a key of that map.
 }
 
-// Store is the entries of a map, in shared form. The methods are those of crdt.Store.
+// Store holds the entries of a map, in shared form. The methods match those of crdt.Store.
 type Store interface {
 	Len() (entries, tombstones int)
 	Slots() crdt.Slot
@@ -97,22 +98,22 @@ type Store interface {
 	IsOver(crdt.Slot) bool
 }
 
-// Elements says what becomes of entries in a kernel map, in host form.
+// Elements relates the entries of a store to the elements of this host's kernel map.
 type Elements interface {
 	// Has reports whether programs find an element for the entry.
 	Has(crdt.Entry) bool
 	// Lacks reports whether the entry in a slot is still to be written, or was evicted.
 	Lacks(crdt.Slot) (pending, evicted bool)
-	// MayEvict reports whether the map is a full LRU map, and the entry in a slot is too old to be missed there.
+	// MayEvict reports whether the map is a full LRU map, and the entry is so old that its eviction is expected.
 	MayEvict(crdt.Slot, crdt.Entry) bool
-	// Translate returns why the key and the value of the entry have no host form.
+	// Translate converts the entry to host form, and returns only the errors for the key and the value.
 	Translate(crdt.Entry) (keyErr, valueErr error)
-	// IsTaken reports whether an element that the option only leaves out has the key of the entry.
+	// IsTaken reports whether the entry's key is occupied by an element that the option "only" excludes from replication.
 	IsTaken(crdt.Entry) bool
 	// PassedWithin reports whether a time in the entry has passed within the last d, by this host's clock.
 	PassedWithin(e crdt.Entry, d time.Duration) bool
-	// Idle returns how long ago the entry was last used, by this host's clock. A time in the future makes the result
-	// negative. known is false if the entry cannot show a use, or has a declared deadline.
+	// Idle returns how long ago the entry was last used, by this host's clock. A time in the future makes the result negative.
+	// known is false if the entry does not record its last use, or has a declared deadline.
 	Idle(crdt.Entry) (idle time.Duration, known bool)
 	// Refer returns the key to which Map.Compiled[link] leads from the entry. The other map must have Elements.
 	Refer(link int, e crdt.Entry) (key []byte, fits bool)

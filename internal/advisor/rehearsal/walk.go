@@ -16,27 +16,27 @@ import (
 )
 
 const (
-	// One iteration of the event loop reads at most so many slots, and looks up about so many keys.
+	// One iteration of the event loop reads at most chunkSlots slots, and looks up about chunkKeys keys.
 	chunkSlots = 4096
 	chunkKeys  = 1024
 
-	// A connection has one to three elements. Longer chains of links are cut here.
+	// maxElements limits how far a chain of links is followed. A real connection has one to three elements.
 	maxElements = 8
 )
 
-// element is a part of a connection.
+// element is one map entry of a connection.
 type element struct {
 	in    *Map
 	slot  crdt.Slot
 	entry crdt.Entry
-	late  bool // the entry has not arrived yet, and has no slot
+	late  bool // late is true if the entry has not arrived yet, and so has no slot.
 }
 
 func (e element) same(o element) bool {
 	return e.in == o.in && e.late == o.late && (e.late && bytes.Equal(e.entry.Key, o.entry.Key) || !e.late && e.slot == o.slot)
 }
 
-// linkID is an index in Map.Compiled.
+// linkID identifies a line of the option keeps by its map and its index in Map.Compiled.
 type linkID struct {
 	mapName string
 	index   int
@@ -61,7 +61,7 @@ func (r *run) measureOverflow(ctx context.Context) error {
 					}
 				}
 				more = next < m.Store.Slots()
-				if m.Shape.Evicts() { // the other entries are old
+				if m.Shape.Evicts() { // Entries beyond Capacity are old, and need not fit.
 					needed = min(needed, m.Capacity)
 				}
 				r.overflow[c.Name] = max(0, needed-m.limit())
@@ -80,7 +80,7 @@ func (r *run) walk(ctx context.Context) error {
 		for begun := false; !begun || next < end; begun = true {
 			if err := r.read(ctx, func() {
 				m := r.mapNamed(c.Name)
-				if m.Store == nil { // also if a reload has removed the map meanwhile
+				if m.Store == nil { // This host has never had the map, or a reload has removed it meanwhile.
 					end = 0
 					return
 				}
@@ -99,8 +99,8 @@ func (r *run) walk(ctx context.Context) error {
 	return nil
 }
 
-// countedElsewhere reports whether the connections of a map count with those of an earlier map that refers
-// to it. That is so if one of the two is missing: otherwise count finds out which elements belong together.
+// countedElsewhere reports whether the connections of a map are already counted with an earlier map that refers to it. This
+// applies only if this host lacks one of the two maps. Otherwise, count follows the links of each element.
 func (r *run) countedElsewhere(name string) bool {
 	for _, from := range r.order {
 		if from.Name == name {
@@ -162,7 +162,7 @@ func (r *run) trace(t *tally, first element) (why cause) {
 	return why
 }
 
-// count counts the connection that begins with an element, or postpones that.
+// count counts the connection that begins with an element, or postpones it if its obstacle may be temporary.
 func (r *run) count(t *tally, first element) {
 	why := r.trace(t, first)
 	r.begins[first.in.Name]++
@@ -180,13 +180,14 @@ func (r *run) count(t *tally, first element) {
 	}
 }
 
-// isMoot reports whether an element names a row that no failover needs, such as a backend that its owner has removed, too.
+// isMoot reports whether an element can be ignored because it refers to a table row that no failover needs, such as a backend
+// that the element's owner has removed too.
 func isMoot(e element) bool {
 	var row *schema.MissingRow
 	return e.in.Elements != nil && errors.As(cmp.Or(e.in.Elements.Translate(e.entry)), &row) && row.IsMoot()
 }
 
-// follow appends the elements to the path that from refers to. It returns a cause if their map is missing.
+// follow appends to r.path the elements that the given element refers to. It returns a cause if their map is missing.
 func (r *run) follow(t *tally, from element) (broken cause) {
 	for i, link := range from.in.Compiled {
 		to := r.mapNamed(link.To)
@@ -195,7 +196,7 @@ func (r *run) follow(t *tally, from element) (broken cause) {
 		}
 		key, fits := from.in.Elements.Refer(i, from.entry)
 		if !fits {
-			continue // see Link.Misfit
+			continue // noteMap reports Link.Misfit.
 		}
 		next := element{in: to}
 		var known bool
@@ -272,8 +273,8 @@ func (t *tally) passedOnlyHere(m *Map, e crdt.Entry) bool {
 	return ahead >= time.Second && m.Elements != nil && m.Elements.PassedWithin(e, ahead)
 }
 
-// missingName says which interface or row an entry names that this host lacks, and the remedy. why is empty if
-// there is none.
+// missingName describes the interface or table row that an entry refers to and this host lacks, with the remedy. why is empty
+// if nothing is missing.
 func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	keyErr, valueErr := m.Elements.Translate(e)
 	err := cmp.Or(keyErr, valueErr)
@@ -290,7 +291,7 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	var missing *schema.MissingInterface
 	switch {
 	case !waits || !errors.As(err, &missing):
-	case keyErr != nil: // an alternative name does not count in a key
+	case keyErr != nil: // An interface in a key must match by its main name, not by an altname.
 		why += ", which is in keys: create it, or rename the one in its place: ip link set dev NAME name " + missing.Name
 	default:
 		why += ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + missing.Name
