@@ -14,45 +14,44 @@ import (
 // Advice says which fields a map needs.
 type Advice struct {
 	Fields []Advised
-	Doubts []string // open questions, each a sentence that begins with the name of the bytes
-	// HostKeys: keys have times of this host, so no other host can use the elements.
+	Doubts []string // Doubts are open questions. Each is a sentence that begins with the name of the bytes.
+	// HostKeys is true if the keys contain timestamps of this host, so no other host can use the elements.
 	HostKeys bool
 }
 
-// HasKind reports whether there are such fields.
+// HasKind reports whether any advised field has this kind.
 func (a Advice) HasKind(kind schema.Kind) bool {
 	return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Kind == kind })
 }
 
-// Advised is a Field, and why.
+// Advised is a recommended field, with the reason for the recommendation.
 type Advised struct {
 	schema.Field
 	Reason  string
-	Bytes   string // the name of a typed field by its bytes, such as value[8:16]
-	Sure    bool   // false: it is likely, and the source of the program must confirm it
-	ahead   bool   // it looks like a time, but nothing set it to the present
-	present bool   // changes set it to the present
-	instead string // of a suspect: the other kind that settles it, if that is not same
-	window  bool   // it may be the beginning of a window instead of a time
+	Bytes   string // Bytes is the byte range of a field that has a BTF name, such as value[8:16].
+	Sure    bool   // Sure is false if the field is only likely, so the user must check the program's source.
+	ahead   bool   // ahead is true if the number looks like a time, but was never seen to be set to the current time.
+	present bool   // present is true if updates set the number to the current time.
+	instead string // instead is the alternative answer for suspect bytes, if that is not the kind same.
+	window  bool   // window is true if the number may be the start of a rate-limit window instead of a plain time.
 
-	// These describe a suspect for Weigh.
+	// The following fields describe suspect bytes for Weigh.
 	like       schema.Kind // like is the kind to test the values against, if the code only hints at one.
 	firm       bool        // firm means that no values can refute the suspicion.
 	weak       bool        // weak means that the suspect is dropped unless its values fit the kind.
 	configured string      // configured is the kind of a Time field whose unit is in doubt.
 }
 
-// Of fewer than FewElements, what is true of all may be chance.
+// FewElements is the number of elements below which a common pattern may be chance.
 const FewElements = 3
 
-// Advise infers the kind of every number in key and value. Numbers that are the same on all hosts get no
-// advice. A wrong time or interface does harm, so Advise wants several elements that agree and
-// none that objects.
+// Advise infers the kind of every number in the key and the value. Numbers that are the same on all hosts get no advice. A
+// wrong time or interface field does harm, so several elements must support a field and none may contradict it.
 func (w *Watched) Advise() (a Advice) {
 	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {
 		return a
 	}
-	var silent []string // members that were 0 all the time
+	var silent []string // silent names the struct members that were always 0.
 	for _, p := range w.parts() {
 		if !p.Layout.Known() && p.Bytes > MostJudged {
 			a.Doubts = append(a.Doubts, fmt.Sprintf("%s[%d:%d]: not classified, because the types are not known", p.name, MostJudged, p.Bytes))
@@ -86,7 +85,8 @@ func (w *Watched) Advise() (a Advice) {
 				found, question = nil, "is "+nearClock+", but was not seen to move with it, so it is copied as it is. If it is a timestamp and no identifier, make it a time"
 			}
 			if found == nil && question == "" {
-				if !p.Layout.Known() && w.evidence(of).ends { // one number, such as the wall time: skip its halves
+				if !p.Layout.Known() && w.evidence(of).ends {
+					// The word is one number, such as the wall time, so its halves are skipped.
 					take(of)
 				}
 				if of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known() && w.isZero(of) {
@@ -110,7 +110,7 @@ func (w *Watched) Advise() (a Advice) {
 		}
 	}
 	w.inferWindows(&a)
-	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 { // With the code, such numbers are among the suspects.
+	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 { // If the code was read, Suspects reports such numbers instead.
 		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 during this run, so the meaning is unknown. Add a field if your program stores a timestamp, an interface index or a counter there. Otherwise do nothing")
 	}
 	return a
@@ -121,14 +121,15 @@ func (w *Watched) isZero(of word) bool {
 	return !slices.ContainsFunc(w.series(of, nil), func(numbers []timedNumber) bool { return len(numbers) > 1 || numbers[0].n != 0 })
 }
 
-// infer says what a number is, from its samples alone. Without a field or a question, the number seems to be the
-// same on every host. guessed means that the map has no types, so the bytes may be parts of several numbers.
+// infer infers the kind of a number from its samples alone. It returns neither a field nor a question if the number seems to be
+// the same on every host. guessed means that the map has no BTF, so the bytes may be parts of several numbers.
 func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return nil, ""
 	}
 	identity := w.isIdentity(of, all)
-	long, whole := false, !guessed || of.bytes < 8 // some need 8 bytes; all of these belong to one number
+	// long means that some value needs 8 bytes, and whole that the bytes form one number.
+	long, whole := false, !guessed || of.bytes < 8
 	for _, numbers := range all {
 		for _, n := range numbers {
 			long = long || n.n>>32 != 0
@@ -165,8 +166,8 @@ func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised,
 	return found, ""
 }
 
-// widen makes a counter of 4 bytes one of 8 if the other half was 0 in all elements, as an upper half is until
-// the counter passes 4 GB. Without types, both look alike.
+// widen extends a 4-byte counter to 8 bytes if the upper half was 0 in all elements, as it is until the counter passes 4 GB.
+// Without BTF, the two widths look alike.
 func (w *Watched) widen(found *Advised, of word) {
 	at := of.at &^ 7
 	whole := rawWord("value", at, 8)
@@ -207,12 +208,12 @@ func namesInterface(name string) bool {
 	return name == "iif" || name == "oif"
 }
 
-// Below the probability rareChance, a coincidence counts as evidence.
+// rareChance is the probability below which a match is too unlikely to be a coincidence.
 const rareChance = 1e-3
 
-// inferInterface decides whether a number is an interface index: all of its values must be one. Most hosts
-// have interfaces 1, 2 and 3, and most programs have such numbers, so it also takes a fitting name or rare
-// indexes. It takes both to be sure, because the name fits an index of another machine as well.
+// inferInterface decides whether a number is an interface index. All its nonzero values must be indexes of this host. Most
+// hosts have interfaces 1, 2 and 3, and most programs have such numbers, so a fitting name or unusual indexes are also
+// required. The result is sure only with both, because the name could also denote an index of another machine.
 func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
 	elements, names := 0, make(map[uint64]string)
 	for _, numbers := range all {
@@ -260,9 +261,8 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 	return nil, ""
 }
 
-// inferCounter decides whether a number counts packets or bytes: it only grows, in several elements,
-// several times, and further than a state would. States can be far apart, too, but all elements pass
-// through the same few.
+// inferCounter decides whether a number counts packets or bytes: it must never shrink, and must grow repeatedly in several
+// elements, by more than a protocol state would. Widely spaced states are told apart by their few distinct values.
 func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	const maxState = 16
 	if of.bytes < 4 {
@@ -293,8 +293,8 @@ func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 
 const asFlags = "; the bits below did not change, as flags"
 
-// steadyBits returns how many of the lowest bits never changed, unless they were 0 in all elements.
-// Some programs have flags there, and count above them.
+// steadyBits returns how many of the lowest bits never changed, or 0 if those bits were 0 in all elements. Some programs keep
+// flags in the low bits of a counter.
 func steadyBits(all [][]timedNumber) int {
 	var changed, ever uint64
 	for _, numbers := range all {
@@ -310,8 +310,8 @@ func steadyBits(all [][]timedNumber) int {
 	return steady
 }
 
-// inferVariant finds a member of a union that is a field in some elements only, and its discriminator:
-// one byte or an enum. It returns nothing if all elements are alike.
+// inferVariant finds a union member that needs a field in some elements only, and the discriminator that selects those
+// elements, which is one byte or an enum. It returns nil if all elements are alike.
 func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string) {
 	for _, by := range all {
 		if by.number.Kind != layout.Enum && by.bytes != 1 || schema.Overlap(by.at, by.bytes, of.at, of.bytes) {
@@ -355,11 +355,10 @@ func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string
 	return nil, question
 }
 
-// A member with more than maxVariants values is no discriminator.
+// maxVariants is the most distinct values that the discriminator of a union may have.
 const maxVariants = 8
 
-// SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, but for the
-// fields of a.
+// SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, ignoring the advised fields.
 func (w *Watched) SameOnAllCPUs(a Advice) bool {
 	s, err := w.compile(a.Fields...)
 	if err != nil {
@@ -377,7 +376,7 @@ func (w *Watched) SameOnAllCPUs(a Advice) bool {
 	return true
 }
 
-// compile finds advised fields in the types of the map.
+// compile builds a schema from advised fields and the types of the map.
 func (w *Watched) compile(advised ...Advised) (*schema.Schema, error) {
 	var fields []schema.Field
 	for _, f := range advised {

@@ -29,18 +29,18 @@ func number(name string, size int) layout.Layout {
 	return layout.Layout{Kind: layout.Int, Type: name, Bytes: size}
 }
 
-// program writes the elements of a map as programs do, at a moment of the monotonic clock. key
-// tells the elements apart, and step counts its changes.
+// program simulates how a BPF program writes an element at the monotonic time now. key identifies the element, and step counts
+// its changes.
 type program func(value []byte, key, step int, now time.Duration)
 
-// watched reads a map of n elements rounds times, once a second. In between, about half of the
-// elements change.
+// watched samples a map of n elements once a second, for the given number of rounds. About half of the elements change in each
+// round.
 func watched(value schema.Type, h *schema.Host, uptime time.Duration, n, rounds int, write program) *Watched {
 	w := &Watched{Key: schema.Type{Bytes: 4}, Value: value}
 	random := rand.New(rand.NewPCG(1, 2))
 	keys, values, steps := make([]byte, 4*n), make([]byte, value.Bytes*n), make([]int, n)
 	now := uptime
-	for i := range n { // some are old
+	for i := range n { // The initial elements have random ages.
 		binary.NativeEndian.PutUint32(keys[4*i:], uint32(0x0a000000+i*7919))
 		write(values[i*value.Bytes:][:value.Bytes], i, 0, now-time.Duration(random.Int64N(int64(min(uptime/2, 5*time.Minute)))))
 	}
@@ -66,7 +66,7 @@ func (a Advice) text() string {
 	return strings.Join(lines, "\n")
 }
 
-// busyHost has been up for long, and has interfaces that came late.
+// busyHost returns a host with a long uptime and some high interface indexes.
 func busyHost() *schema.Host {
 	h := &schema.Host{Booted: 1_700_000_000_000_000_000, Hz: 250, Jiffies: 1<<32 - 300*250}
 	h.Interfaces, _ = h.Interfaces.Update(map[string]int{"lo": 1, "eth0": 2, "eth1": 3, "veth7": 1041, "veth8": 1043}, nil)
@@ -82,7 +82,7 @@ func put(b []byte, n uint64) {
 	}
 }
 
-// TestAdvise checks what becomes of the habits of real programs.
+// TestAdvise checks the advice for the ways in which real programs use a struct member.
 func TestAdvise(t *testing.T) {
 	const uptime = 10 * 24 * time.Hour
 	const untyped = "untyped"
@@ -156,7 +156,8 @@ func TestAdvise(t *testing.T) {
 	}
 }
 
-// TestNameIsNotSure: a flow record has the ifindex of the router that sent it, and most hosts have interfaces 1 and 2.
+// TestNameIsNotSure checks that a member's name alone does not make an interface field sure. A flow record has the ifindex of
+// the router that sent it, and most hosts have interfaces 1 and 2.
 func TestNameIsNotSure(t *testing.T) {
 	for _, c := range []struct {
 		member      string
@@ -187,8 +188,8 @@ func TestAdviseLittle(t *testing.T) {
 	}
 }
 
-// TestAdviseBirths: four bans that appear while it watches show that they end a day later, on a host
-// that was up for two minutes.
+// TestAdviseBirths checks that four bans that are inserted during sampling reveal a deadline one day ahead, on a host that has
+// been up for two minutes.
 func TestAdviseBirths(t *testing.T) {
 	w, uptime := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 8}}, 2*time.Minute
 	var keys, values []byte
@@ -204,8 +205,7 @@ func TestAdviseBirths(t *testing.T) {
 	}
 }
 
-// TestAdviseLong checks that of long values without types only the beginning is judged: all of it
-// would take minutes.
+// TestAdviseLong checks that only the beginning of a long value without BTF is examined, because all of it would take minutes.
 func TestAdviseLong(t *testing.T) {
 	got := watched(schema.Type{Bytes: 64 << 10}, busyHost(), time.Hour, 40, 12, func(b []byte, key, step int, now time.Duration) {
 		put(b[8:16], uint64(now))
@@ -216,7 +216,7 @@ func TestAdviseLong(t *testing.T) {
 	}
 }
 
-// TestAdviseKey checks that a key gets interfaces only.
+// TestAdviseKey checks that the only fields advised for a key are interfaces.
 func TestAdviseKey(t *testing.T) {
 	key := schema.Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
 		{Name: "ifindex", Layout: number("__u32", 4)}, {Name: "since", Offset: 64, Layout: number("__u64", 8)}}}}
@@ -233,7 +233,7 @@ func TestAdviseKey(t *testing.T) {
 	}
 }
 
-// TestAdviseUnion checks that a field of a union gets the condition that explains the bytes.
+// TestAdviseUnion checks that a field in a union gets the condition that selects its variant.
 func TestAdviseUnion(t *testing.T) {
 	value := schema.Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
 		{Name: "type", Layout: layout.Layout{Kind: layout.Enum, Bytes: 4, Names: []layout.Name{{Name: "FLOW", Value: 0}, {Name: "LINK", Value: 1}, {Name: "BACK", Value: 2}}}},
@@ -295,7 +295,8 @@ func TestAdviseNoHarm(t *testing.T) {
 	})
 }
 
-// TestAdviseIdentifiers: subscriber numbers of 15 digits are as large as the clock of a host that has been up for days.
+// TestAdviseIdentifiers checks that subscriber numbers of 15 digits are not taken for times, although they are as large as the
+// clock after days of uptime.
 func TestAdviseIdentifiers(t *testing.T) {
 	const now = 3*24*time.Hour + 1234567
 	for member, want := range map[string]string{"imsi": "", "created": "value.created: time"} {

@@ -18,7 +18,7 @@ func (w *Watched) ChangesInPlace() bool {
 	return slices.ContainsFunc(w.Uses, storesInPlace) || len(w.Uses) == 0 && w.changes > 0
 }
 
-// ChangesShared reports whether programs change, in existing elements, bytes that no field of a covers.
+// ChangesShared reports whether programs change bytes of existing elements outside the advised fields.
 func (w *Watched) ChangesShared(a Advice) bool {
 	covered := w.covered(a.Fields)
 	return len(w.Uses) == 0 && w.Life(a).Changed > 0 || slices.ContainsFunc(w.Uses, func(u code.Use) bool {
@@ -53,11 +53,11 @@ func mark(marks []bool, at, bytes int) {
 	}
 }
 
-// Unchanged returns the ranges of a value, such as value[4:16], that no sample saw change, that no program is known to
-// change, and that no field of a covers. An Interface field covers nothing here, because it can be a setting.
+// Unchanged returns the byte ranges of the value, such as value[4:16], that never changed in the samples, that no program is
+// known to change, and that no advised field covers. Interface fields are not excluded, because they can be settings.
 func (w *Watched) Unchanged(a Advice) (names []string) { return w.unchanged(a, nil) }
 
-// Common is Unchanged for the words of 4 bytes that are the same in all elements, and not 0.
+// Common is like Unchanged, but returns only the 4-byte words that are nonzero and the same in all elements.
 func (w *Watched) Common(a Advice) (names []string) {
 	others := make([]bool, w.Value.Bytes)
 	for at := 0; at < w.Value.Bytes; at += 4 {
@@ -69,12 +69,13 @@ func (w *Watched) Common(a Advice) (names []string) {
 	return w.unchanged(a, others)
 }
 
-// ValuesRepeat reports whether the values cannot be times: they are too short, or each occurs in several elements on average.
+// ValuesRepeat reports whether the values cannot be timestamps, because they are too short or because the average value occurs
+// in several elements.
 func (w *Watched) ValuesRepeat() bool {
 	return w.Value.Bytes < 4 || FewElements*len(w.distinct(0, w.Value.Bytes)) <= len(w.elements)
 }
 
-// distinct returns what the elements had last in some bytes of their values.
+// distinct returns the set of contents that a byte range had in the latest value of each element.
 func (w *Watched) distinct(at, bytes int) map[string]bool {
 	seen := make(map[string]bool)
 	for _, e := range w.elements {
@@ -83,7 +84,7 @@ func (w *Watched) distinct(at, bytes int) map[string]bool {
 	return seen
 }
 
-// unchanged is Unchanged without the bytes that skip marks.
+// unchanged is like Unchanged, but also leaves out the bytes that are marked in skip.
 func (w *Watched) unchanged(a Advice, skip []bool) (names []string) {
 	state := w.covered(slices.DeleteFunc(slices.Clone(a.Fields), func(f Advised) bool { return schema.IsNamed(f.Kind) }))
 	for _, u := range w.Uses {
@@ -99,7 +100,7 @@ func (w *Watched) unchanged(a Advice, skip []bool) (names []string) {
 			}
 		}
 	}
-	for _, of := range words("value", w.Value) { // the upper bytes of a number seldom change
+	for _, of := range words("value", w.Value) { // The upper bytes of a number seldom change, so any change marks the whole number.
 		if (w.Value.Layout.Known() || of.bytes == 4) && slices.Contains(changed[of.at:][:of.bytes], true) {
 			mark(state, of.at, of.bytes)
 		}

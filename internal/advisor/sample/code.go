@@ -12,21 +12,21 @@ import (
 
 // evidence is what the code of the programs does with one number.
 type evidence struct {
-	clock     []code.Unit // they store the clock, in these units
-	ends      bool        // they add to the clock that they store, as for an expiry
-	inPlace   bool        // they store the clock in existing elements
-	compares  []code.Unit // they compare the number with the clock, in these units
-	duration  bool        // they use the number as a duration
-	packet    bool        // they store the interface of a packet
-	index     bool        // they use the number as an interface
-	sent      bool        // they put it into packets
-	written   bool        // they store anything
-	counts    bool        // they add or subtract, perhaps in more or fewer bytes
-	others    bool        // they store something else
-	resets    bool        // they store something else, or zero, in existing elements
+	clock     []code.Unit // clock has the units in which programs store the clock in the number.
+	ends      bool        // Programs add an offset to the clock that they store, as for an expiry.
+	inPlace   bool        // Programs store the clock in existing elements.
+	compares  []code.Unit // compares has the units in which programs compare the number with the clock.
+	duration  bool        // Programs use the number as a duration.
+	packet    bool        // Programs store the interface index of a packet.
+	index     bool        // Programs use the number as an interface index.
+	sent      bool        // Programs put the number into packets.
+	written   bool        // Programs write to the number in any way.
+	counts    bool        // Programs add or subtract, perhaps with another width.
+	others    bool        // Programs store a value that the analysis does not recognize.
+	resets    bool        // Programs store an unrecognized value or zero in existing elements.
 	adds      bool
 	subtracts bool
-	reads     bool // they read the number, and not only to count
+	reads     bool // Programs read the number for more than incrementing it.
 }
 
 func isClock(u code.Use) bool {
@@ -80,8 +80,8 @@ func (w *Watched) evidence(of word) (t evidence) {
 	return t
 }
 
-// sends reports whether programs put this very number into packets. A use of the whole value around it does not count:
-// one pointer with an unknown offset gives that use to all bytes.
+// sends reports whether programs put this particular number into packets. A use of the whole enclosing value does not count,
+// because a single pointer with an unknown offset attributes that use to all bytes.
 func (w *Watched) sends(of word) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		return u.Does == code.Sends && !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (u.Bytes < w.Value.Bytes || u.Bytes == of.bytes)
@@ -103,8 +103,8 @@ func (w *Watched) inParts(of word) bool {
 	return parts
 }
 
-// IsState reports whether programs insert elements, or change more in them than statistics. It is for
-// maps in which no change was sampled.
+// IsState reports whether the code shows that programs insert elements, or change more than statistics in them. It classifies
+// maps whose samples show no change.
 func (w *Watched) IsState() bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		switch u.Does {
@@ -117,8 +117,8 @@ func (w *Watched) IsState() bool {
 	})
 }
 
-// refreshed reports whether programs update a Time or Local field of a in existing elements, as they do with each packet
-// of a connection. Life.Used misses such packets if they also change a sequence number.
+// refreshed reports whether programs update an advised Time or Local field in existing elements, as they do for each packet of
+// a connection. Life.Used misses such packets if they also change a sequence number.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
 		is := func(kind schema.Kind) bool {
@@ -132,7 +132,7 @@ func (w *Watched) refreshed(a Advice) bool {
 	})
 }
 
-// unitOf returns a unit as schema.Field.Unit, if fields can have it.
+// unitOf converts a unit to the text of schema.Field.Unit. known is false if fields do not support the unit.
 func unitOf(u code.Unit) (text string, known bool) {
 	switch {
 	case u.Jiffies && u.By == 1:
@@ -153,8 +153,8 @@ func (t evidence) hidesClock(of word) bool {
 	return !known || (&Advised{Field: schema.Field{Unit: unit}}).orLocal(of).Kind == schema.Local
 }
 
-// weighCode completes what the samples show of a number by the code of the programs. The code gives no kind
-// that the values refute.
+// weighCode revises the kind that was inferred from a number's samples, using the code of the programs. It never assigns a kind
+// that the sampled values contradict.
 func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised, string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return found, question
@@ -190,7 +190,8 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
 		return found, question
-	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen): // such as when the next packet may pass
+	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen):
+		// An example is the time at which a rate limit lets the next packet pass.
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:
@@ -209,10 +210,12 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
 	}
-	if found != nil && found.Kind == schema.Local && (w.sends(of) || t.reads && (t.sent || t.others && !t.counts)) { // such as a sequence number: no counter
+	if found != nil && found.Kind == schema.Local && (w.sends(of) || t.reads && (t.sent || t.others && !t.counts)) {
+		// The number is not a mere counter, but something like a sequence number.
 		return nil, ""
 	}
-	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike
+	if found != nil && found.Bits != "" && t.adds && !t.reads {
+		// The low bits are not flags. They stayed constant because all packets had one size.
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
 	}
 	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !t.sent && !strings.Contains(strings.ToLower(of.name), "ref") {
@@ -221,7 +224,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	return found, question
 }
 
-// weighClock is weighCode for a number that programs set to the clock.
+// weighClock is the part of weighCode that handles a number in which programs store the clock.
 func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, string) {
 	text, known := unitOf(t.clock[0])
 	switch {

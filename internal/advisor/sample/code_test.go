@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestAdviseUses: the code of the programs tells what a map needs that nothing changes in, and objects to what was seen.
+// TestAdviseUses checks that the programs' code yields fields for a map in which nothing changes, and can overrule the samples.
 func TestAdviseUses(t *testing.T) {
 	ns, seconds := code.Unit{By: 1}, code.Unit{By: 1e9}
 	use := func(at, bytes int, does code.Doing, unit code.Unit) code.Use {
@@ -18,7 +18,7 @@ func TestAdviseUses(t *testing.T) {
 	}
 	now := func(b []byte, _, _ int, now time.Duration) { put(b[8:16], uint64(now)) }
 	for name, test := range map[string]struct {
-		write program // nil: the map is empty
+		write program // write is nil if the map is empty.
 		uses  []code.Use
 		want  string
 		sure  bool
@@ -62,7 +62,7 @@ func TestAdviseUses(t *testing.T) {
 	}
 }
 
-// TestInterfaceByName: each of these names makes an interface likely, and none makes it sure.
+// TestInterfaceByName checks that each of these member names makes an interface field likely, but not sure.
 func TestInterfaceByName(t *testing.T) {
 	for _, name := range []string{"ifindex", "out_if_idx", "oif", "ifindex_count", "if_index_len"} {
 		value := schema.Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}

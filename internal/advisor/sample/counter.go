@@ -13,16 +13,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// A port allocator counts as found if minAllocated new elements have its ports, and nine in ten of them.
+// minAllocated is how many new elements must have ports from an allocator before it counts as found. Nine in ten of the new
+// elements must match as well.
 const minAllocated = 5
 
 const (
-	maxAllocated = 4096                   // ports between two reads; a wider range matches any element by chance
-	readSkew     = 100 * time.Millisecond // maps are read one after the other
+	maxAllocated = 4096                   // maxAllocated limits the ports between two reads, because a wider range matches by chance.
+	readSkew     = 100 * time.Millisecond // readSkew allows for the maps being read one after the other.
 )
 
-// HandsOut finds port counters in the values of w: new elements of the other map had the number that a counter
-// showed at that time. rest are Local fields for all other bytes. A counter can also allocate addresses.
+// HandsOut finds port counters in the values of w, by checking that new elements of the other map contain the number that a
+// counter had when they were inserted. rest has Local fields for all other bytes. A counter can also allocate addresses.
 func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	if w.CPUs > 0 || other.CPUs > 0 {
 		return nil, nil
@@ -37,14 +38,15 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			if tried++; tried > maxVariants { // these count sessions or the like, and trying all takes seconds
+			if tried++; tried > maxVariants { // So many counters are per-session statistics, and trying them all takes seconds.
 				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
 			if t := w.evidence(of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
 				continue
 			}
-			if round.Port != "" && strings.Trim(key, "\x00") == "" { // the option free knows the first element only
+			if round.Port != "" && strings.Trim(key, "\x00") == "" {
+				// The option free supports a counter only in the first element of an array.
 				if round.From, round.To = w.ends(of, w.elements[key].numbers(key, of)); round.From != "" && round.To == "" {
 					round.Port = other.widePort(round.Port)
 				}
@@ -56,8 +58,8 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	return given, w.allBut(counters)
 }
 
-// ends returns the first and the last port of a counter, if the programs show them and all samples were between them.
-// A counter that programs only add to has no last port.
+// ends returns the first and the last port of a counter, if the code shows them and all samples were in that range. A counter
+// that programs only add to has no last port.
 func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	for _, u := range w.Uses {
 		outside := func(n timedNumber) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
@@ -71,8 +73,8 @@ func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	return "", ""
 }
 
-// widePort returns the 4 bytes whose lower half is a port, if the upper half is 0 in all elements: a counter that never
-// wraps will need them. It returns any other port as it is.
+// widePort extends the byte range of a 2-byte port to 4 bytes if the upper half is 0 in all elements, because a counter that
+// never wraps will need those bytes. It returns any other port unchanged.
 func (w *Watched) widePort(port string) string {
 	part, bounds, _ := strings.Cut(port, "[")
 	var from, to int
@@ -109,7 +111,7 @@ func (w *Watched) onlyGrows(of word) bool {
 // programs add their lowest port to it.
 func (w *Watched) followsAtDistance(numbers []timedNumber) bool {
 	groups := []map[string]*element{w.elements}
-	for _, of := range w.variants() { // each protocol can have its own counter
+	for _, of := range w.variants() { // Each protocol can have its own counter.
 		if byNumber := of.groups(w.elements); of.inKey() && len(byNumber) > 1 && areProtocols(byNumber) {
 			groups = slices.AppendSeq(groups, maps.Values(byNumber))
 		}
@@ -119,10 +121,11 @@ func (w *Watched) followsAtDistance(numbers []timedNumber) bool {
 }
 
 func followAtDistance(elements map[string]*element, places []leaf, numbers []timedNumber) bool {
-	const maxBetween = 256 // two reads
+	const maxBetween = 256 // maxBetween is how far the counter may advance between two reads.
 	for _, place := range places {
 		for _, order := range []binary.ByteOrder{binary.BigEndian, binary.LittleEndian} {
-			inserted, most, ports := 0, 0, make(map[uint16]map[uint16]bool) // by their distance
+			// ports groups the ports by their distance from the counter.
+			inserted, most, ports := 0, 0, make(map[uint16]map[uint16]bool)
 			for key, e := range elements {
 				low, high, known := between(numbers, e.values[0])
 				if !known || high-low > maxBetween {
@@ -147,7 +150,7 @@ func followAtDistance(elements map[string]*element, places []leaf, numbers []tim
 	return false
 }
 
-// allBut returns Local fields for all bytes of a value but these words.
+// allBut returns Local fields for all bytes of a value except the given words.
 func (w *Watched) allBut(of []word) (fields []Advised) {
 	slices.SortFunc(of, func(a, b word) int { return cmp.Compare(a.at, b.at) })
 	var names []string
@@ -165,7 +168,7 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	return fields
 }
 
-// between returns the range in which a counter was while an element was written.
+// between returns the range of values that a counter had during the interval in which an element was written.
 func between(numbers []timedNumber, e reading) (from, to uint64, known bool) {
 	if e.from == 0 {
 		return 0, 0, false

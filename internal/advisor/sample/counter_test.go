@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// TestHandsOutTwo: new elements have the next port and the next address. Both numbers are shared, and only the rest stays
-// with each host.
+// TestHandsOutTwo checks that two counters in one value are both found, one for ports and one for addresses, and that the other
+// bytes become local.
 func TestHandsOutTwo(t *testing.T) {
 	cursors := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 12}}
 	flows := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 4}}
@@ -23,7 +23,7 @@ func TestHandsOutTwo(t *testing.T) {
 		cursors.EndRead(true)
 		flows.Add(keys, values, len(keys)/4, now, now+time.Millisecond, &schema.Host{})
 		flows.EndRead(true)
-		keys = binary.NativeEndian.AppendUint32(keys, i*i) // begins before the next read
+		keys = binary.NativeEndian.AppendUint32(keys, i*i) // This flow begins before the next read.
 		values = binary.BigEndian.AppendUint16(values, uint16(20000+3*i))
 		values = binary.BigEndian.AppendUint16(values, uint16(300+7*i))
 	}

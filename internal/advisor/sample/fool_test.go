@@ -13,15 +13,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// flow is an element that a made-up program writes, as its members see it.
+// flow is the state of one element of a simulated program, from which its struct members are computed.
 type flow struct {
-	born, now time.Duration // on the monotonic clock of this host
-	nth, step int           // how many elements came before, and how many changes
-	random    uint64        // of this element
+	born, now time.Duration // These times are on this host's monotonic clock.
+	nth, step int           // nth counts the earlier elements, and step this element's changes.
+	random    uint64        // random is constant for each element.
 }
 
-// member is a number that a made-up program writes, and the kind of field that it is. No kind: the
-// same on every host, or a counter.
+// member is a number that a simulated program writes, with the kind of field that it needs. The kind is empty for a counter or
+// a number that is the same on every host.
 type member struct {
 	habit string
 	is    string
@@ -37,7 +37,8 @@ func drawMember(random *rand.Rand, h *schema.Host, uptime time.Duration) member 
 	span := func(d time.Duration) uint64 { return ticks(time.Hour+d) - ticks(time.Hour) }
 	lives := []time.Duration{time.Second, 10 * time.Second, time.Minute, 20 * time.Minute, time.Hour, 24 * time.Hour}
 	life := lives[random.IntN(len(lives))]
-	near := uptime.Round(time.Second) + time.Duration(random.IntN(20)-5)*time.Second // what the clock will show soon
+	// The clock reaches this value around the time of sampling.
+	near := uptime.Round(time.Second) + time.Duration(random.IntN(20)-5)*time.Second
 	off := time.Duration(random.Int64N(int64(20 * 24 * time.Hour)))
 	rate := random.Uint64N(3) + 1
 	is := strings.TrimSpace("time " + unit)
@@ -72,7 +73,8 @@ func drawMember(random *rand.Rand, h *schema.Host, uptime time.Duration) member 
 	}[random.IntN(22)]
 }
 
-// madeUp watches a program with random members for some seconds. It returns the members by their bytes.
+// madeUp samples a simulated program with random struct members for some seconds. It returns the members as a list and by byte
+// range.
 func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	h := busyHost()
@@ -89,7 +91,7 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 		size = (size + bytes - 1) &^ (bytes - 1)
 		t.Fields = append(t.Fields, layout.Field{Name: fmt.Sprintf("m%d", len(all)), Offset: 8 * size, Layout: number("__u", bytes)})
 		members[fmt.Sprintf("value[%d:%d]", size, size+bytes)] = m
-		members[fmt.Sprintf("value[%d:%d]", size, size+4)] = m // without types, the long form of a short number
+		members[fmt.Sprintf("value[%d:%d]", size, size+4)] = m // Without BTF, advice may name only the first 4 bytes.
 		places, all, size = append(places, size, size+bytes), append(all, m), size+bytes
 	}
 	t.Bytes = (size + 7) &^ 7
@@ -136,8 +138,8 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 	return w, all, members
 }
 
-// TestSureIsRight draws programs whose numbers look like times. What Advise is sure of must be right. It
-// must also find most times: a young host, or a number that nobody changes, can hide one.
+// TestSureIsRight generates programs whose numbers look like times. Whatever Advise is sure of must be right. Advise must also
+// find most times, but not all: a short uptime, or a number that never changes, can hide a time.
 func TestSureIsRight(t *testing.T) {
 	times, found := 0, 0
 	for seed := range uint64(200) {

@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// LowestPort is the lowest start of a port counter. A counter that wraps to less is rather an index of a table.
+// LowestPort is the lowest value at which a port counter may start. A counter that wraps to less is probably a table index.
 const LowestPort = 1024
 
 // UsesOf returns the uses of one map.
@@ -19,7 +19,7 @@ func UsesOf(all []code.Use, id uint32) []code.Use {
 // Inserts reports whether one of the uses inserts elements.
 func Inserts(uses []code.Use) bool { return Does(uses, code.Inserts) }
 
-// Does reports whether one of the uses does that.
+// Does reports whether any of the uses is of the given kind.
 func Does(uses []code.Use, what code.Doing) bool {
 	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == what })
 }

@@ -11,7 +11,7 @@ func (w *Watched) isIdentity(of word, all [][]timedNumber) bool {
 	return of.bytes <= 4 && (isSequence(all, of.bytes) || !of.inKey() && w.isInKey(of))
 }
 
-// isInKey reports whether elements have a part of a word in their keys as well.
+// isInKey reports whether two bytes of a word in the value are repeated in the key of every element.
 func (w *Watched) isInKey(of word) bool {
 	for at := of.at; at < of.at+of.bytes; at += 2 {
 		for in := 0; in+2 <= w.Key.Bytes; in += 2 {
@@ -31,8 +31,8 @@ func (w *Watched) isInKey(of word) bool {
 	return false
 }
 
-// isSequence reports whether each element has a constant number of its own, and the numbers are evenly spaced.
-// Readings of a clock for each new element are not.
+// isSequence reports whether each element has its own constant number, and the numbers are evenly spaced. Timestamps of inserts
+// are not spaced so evenly.
 func isSequence(all [][]timedNumber, bytes int) bool {
 	for _, swap := range []bool{false, true} {
 		var numbers []uint64

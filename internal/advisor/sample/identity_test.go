@@ -8,11 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// TestAdvisePorts: new connections come at a steady rate, from ports that count up. These grow like a clock that ticks as
-// often, and are no times, in values or in keys.
+// TestAdvisePorts checks that ports are not taken for times, in values or in keys, if they count up at a steady rate like a
+// clock.
 func TestAdvisePorts(t *testing.T) {
 	const uptime = 20 * time.Minute
-	for _, rate := range []int{1, 2, 3, 4, 5, 8, 16, 25, 100, 250, 1000} { // a second
+	for _, rate := range []int{1, 2, 3, 4, 5, 8, 16, 25, 100, 250, 1000} { // The rate is in connections per second.
 		flows := &Watched{Key: schema.Type{Bytes: 12}, Value: schema.Type{Bytes: 24}}
 		clients := &Watched{Key: schema.Type{Bytes: 8}, Value: schema.Type{Bytes: 2}}
 		for read := range 14 {

@@ -9,25 +9,25 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Life is how the elements of a map were inserted, used and deleted while it was sampled.
+// Life summarizes how the elements of a map were inserted, used and deleted while it was sampled.
 type Life struct {
-	Born, Gone int           // elements that were inserted, and deleted
-	Used       int           // elements in which programs changed nothing but Time and Local fields
-	Changed    int           // elements in which programs changed other bytes
-	Counts     bool          // values have nothing but Time and Local fields
-	Timeout    time.Duration // the shortest idle time after which an element was deleted, or the code deletes one; 0: not known
-	Longest    time.Duration // the longest such time, if the code or several elements show it; else 0
-	InCode     time.Duration // the longest timeout in the code; 0: it shows none
-	byTimer    bool          // each element has a bpf_timer that deletes it
-	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
-	Refreshed  bool          // programs update a Time or Local field in existing elements
+	Born, Gone int           // Born and Gone count the elements that were inserted and deleted.
+	Used       int           // Used counts the elements in which programs changed only Time and Local fields.
+	Changed    int           // Changed counts the elements in which programs changed other bytes.
+	Counts     bool          // Counts is true if the values consist only of Time and Local fields.
+	Timeout    time.Duration // Timeout is the shortest idle timeout that was observed or is in the code, or 0 if unknown.
+	Longest    time.Duration // Longest is the longest idle timeout that the code or several elements show, or 0.
+	InCode     time.Duration // InCode is the longest timeout in the code, or 0 if the code shows none.
+	byTimer    bool          // byTimer is true if each element has a bpf_timer that deletes it.
+	Idle       time.Duration // Idle is the longest observed idle time or timeout in the code, or 0 if unknown.
+	Refreshed  bool          // Refreshed is true if programs update a Time or Local field in existing elements.
 }
 
-// An element that is deleted within soon after its last use did not time out: that use ended it, as the last
+// soon is the idle time up to which a delete is not taken for a timeout. The last use has then caused the delete, as the last
 // packet of a connection does.
 const soon = 3 * time.Second
 
-// Life summarizes the samples, given the fields of a.
+// Life summarizes the samples, given the advised fields.
 func (w *Watched) Life(a Advice) Life {
 	l := Life{Refreshed: w.refreshed(a), Born: w.inserted / max(w.CPUs, 1), Gone: w.deleted / max(w.CPUs, 1)}
 	s, err := w.compile(a.Fields...)
@@ -56,7 +56,7 @@ func (w *Watched) Life(a Advice) Life {
 		last, known := e.lastUse(&s.Value, w.until)
 		if !known && (len(e.values) <= FewElements || HasTimer(w.Value.Layout)) {
 			continue
-		} else if !known { // packets changed something else again and again
+		} else if !known { // No timestamp shows the last use, but packets changed other bytes repeatedly.
 			last = e.values[len(e.values)-1].from
 		}
 		idle := time.Duration(e.seen - max(last, e.keptAt))
@@ -81,9 +81,10 @@ func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bo
 	return last, known
 }
 
-// NoteKeeper makes Life count a use of an element of k as a use of the element of w that it refers to, because programs
-// keep both directions of a connection while either has packets. a has the fields of k. NoteKeeper does nothing if k is a
-// per-CPU map, or if k.Key or a does not fit its types. The agent does not call it, but programs get a Watched from node.Study.
+// NoteKeeper makes Life count a use of an element of k as a use of the element of w that it refers to, because programs keep
+// both directions of a connection while either has packets. The Advice has the fields of k. NoteKeeper does nothing if k is a
+// per-CPU map, or if k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but it is public API
+// through node.Study.
 func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
 	s, wrong := k.compile(a.Fields...)
@@ -112,7 +113,7 @@ func (l Life) IdleTimeout() (timeout time.Duration, known bool) {
 	return l.unlessOutlived(l.InCode)
 }
 
-// LongestTimeout is IdleTimeout, but it trusts any timeout that was observed or is in the code.
+// LongestTimeout is like IdleTimeout, but trusts any timeout that was observed or is in the code.
 func (l Life) LongestTimeout() (timeout time.Duration, known bool) {
 	return l.unlessOutlived(l.Longest)
 }
@@ -129,10 +130,11 @@ func GuessTimeout(idle time.Duration) time.Duration {
 	return max(usualTimeout, (2 * idle).Truncate(time.Hour))
 }
 
-// timeouts returns after how long programs take the Time fields of a for expired. It leaves out very short times,
-// which belong to rate limits.
+// timeouts returns the timeouts that the code applies to the advised Time fields, or sets in a bpf_timer. It leaves out very
+// short timeouts, which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
-	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) { // else the timer may only say when to compare a time
+	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) {
+		// With a Time field, the timer may only schedule a check of that field.
 		for _, u := range w.Uses {
 			if u.Does == code.TimesOut && u.Key {
 				if u.After == 0 {
@@ -144,7 +146,8 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	}
 	for _, of := range words("value", w.Value) {
 		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
-		if at < 0 || a.Fields[at].present && w.evidence(of).ends { // what programs add is part of their clock
+		if at < 0 || a.Fields[at].present && w.evidence(of).ends {
+			// The offset that programs add is part of their clock, not a timeout.
 			continue
 		}
 		for _, u := range w.Uses {

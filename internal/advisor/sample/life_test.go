@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// TestNoteKeeper: an element is not idle while packets use an element that refers to it.
+// TestNoteKeeper checks that an element is not idle while packets use an element that refers to it.
 func TestNoteKeeper(t *testing.T) {
 	const now = time.Hour
 	advice := Advice{Fields: []Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}}}}

@@ -10,9 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// inferWindows finds the counters of rate limits with fixed windows: they grow while a time beside them stays
-// the same, and are reset with the next time. That time is then their Since, and no Time field.
-// Other numbers beside a time may be the tokens of a bucket.
+// inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a timestamp in the same value stays
+// constant, and is reset when the timestamp changes. The timestamp then becomes the counter's Since instead of a Time field.
+// Other numbers next to a timestamp may be the tokens of a token bucket.
 func (w *Watched) inferWindows(a *Advice) {
 	all := words("value", w.Value)
 	typed := w.Value.Layout.Known()
@@ -57,7 +57,7 @@ func (w *Watched) inferWindows(a *Advice) {
 			found = append(found, f)
 			a.Doubts = slices.DeleteFunc(a.Doubts, func(question string) bool { return strings.HasPrefix(question, of.name+" ") })
 		}
-		if len(found) > 0 { // all counters of a map have the same Since
+		if len(found) > 0 { // All counters of a map must have the same Since.
 			at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
 			a.Fields = slices.Replace(a.Fields, at, at+1, found...)
 			return
@@ -73,7 +73,7 @@ func (w *Watched) inferWindows(a *Advice) {
 	}
 }
 
-// isReset reports whether programs increment a number and reset it. Without types, the word can be half of their counter.
+// isReset reports whether programs both increment and reset a number. Without BTF, the word may be half of an 8-byte counter.
 func (w *Watched) isReset(of word) bool {
 	t := w.evidence(of)
 	if !t.adds && !w.Value.Layout.Known() {
@@ -82,17 +82,17 @@ func (w *Watched) isReset(of word) bool {
 	return t.adds && !t.subtracts && t.resets
 }
 
-// What a number does in significant elements is no coincidence.
+// significant is the number of elements in which a pattern must occur to rule out coincidence.
 const significant = 2 * FewElements
 
-// moves says in how many elements a number grew and fell.
+// moves counts the elements in which a number grew, and those in which it fell.
 type moves struct{ grew, fell int }
 
-// movesBeside counts how a number moves while start stays the same, and when start changes. A number with the
-// highest bit set may be half of a longer one, and has no moves.
+// movesBeside counts how a number changes while the timestamp start stays the same, and when start changes. It counts nothing
+// for a number whose highest bit is set, because that may be half of a longer number.
 func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	for _, e := range w.elements {
-		var grew, fell [2]int // while start stays the same, and with the next one
+		var grew, fell [2]int // Index 0 is for an unchanged start, and index 1 for a changed start.
 		for i := 1; i < len(e.values); i++ {
 			before, now := e.values[i-1].value, e.values[i].value
 			from, to := of.load(before), of.load(now)
@@ -115,8 +115,8 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	return same, next
 }
 
-// questionWindow makes the times of a quiet map unsure, because programs reset a counter beside them: one may be the
-// start of a window. They stay times, because a copy of another host's clock does more harm.
+// questionWindow marks the Time fields of a map without traffic as unsure. Programs reset a counter next to them, so one may be
+// the start of a rate-limit window. They remain Time fields, because copying another host's clock does more harm.
 func (a *Advice) questionWindow(of word, times []word) {
 	for i, f := range a.Fields {
 		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {

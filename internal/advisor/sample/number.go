@@ -9,11 +9,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Numbering says that a member of an element has what a member of a table's row has.
+// Numbering says that a struct member of a map's elements holds the same number as a struct member of a table's rows.
 type Numbering struct{ Element, Row code.Member }
 
-// Numberings returns the members of a map's elements that may number the rows of a table: programs look the table
-// up by them, or copy them from a row.
+// Numberings returns the struct members of a map's elements that may be row numbers of a table, because programs use them as
+// the table's key or copy them from a row.
 func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all []Numbering) {
 	for _, u := range uses {
 		switch {
@@ -27,11 +27,11 @@ func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all
 	return all
 }
 
-// largestNumber tells the numbers that a daemon counts up from addresses and hashes.
+// largestNumber is the highest plausible row number. Larger values are taken for addresses or hashes.
 const largestNumber = 1 << 20
 
-// NumberIn returns the Number field for a Numbering, unless the samples of the table speak against one. complete
-// means that the field is safe as it is. Otherwise the user must check it, and its By may be the word BYTES.
+// NumberIn returns the Number field for a Numbering, or reports false if the samples of the table contradict such a field.
+// complete means that the field is safe as it is. Otherwise the user must check it, and its By may be the placeholder BYTES.
 func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advised, is, complete bool) {
 	f = w.suspect(n.Element, schema.Number, "programs select a row of that table by it, and each host may number its rows in another way")
 	f.In, f.By = target, cmp.Or(table.endpoint(), "BYTES")
@@ -48,7 +48,7 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 		return schema.NumberOf(m.Bytes).Load([]byte(leaf{at: m.At, bytes: m.Bytes, value: !m.Key}.of(key, string(e.last()))))
 	}
 	by, err := schema.CompileReference(f.By, table.Key, table.Value)
-	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements // Bytes: it is no part of a union
+	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements // Bytes is empty in a union.
 	rows, contents := make(map[uint64]bool), make(map[string]bool)
 	for key, e := range table.elements {
 		if number(n.Row, key, e) > largestNumber {
@@ -65,10 +65,11 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 	for key, e := range w.elements {
 		complete = complete && rows[number(n.Element, key, e)]
 	}
-	return f, true, complete && !rows[0] // row 0 is never translated
+	return f, true, complete && !rows[0] // Row 0 is never translated.
 }
 
-// endpoint returns the members of the value that are named as the address, port and protocol of a server, or "".
+// endpoint returns the members of the value whose names suggest a server's address, port and protocol, joined by "+". It
+// returns "" if no member is an address.
 func (w *Watched) endpoint() string {
 	var names []string
 	for _, l := range leaves("value", w.Value, false) {
@@ -82,7 +83,7 @@ func (w *Watched) endpoint() string {
 	return strings.Join(names, "+")
 }
 
-// hasWord reports whether a part of a member's name is one of the words.
+// hasWord reports whether a component of a struct member's name is one of the space-separated words.
 func hasWord(name, words string) bool {
 	parts := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r == '.' || r == '_' })
 	return slices.ContainsFunc(strings.Fields(words), func(word string) bool { return slices.Contains(parts, word) })

@@ -20,20 +20,20 @@ const (
 	Refuted   Support = iota - 2 // Several values do not fit, and hardly any does.
 	Mixed                        // Most values do not fit, as in a union.
 	Silent                       // Zeros, a few stale values and an empty map prove nothing.
-	Plausible                    // Most values can be old timestamps or far deadlines.
+	Plausible                    // Most values could be old timestamps or distant deadlines.
 	Agreed                       // Most values are interfaces of this host, or follow its clock.
 )
 
-// Opinion is what the samples of one host say about suspect bytes. The JSON names are part of the protocol.
+// Opinion is what one host's samples say about bytes that may be host-specific. The JSON names are part of the protocol.
 type Opinion struct {
 	Support Support     `json:"support"`
 	Kind    schema.Kind `json:"kind"` // Kind and Unit are what the values fit, if Support is above Silent.
 	Unit    string      `json:"unit"`
-	Values  string      `json:"values"` // Values has a few of the values, for people.
+	Values  string      `json:"values"` // Values has a few of the values, formatted for display.
 	Motion  Motion      `json:"motion,omitempty"`
 }
 
-// Motion says whether the values that were written during the samples moved with the clock. Members exchange these numbers.
+// Motion says whether the values that were written during sampling advanced with the clock. Members exchange these numbers.
 type Motion int
 
 const (
@@ -42,7 +42,8 @@ const (
 	NotWithClock
 )
 
-// Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
+// Probe returns the field that Examine should test for suspect bytes. The field is named by its byte range, because another
+// member may lack the map's BTF.
 func Probe(w *Watched, f Advised) schema.Field {
 	probe := schema.Field{Name: w.locate(f.Field).String(), Kind: cmp.Or(f.like, f.Kind), Unit: f.Unit}
 	if first, is := firstInArray(w, f.Name); is && probe.Kind == schema.Interface && !f.Sure {
@@ -54,8 +55,8 @@ func Probe(w *Watched, f Advised) schema.Field {
 	return probe
 }
 
-// firstInArray returns the first number of the array to which a member belongs. That number is tested in place of the
-// others, because an IPv4 address in an array for IPv6 leaves them zero.
+// firstInArray returns the first number of the array that contains the named member. That number is tested in place of the
+// others, because an IPv4 address in an array for IPv6 leaves the others zero.
 func firstInArray(w *Watched, name string) (_ word, is bool) {
 	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
 		return word{}, false
@@ -100,7 +101,7 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	return o
 }
 
-// Weigh gives a suspect the kind and unit that its sampled values fit. It reports false if the values settle the question.
+// Weigh gives suspect bytes the kind and unit that their sampled values fit. It returns false if the values leave no question.
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
 	switch {
@@ -117,8 +118,8 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	return f, true
 }
 
-// OnlyNearClock reports whether nothing but the size of its values suggests that a suspect is a time. Identifiers of 11
-// to 15 digits have that size, too.
+// OnlyNearClock reports whether the only evidence for a Time field is that its values are close to the monotonic clock.
+// Identifiers of 11 to 15 digits can be close to it too.
 func OnlyNearClock(f Advised) bool {
 	return f.Kind == schema.Time && strings.HasSuffix(f.Reason, nearClock)
 }
@@ -126,14 +127,15 @@ func OnlyNearClock(f Advised) bool {
 // nearClock is the suffix of Advised.Reason that OnlyNearClock tests. Members exchange reasons, so the text must not change.
 const nearClock = "near this host's monotonic clock"
 
-// EitherAnswer returns a phrase that offers same for an identifier and time for a timestamp, and prefers neither.
+// EitherAnswer returns a phrase that offers the kind same for an identifier and the kind time for a timestamp, without
+// preferring either.
 func EitherAnswer(f Advised) string {
 	return fmt.Sprintf("'%s: %s' for an identifier, or '%s' for a timestamp", f.Name, schema.Same, Answers(f)[0])
 }
 
-// SafeAnswers returns the Answers for a suspect, with time or interface first only if the samples agree. For a possible
-// timestamp whose unit neither the code nor the samples show, it adds each unit that fits. It returns none if a timestamp
-// and an identifier are both likely, because either wrong answer ends connections.
+// SafeAnswers is like Answers, but puts the kind time or interface first only if the samples agree. For a possible timestamp
+// whose unit neither the code nor the samples show, it adds each unit that fits. It returns nil if a timestamp and an
+// identifier are both likely, because either wrong answer breaks connections.
 func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
 	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
@@ -164,7 +166,8 @@ type column struct {
 	of word
 }
 
-// latest returns the latest value of a number in each element, without those that stand for "none" or "never".
+// latest returns the latest value of the number in each element. It leaves out zero and the maximum, which mean "none" or
+// "never".
 func (c column) latest() (numbers []uint64) {
 	for _, history := range c.w.series(c.of, nil) {
 		if n := history[len(history)-1].n; n != 0 && n != c.of.maxValue() && n != math.MaxInt64 {
@@ -174,7 +177,7 @@ func (c column) latest() (numbers []uint64) {
 	return numbers
 }
 
-// vote returns the support of the numbers for a test. Proportions decide, so that one new element does not change the result.
+// vote returns how well the numbers pass a test. Proportions decide, so that one new element does not change the result.
 func vote(numbers []uint64, fits func(uint64) bool) Support {
 	misfits := len(slices.DeleteFunc(slices.Clone(numbers), fits))
 	switch fitting := len(numbers) - misfits; {
@@ -188,10 +191,10 @@ func vote(numbers []uint64, fits func(uint64) bool) Support {
 	return Refuted
 }
 
-// asInterface tests a number against the interfaces of this host. The kernel counts indexes up, so a value far above
-// the highest index is no deleted interface, and refutes the kind even in a single element.
+// asInterface tests whether a number is an interface index of this host. The kernel allocates indexes in ascending order, so a
+// value far above the highest index cannot be a deleted interface, and refutes the kind even in a single element.
 func (c column) asInterface() Opinion {
-	const loopback = 1 // It has this index on all hosts, and flags have the same value.
+	const loopback = 1 // Index 1 proves nothing: every host has it, and flags have the same value.
 	numbers := slices.DeleteFunc(c.latest(), func(n uint64) bool { return n == loopback })
 	const margin = 10_000
 	var highest uint64
@@ -209,7 +212,7 @@ func (c column) asInterface() Opinion {
 	})}
 }
 
-// asTime tests a number against the clock. A time of any age is possible only in the expected unit.
+// asTime tests whether a number is a time of the monotonic clock. Only recent times count in units other than the expected one.
 func (c column) asTime(expected string) Opinion {
 	const hours, year = int64(2 * time.Hour), int64(365 * 24 * time.Hour)
 	numbers, now := c.latest(), c.w.until
@@ -227,15 +230,17 @@ func (c column) asTime(expected string) Opinion {
 	if len(numbers) == 0 || schema.Monotonic(c.w.host, expected) == nil {
 		return Opinion{}
 	}
-	// Configured durations are round, and readings of a clock are not.
+	// Configured durations are round numbers, and clock readings are not.
 	round := !slices.ContainsFunc(numbers, func(n uint64) bool { return n%uint64(time.Millisecond) != 0 })
 	constant := slices.Min(numbers) == slices.Max(numbers)
 	for _, unit := range append([]string{expected}, clockUnits()...) {
 		switch clock := schema.Monotonic(c.w.host, unit); {
 		case clock == nil:
-		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant: // Addresses that end in .1 are near jiffies/256.
+		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant:
+			// An IPv4 address that ends in .1 can be close to jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
-			if unit != expected && constant && between(unit, now-int64(time.Minute), now) != Agreed { // One address can be there by chance.
+			if unit != expected && constant && between(unit, now-int64(time.Minute), now) != Agreed {
+				// A single address can be near the clock by chance.
 				return Opinion{Support: Plausible, Kind: schema.Time, Unit: unit}
 			}
 			return Opinion{Support: Agreed, Kind: schema.Time, Unit: unit}
@@ -247,7 +252,8 @@ func (c column) asTime(expected string) Opinion {
 		o.Support = Plausible
 		return o
 	}
-	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} { // The time of day is never stale, so one element is enough.
+	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
+		// Wall-clock time is the same on all hosts, so one element is enough to refute the kind.
 		from, to := uint64(c.w.host.Booted-year)/ns, uint64(c.w.host.Booted+now+year)/ns
 		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
 			o.Support = Refuted
@@ -283,7 +289,7 @@ func (c column) motion(unit string) Motion {
 	return Undecided
 }
 
-// show returns a few values of some bytes, each in the forms in which an operator may know it.
+// show formats a few of the values for an operator. It adds the interface name, IP address or port that a value may stand for.
 func (c column) show(o Opinion) string {
 	const longest = 24
 	distinct := make(map[string]bool)

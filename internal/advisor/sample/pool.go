@@ -12,19 +12,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Pool has the samples of a free list of ports or the like: which port was at its front, and when. Programs
-// allocate that port for a new element, so the two can be compared.
+// Pool has the samples of a free list, usually of ports: which port was at its front, and when. Programs allocate the front
+// port for a new element, so the samples can be matched against new elements.
 type Pool struct {
 	Bytes int
 	next  []front
-	isSet bool // the list is a map whose keys are ports, and next has ports that were allocated and not released
+	isSet bool // isSet is true if the list is a map whose keys are ports. next then has ports that were allocated and not released.
 }
 
-// maxOfSet of the ports that were allocated from a set are enough to compare.
+// maxOfSet is how many of the ports that were allocated from a set are compared with new elements.
 const maxOfSet = 64
 
-// PoolOf returns the samples of a map whose keys are ports. The taken ports were free at one time of the monotonic
-// clock, and no longer at a later time.
+// PoolOf returns the samples of a map whose keys are ports. The taken ports were free at the first of the two monotonic times,
+// and allocated at the second.
 func PoolOf(taken []string, from, to time.Duration) *Pool {
 	p := &Pool{isSet: true}
 	slices.Sort(taken)
@@ -34,14 +34,14 @@ func PoolOf(taken []string, from, to time.Duration) *Pool {
 	return p
 }
 
-// front is a port at the front of a queue. It was sampled there from first to last, and another port at taken
-// (0: not yet). The times are of the monotonic clock.
+// front is a port that was seen at the front of a queue. first and last are when it was first and last seen there, and taken is
+// when another port replaced it, or 0. All times are monotonic.
 type front struct {
 	value              string
 	first, last, taken int64
 }
 
-// See adds a sample of the front of the queue, which is nil if the queue is empty.
+// See records the item at the front of the queue. next is nil if the queue is empty.
 func (p *Pool) See(next []byte, at time.Duration) {
 	if i := len(p.next) - 1; i >= 0 {
 		if p.next[i].value == string(next) {
@@ -61,23 +61,23 @@ func (p *Pool) IsEmpty() bool {
 // Moved reports whether something was taken out of the queue.
 func (p *Pool) Moved() bool { return len(p.next) > 1 }
 
-// Taken is what programs allocate from a free list for new elements.
+// Taken describes how new elements use the ports that programs allocate from a free list.
 type Taken struct {
-	Port string   // the part of an element that is the port: a text for schema.CompileReference
-	At   string   // where the port is in an element of the queue; empty: it is the whole element
-	When []string // which elements have a port of that queue, such as key.protocol=6; none: all
-	// Unclear are other elements, which may have such a port or not.
+	Port string   // Port is the part of an element that holds the port, as a text for schema.CompileReference.
+	At   string   // At is the byte range of the port in a queue item. It is empty if the port is the whole item.
+	When []string // When selects the elements that use this queue, such as key.protocol=6. Without conditions, all elements do.
+	// Unclear has conditions for other elements, of which too few were seen to tell whether they use the queue.
 	Unclear []string
-	// Zeros are the bytes in the queue that no part of an element is in.
+	// Zeros are the bytes of a queue item that correspond to no part of an element.
 	Zeros []code.Member
 
-	twice bool // other elements have each port in another place, such as those for the other direction
+	twice bool // twice is true if other elements, such as those of the reverse direction, hold each port in another place.
 }
 
-// Takes finds the part of new elements that programs allocate from a free list. is is false unless that is certain.
+// Takes finds the part of new elements that programs allocate from a free list. It returns false unless the match is certain.
 //
-// A port counts only if it was at the front before the map had an element with it. So a queue into which
-// programs push a report of each new element is no free list.
+// A port counts only if it was at the front of the queue before the map had an element with it. So a queue into which programs
+// push a report of each new element is not mistaken for a free list.
 func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	if w.CPUs > 0 || p.IsEmpty() || w.InPart() || p.Bytes < 2 {
 		return t, false
@@ -91,7 +91,7 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	if len(taken) < minAllocated {
 		return t, false
 	}
-	if p.isSet { // deleted elements have released their ports
+	if p.isSet { // Deleted elements have released their ports.
 		live := *w
 		live.elements = maps.Clone(w.elements)
 		maps.DeleteFunc(live.elements, func(_ string, e *element) bool { return e.deleted })
@@ -99,7 +99,7 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	}
 	raw := !w.Key.Layout.Known() || !w.Value.Layout.Known()
 	sources := append(leaves("key", w.Key, raw), leaves("value", w.Value, raw)...)
-	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 { // else both orders are the same
+	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 { // On a big-endian host, network order and host order are the same.
 		for _, l := range slices.Clone(sources) {
 			if function := map[int]string{2: "ntohs", 4: "ntohl"}[l.bytes]; function != "" {
 				l.name, l.reversed = function+"("+l.name+")", true
@@ -137,8 +137,8 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	return t, false
 }
 
-// TakesBeside is Takes for a queue that has something beside each port, such as a count of its uses. Its elements must
-// have four bytes, and the port is the half with more distinct values.
+// TakesBeside is like Takes for a queue whose items have other data next to the port, such as a use count. The items must have
+// four bytes, and the port is the half with more distinct values.
 func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	if p.Bytes != 4 || p.IsEmpty() || p.isSet {
 		return t, false
@@ -159,7 +159,8 @@ func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	return t, is && len(distinct[i]) >= minAllocated
 }
 
-// portOf returns the reference that is right for most elements that were inserted when a port was taken.
+// portOf returns the reference that yields the allocated port for most of the elements that were inserted when a port was
+// taken.
 func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string {
 	by := byMembers
 	if raw {
@@ -187,14 +188,16 @@ func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string
 	return join(choose(pieces, sources, pivot, pairs, by), raw)
 }
 
-// mayBeTakenFor reports whether an element may have been inserted when f was taken: it was absent while f was free.
+// mayBeTakenFor reports whether the port f may have been allocated for an element: the element was absent while f was free, and
+// appeared when f was taken.
 func (f *front) mayBeTakenFor(e *element) bool {
 	began := e.values[0]
 	return began.from >= f.first && began.to >= f.last && began.from <= f.taken+int64(readSkew)
 }
 
-// taking returns the elements that have a taken port, or nil if that may be chance. More than half of them must have been
-// inserted while the port was known to be free. Connections that end between two reads take ports, too, and are never sampled.
+// taking returns the elements that hold a port from the queue, or nil if the matches may be chance. More than half of them must
+// have been inserted while the port was known to be free. Some ports match no element, because connections that end between two
+// reads are never sampled.
 func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 	has, took := make(map[string][]*element), make(map[*element]bool)
 	for key, e := range w.elements {
@@ -228,7 +231,8 @@ func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 	return took
 }
 
-// mirrors returns the elements that were inserted with one that took a port, and have that port in another place.
+// mirrors returns the elements that were inserted together with an element that took a port, and hold the same port in another
+// place. They usually belong to the reverse direction of a connection.
 func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bool {
 	all := make(map[*element]bool)
 	for _, f := range taken {
@@ -248,9 +252,10 @@ func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bo
 // distinguish returns the conditions that separate elements that took a port from others that were inserted at
 // the same time. The first condition excludes the mirrors.
 func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
-	left := maps.Clone(w.elements) // those that may have taken a port
+	left := maps.Clone(w.elements) // left has the elements that may have taken a port.
 
-	variants := slices.DeleteFunc(w.variants(), func(of word) bool { return w.isPartOf(of, port) }) // ports near each other come at the same time
+	// A byte of the port itself is no discriminator, because neighboring ports are allocated together.
+	variants := slices.DeleteFunc(w.variants(), func(of word) bool { return w.isPartOf(of, port) })
 	for _, of := range variants {
 		if condition, without := of.against(left, took, mirrors); condition != "" {
 			when = append(when, condition)
@@ -262,7 +267,8 @@ func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Refe
 		best, others := "", map[string]*element(nil)
 		for _, of := range variants {
 			condition, without := of.condition(left, took)
-			if len(without) > 0 && of.inKey() && areProtocols(of.groups(left)) { // others may only follow from it
+			if len(without) > 0 && of.inKey() && areProtocols(of.groups(left)) {
+				// The IP protocol is preferred, because other members may merely depend on it.
 				best, others = condition, without
 				break
 			}
@@ -282,7 +288,7 @@ func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Refe
 	return when, unclear
 }
 
-// isPartOf reports whether a reference takes the first byte of a member.
+// isPartOf reports whether the key that a reference builds includes the first byte of a word.
 func (w *Watched) isPartOf(of word, r *schema.Reference) bool {
 	key, value := make([]byte, w.Key.Bytes), make([]byte, w.Value.Bytes)
 	without := string(r.Append(nil, key, value))
@@ -294,7 +300,7 @@ func (w *Watched) isPartOf(of word, r *schema.Reference) bool {
 	return string(r.Append(nil, key, value)) != without
 }
 
-// variants returns the members that can be a discriminator: single bytes and enums.
+// variants returns the struct members that can distinguish kinds of elements: single bytes and enums.
 func (w *Watched) variants() []word {
 	var variants []word
 	for _, part := range w.parts() {
@@ -309,7 +315,7 @@ func (w *Watched) variants() []word {
 	return slices.DeleteFunc(variants, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
 }
 
-// groups returns the elements by the value of a member. It returns nil if the member changes, or has too many values.
+// groups groups the elements by the value of a struct member. It returns nil if the member changes, or has too many values.
 func (of *word) groups(elements map[string]*element) map[uint64]map[string]*element {
 	all := make(map[uint64]map[string]*element)
 	for key, e := range elements {
@@ -342,8 +348,8 @@ func countInserted(elements map[string]*element, took map[*element]bool) (all, t
 	return all, taking
 }
 
-// condition returns the value that a member has in all elements that took a port, and the groups with other values
-// that are too large to have taken none by chance.
+// condition returns a condition such as key.protocol=6 if the member has one value in all elements that took a port. without
+// has the elements with other values, if so many of them took no port that chance is ruled out.
 func (of *word) condition(left map[string]*element, took map[*element]bool) (text string, without map[string]*element) {
 	groups := of.groups(left)
 	all, taking := countInserted(left, took)
@@ -364,7 +370,8 @@ func (of *word) condition(left map[string]*element, took map[*element]bool) (tex
 	return of.name + "=" + of.text(with[0]), without
 }
 
-// chanceOfNone returns the probability that drawn of all elements include none of a group.
+// chanceOfNone returns the probability that a random sample without replacement contains no element of a group. The arguments
+// are the sizes of the group, the sample and the population.
 func chanceOfNone(group, drawn, all int) float64 {
 	chance := 1.0
 	for i := range drawn {
@@ -373,8 +380,8 @@ func chanceOfNone(group, drawn, all int) float64 {
 	return chance
 }
 
-// against returns the value that a member has in all elements that took a port and in few mirrors, and the elements
-// with other values.
+// against returns a condition on the member that holds for all elements that took a port, and for less than half of their
+// mirrors. without has the elements that fail the condition.
 func (of *word) against(left map[string]*element, took, mirrors map[*element]bool) (text string, without map[string]*element) {
 	for n, group := range of.groups(left) {
 		_, taking := countInserted(group, took)
@@ -387,15 +394,15 @@ func (of *word) against(left map[string]*element, took, mirrors map[*element]boo
 	return "", nil
 }
 
-// protocols are numbers of IP protocols that have connections. Each may have ports of its own.
+// protocols are the numbers of the IP protocols that NATs track. Each protocol may have its own pool of ports.
 var protocols = []uint64{1, 6, 17, 58, 132, 136}
 
 func areProtocols(groups map[uint64]map[string]*element) bool {
 	return !slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) })
 }
 
-// unclear returns conditions for the groups that took no port, and are too small to decide. Only the protocol
-// counts: other members differ between any two elements.
+// unclear returns a condition for each IP protocol whose elements took no port, but were too few to decide. Other members are
+// ignored, because they differ between any two elements.
 func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts []string) {
 	groups := of.groups(left)
 	if !of.inKey() || !areProtocols(groups) {
@@ -409,8 +416,8 @@ func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts
 	return texts
 }
 
-// Compare orders the results of two maps for one free list, the better one first. The number of conditions depends on
-// the traffic, so it counts last.
+// Compare ranks the results of two maps for the same free list, and is negative if t is the better match. The number of
+// conditions depends on the traffic, so it counts last.
 func (t Taken) Compare(o Taken) int {
 	rank := func(t Taken) []int {
 		twice := 0

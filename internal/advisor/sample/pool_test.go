@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// pooled is a map whose elements have a protocol, a client's port and a public one, and the queues beside it.
+// pooled simulates a NAT table, whose elements have a protocol, a client port and a public port, and its queues of free ports.
 type pooled struct {
 	Watched
 	dice     *rand.Rand
@@ -37,13 +37,13 @@ func shuffled(p *rand.Rand, from, to int) *[]uint16 {
 	return &all
 }
 
-// add begins a connection with a public port, and sometimes ends one.
+// add inserts a connection with a public port.
 func (p *pooled) add(protocol byte, public uint16) {
 	key := string(binary.BigEndian.AppendUint16([]byte{10, 0, 0, byte(p.dice.IntN(9)), protocol, 0}, uint16(p.dice.IntN(1<<16))))
 	p.elements[key] = string(append(binary.BigEndian.AppendUint16([]byte{1, 2}, public), 0, 0, 0, 0))
 }
 
-// watch reads the map and looks at the queues.
+// watch samples the map and the front of each queue.
 func (p *pooled) watch() {
 	for i, q := range p.queues {
 		var next []byte
@@ -65,8 +65,8 @@ func take(q *[]uint16) (port uint16) {
 	return port
 }
 
-// TestTakesBothWays: a map has two elements for each port, one for each direction, and few connections use the queue.
-// The port is in the key of one of them, and the key of the other one has that of the client there.
+// TestTakesBothWays covers a map with two elements for each port, one for each direction, and a queue that few connections use.
+// One element has the public port in its key, and the other has the client's port in the same place.
 func TestTakesBothWays(t *testing.T) {
 	dice := rand.New(rand.NewPCG(3, 4))
 	for takes := minAllocated; takes < 20; takes++ {
@@ -92,12 +92,13 @@ func TestTakesBothWays(t *testing.T) {
 	}
 }
 
-// TestTakes: what programs take out of a queue for new elements is found, and nothing else that has to do with them.
+// TestTakes checks that ports that programs take from a queue for new elements are found, and that other uses of a queue are
+// not mistaken for that.
 func TestTakes(t *testing.T) {
 	dice := rand.New(rand.NewPCG(3, 4))
 	for name, test := range map[string]struct {
 		step func(p *pooled, i int)
-		want string // of the first queue
+		want string // want is the result for the first queue.
 	}{
 		"free ports": {func(p *pooled, _ int) { p.add(6, take(p.queues[0])) }, "ntohs(value[2:4])+0x0000"},
 		"many at a time": {func(p *pooled, _ int) {
@@ -121,7 +122,7 @@ func TestTakes(t *testing.T) {
 			}
 			p.add(6, take(p.queues[0]))
 			p.add(17, take(p.queues[1]))
-			p.add(6, uint16(0x8000+i)) // as if it had been taken earlier
+			p.add(6, uint16(0x8000+i)) // This port looks as if it had been taken earlier.
 		}, "ntohs(value[2:4])+0x0000 when key[4:5]=6"},
 		"one queue for two protocols": {func(p *pooled, i int) { p.add([]byte{6, 17}[i%2], take(p.queues[0])) }, "ntohs(value[2:4])+0x0000"},
 		"a protocol that is rare": {func(p *pooled, i int) {
@@ -135,7 +136,7 @@ func TestTakes(t *testing.T) {
 		"events: programs tell what is new": {func(p *pooled, i int) {
 			port := uint16(20000 + 7*i)
 			p.add(6, port)
-			*p.queues[0] = []uint16{port} // a daemon takes the one before
+			*p.queues[0] = []uint16{port} // A daemon has consumed the previous event.
 		}, ""},
 		"events that are always late": {func(p *pooled, i int) {
 			port := uint16(20000 + 7*i)
@@ -184,7 +185,7 @@ func TestTakes(t *testing.T) {
 	}
 }
 
-// TestTakesBeside: a queue that has been in use for long says beside each port how often that was.
+// TestTakesBeside checks that ports are found in a queue whose items have a use count next to the port.
 func TestTakesBeside(t *testing.T) {
 	for _, fromQueue := range []bool{true, false} {
 		dice := rand.New(rand.NewPCG(3, 4))

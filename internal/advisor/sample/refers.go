@@ -11,21 +11,21 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// leaf is a part of a key or value that can be a part of another map's key, or fixed bytes.
+// leaf is a building block of another map's key: a byte range of a key or value, or constant bytes.
 type leaf struct {
-	name      string // as in a Reference; empty: padding
+	name      string // name is the leaf's text in a schema.Reference, or "" for padding.
 	at, bytes int
-	value     bool   // of the value, not of the key
-	fixed     string // not empty: always these bytes
-	reversed  bool   // this map has it in network byte order, and the other one in host byte order
+	value     bool   // value is true if the range lies in the value, not in the key.
+	fixed     string // fixed has the constant bytes, if it is not empty.
+	reversed  bool   // reversed is true if this map has the bytes in network order, and the other map in host order.
 }
 
-// rawLeaf returns a leaf that is named by its bytes.
+// rawLeaf returns a leaf that is named by its byte range, such as value[8:10].
 func rawLeaf(part string, at, bytes int) leaf {
 	return leaf{name: byteRange(part, at, bytes), at: at, bytes: bytes, value: part == "value"}
 }
 
-// follows reports whether the leaf is right behind o in the same key or value.
+// follows reports whether the leaf comes directly after o in the same key or value.
 func (l leaf) follows(o leaf) bool {
 	return l.fixed == "" && o.fixed == "" && !l.reversed && !o.reversed && o.bytes > 0 && l.value == o.value && l.at == o.at+o.bytes
 }
@@ -45,8 +45,7 @@ func (l leaf) of(key, value string) string {
 	return key[l.at:][:l.bytes]
 }
 
-// leaves returns the members of a type, in their order. raw: its words of 2 bytes instead, and a
-// byte that is left over.
+// leaves returns the members of a type, in order. If raw is true, it returns 2-byte words instead, followed by any odd byte.
 func leaves(part string, t schema.Type, raw bool) (all []leaf) {
 	if raw {
 		for at := 0; at < min(t.Bytes, MostJudged); at += 2 {
@@ -59,7 +58,7 @@ func leaves(part string, t schema.Type, raw bool) (all []leaf) {
 
 func appendLeaves(to []leaf, name string, l layout.Layout, at int, value bool) []leaf {
 	if l.Kind != layout.Struct && l.Kind != layout.Union {
-		if l.Kind == layout.Array && l.Element.Bytes > 4 { // of structs, not the bytes of an address
+		if l.Kind == layout.Array && l.Element.Bytes > 4 { // Arrays of structs are skipped, but the array of an address is kept.
 			return to
 		}
 		return append(to, leaf{name: name, at: at, bytes: l.Bytes, value: value})
@@ -70,15 +69,15 @@ func appendLeaves(to []leaf, name string, l layout.Layout, at int, value bool) [
 	return to
 }
 
-// grain says how keys and values are cut into leaves.
+// grain is the granularity at which keys and values are cut into leaves.
 type grain uint8
 
 const (
 	byMembers  grain = iota
-	byWords          // of 2 bytes: the types are not known
-	byBytes          // likewise, but one of the words has two members
-	byOddWords       // likewise, and the first member has one byte
-	byNumbers        // members of at most 4 bytes, named by their bytes: some have a part of an address
+	byWords          // byWords cuts into 2-byte words, for maps without BTF.
+	byBytes          // byBytes is like byWords, but splits one word into two bytes.
+	byOddWords       // byOddWords is like byWords, but the key begins with a single byte.
+	byNumbers        // byNumbers cuts members into at most 4 bytes, because a key may hold part of an address.
 )
 
 // sources returns the leaves of w that can be in the keys of other maps.
@@ -122,7 +121,7 @@ func cut(part string, t schema.Type, by grain) (all []leaf) {
 	return all
 }
 
-// pieces returns what the keys of a map consist of, without gaps or overlaps.
+// pieces cuts the key of a map into leaves that cover it without gaps or overlaps.
 func (w *Watched) pieces(by grain) (all []leaf) {
 	end := 0
 	pad := func(to int) {
@@ -131,7 +130,7 @@ func (w *Watched) pieces(by grain) (all []leaf) {
 		}
 	}
 	for _, l := range cut("key", w.Key, by) {
-		if l.at < end { // of a union, the first member counts
+		if l.at < end { // In a union, only the first member counts.
 			continue
 		}
 		pad(l.at)
@@ -142,14 +141,14 @@ func (w *Watched) pieces(by grain) (all []leaf) {
 }
 
 const (
-	maxReferring = 128 // elements are enough
-	minKeyBytes  = 4   // shorter keys match by chance
+	maxReferring = 128 // maxReferring is how many elements a mapping is tested on.
+	minKeyBytes  = 4   // Keys shorter than minKeyBytes match by chance.
 )
 
 // pair is an element, and a key of another map that it may refer to.
 type pair struct{ key, value, to string }
 
-// mapping makes the key of another map from an element: it has a source for each piece of that key.
+// mapping builds the key of another map from an element. It has a source for each piece of that key.
 type mapping struct {
 	parts []leaf
 	by    grain
@@ -167,18 +166,18 @@ func (y mapping) to(key string, value []byte) string {
 	return to.String()
 }
 
-// search is the search for a mapping from the elements of one map to the keys of another.
+// search holds the parameters of a search for a mapping from the elements of one map to the keys of another.
 type search struct {
 	other       *Watched
-	here, there func(key []byte) bool // whether the two maps have a key at present
-	least       int                   // a mapping must reach so many different keys
-	reached     map[string]bool       // by mappings that were found before
+	here, there func(key []byte) bool // here and there look a key up in the two kernel maps.
+	least       int                   // least is how many different keys a mapping must reach.
+	reached     map[string]bool       // reached has the keys that earlier mappings lead to.
 }
 
-// RefersTo finds the parts of the elements of w that make up the keys of another map, as the connections of a NAT
-// refer to its reverse table. here and there report whether the two maps have a key at present.
-// RefersTo returns sorted texts for schema.CompileReference, each of which is right for nine in ten
-// elements. There are several if a binding has one element for each direction.
+// RefersTo finds the parts of the elements of w that make up the keys of another map, as the connections of a NAT refer to its
+// reverse table. here and there report whether the two maps have a key at present. RefersTo returns sorted texts for
+// schema.CompileReference, each of which is right for nine in ten elements. There are several texts if a NAT binding has one
+// element for each direction.
 func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (texts []string) {
 	s := search{other, here, there, FewElements, make(map[string]bool)}
 	var mappings []mapping
@@ -196,8 +195,8 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (t
 	return texts
 }
 
-// fixKind makes the byte that distinguishes the targets of several mappings a fixed one, unless y takes it from a member of
-// the key. Other sources, such as who began the connection, were the same in all elements by chance.
+// fixKind replaces by a constant the byte that distinguishes the targets of several mappings, unless y takes that byte from a
+// member of the key. Any other source, such as a flag for who began the connection, matched in all elements only by chance.
 func (w *Watched) fixKind(y mapping, mappings []mapping) {
 	only := func(y mapping, at int) (b byte, is bool) {
 		for key, e := range w.elements {
@@ -232,7 +231,7 @@ func (w *Watched) find(s search) (_ mapping, is bool) {
 	}
 	grains := []grain{byMembers, byNumbers}
 	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !s.other.Key.Layout.Known() {
-		if grains = []grain{byWords}; s.other.Key.Bytes > minKeyBytes { // single bytes of a short key match by chance
+		if grains = []grain{byWords}; s.other.Key.Bytes > minKeyBytes { // Single bytes of a short key would match by chance.
 			grains = append(grains, byBytes, byOddWords)
 		}
 	}
@@ -251,7 +250,7 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 	if by == byNumbers {
 		other.markConstant(pieces)
 	}
-	pivot, keys := 0, make(map[string][]string) // the piece that tells most keys apart
+	pivot, keys := 0, make(map[string][]string) // pivot is the piece with the most distinct values.
 	for i, p := range pieces {
 		values := make(map[string][]string)
 		for _, key := range left {
@@ -308,7 +307,7 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 	return nil
 }
 
-// isValid reports whether a mapping takes nine in ten elements to a key of the other map that no earlier mapping reached.
+// isValid reports whether a mapping leads nine in ten elements to a key of the other map that no earlier mapping reached.
 func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	r, err := schema.CompileReference(y.String(), w.Key, w.Value)
 	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
@@ -317,7 +316,8 @@ func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	right, referred := 0, make(map[string]bool)
 	for _, from := range elements {
 		to := r.Append(nil, []byte(from.key), []byte(from.value))
-		small := len(to) == 4 && (bytes.HasPrefix(to, []byte{0, 0}) || bytes.HasSuffix(to, []byte{0, 0})) // as an index
+		// A small number, such as an index, matches by chance.
+		small := len(to) == 4 && (bytes.HasPrefix(to, []byte{0, 0}) || bytes.HasSuffix(to, []byte{0, 0}))
 		if !small && !(w == s.other && string(to) == from.key) && !s.reached[string(to)] && s.there(to) {
 			right++
 			referred[string(to)] = true
@@ -326,8 +326,8 @@ func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.insertedApart(s.other, r))
 }
 
-// insertedApart reports whether programs insert the elements of both maps, and most pairs of r were inserted at different
-// times. A one-to-one mapping is then a coincidence: TCP and UDP count through the same ports.
+// insertedApart reports whether programs insert the elements of both maps, and most elements that r pairs up were inserted at
+// different times. A one-to-one mapping is then a coincidence, as when TCP and UDP count through the same ports.
 func (w *Watched) insertedApart(other *Watched, r *schema.Reference) bool {
 	if !Inserts(w.Uses) || !Inserts(other.Uses) {
 		return false
@@ -360,14 +360,15 @@ func (w *Watched) markConstant(pieces []leaf) {
 	}
 }
 
-// isPlausible reports whether the fixed bytes of a reference have a reason: one byte is a discriminator, and 12 are the
-// prefix of an IPv6 address that ends in an IPv4 address (RFC 6052). Others may be constant only in the traffic so far.
+// isPlausible reports whether the constant bytes of a reference can be explained: a single byte is a discriminator, and 12
+// bytes are the prefix of an IPv6 address that ends in an IPv4 address (RFC 6052). Other bytes may have been constant only in
+// the sampled traffic.
 func isPlausible(chosen []leaf) bool {
 	for i, l := range chosen {
 		if l.bytes == 1 || strings.Trim(l.fixed, "\x00") == "" {
 			continue
 		}
-		behind := l.bytes // up to the IPv4 address
+		behind := l.bytes // behind counts the constant bytes up to the IPv4 address.
 		for _, next := range chosen[i+1:] {
 			if next.fixed == "" {
 				if next.bytes != 4 {
@@ -384,8 +385,8 @@ func isPlausible(chosen []leaf) bool {
 	return true
 }
 
-// choose returns a source for each piece of the keys. It begins with the pivot, takes the source that is right
-// for most pairs, and continues with these pairs only.
+// choose returns a source for each piece of the key, beginning with the pivot. For each piece it takes the source that matches
+// the most pairs, and continues with only those pairs.
 func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 	chosen := make([]leaf, len(pieces))
 	order := []int{pivot}
@@ -400,10 +401,10 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 		}
 		p := pieces[i]
 		is := func(s leaf, of pair) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
-		zeros := string(make([]byte, p.bytes)) // other fixed bytes may be constant only in the traffic so far
+		zeros := string(make([]byte, p.bytes)) // Nonzero bytes may have been constant only in the sampled traffic.
 		most, best := 0, 0
 		constants := []leaf{fixedLeaf(zeros)}
-		if p.bytes == 1 && i != pivot { // it can be a discriminator
+		if p.bytes == 1 && i != pivot { // A single byte can be a constant discriminator.
 			p.fixed = commonest(pairs, p.at)
 		}
 		if p.fixed != "" && p.fixed != zeros {
@@ -414,12 +415,12 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 				continue
 			}
 			right, rank := 0, 2
-			for j := 0; j < len(pairs) && right+len(pairs)-j >= most; j++ { // else another one is right more often
+			for j := 0; j < len(pairs) && right+len(pairs)-j >= most; j++ { // The loop stops once this source cannot win.
 				if is(s, pairs[j]) {
 					right++
 				}
 			}
-			switch { // of several that are right, take the most plausible
+			switch { // Among equally good sources, the most plausible wins.
 			case s.fixed != "" && s.fixed != zeros:
 				rank = 1
 			case s.fixed != "" && by != byMembers && by != byNumbers:
@@ -438,7 +439,7 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 	return chosen
 }
 
-// commonest returns the byte that most keys of the other map have at a place.
+// commonest returns the most frequent byte at an offset in the keys of the other map.
 func commonest(pairs []pair, at int) string {
 	var count [256]int
 	for _, of := range pairs {
@@ -447,7 +448,7 @@ func commonest(pairs []pair, at int) string {
 	return string([]byte{byte(slices.Index(count[:], slices.Max(count[:])))})
 }
 
-// join returns the text of a reference: value[8:10] and value[10:12] are value[8:12].
+// join returns the text of a reference. It merges adjacent ranges: value[8:10] and value[10:12] become value[8:12].
 func join(parts []leaf, raw bool) string {
 	var names []string
 	var before leaf

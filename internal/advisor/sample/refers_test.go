@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// natTables returns the two tables of a NAT after some connections: client, server and protocol lead to
-// the public port, and that leads back. A third map has what the program is set to.
+// natTables returns the two tables of a NAT after some connections: the first maps client, server and protocol to the public
+// port, and the second maps that port back. A third map has the program's settings.
 func natTables(typed bool) (connections, reverse, settings *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -44,7 +44,7 @@ func natTables(typed bool) (connections, reverse, settings *Watched) {
 	return connections, reverse, settings
 }
 
-// TestRefersTo finds the key of one table of a NAT in the elements of the other one.
+// TestRefersTo checks that the key of one NAT table is found in the elements of the other table.
 func TestRefersTo(t *testing.T) {
 	for _, c := range []struct {
 		typed bool
@@ -65,8 +65,8 @@ func TestRefersTo(t *testing.T) {
 	}
 }
 
-// TestRefersToPrefix: the two tables of a NAT64 have the same address, once with the prefix of the NAT before it. Their keys
-// begin with the version of IP.
+// TestRefersToPrefix covers a NAT64, in which one table has an IPv4 address and the other has that address after the NAT64
+// prefix. Their keys begin with the IP version.
 func TestRefersToPrefix(t *testing.T) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -107,8 +107,8 @@ func TestRefersToPrefix(t *testing.T) {
 	}
 }
 
-// TestRefersToBytes: without types, the number of the protocol is found wherever it is, although other bytes are beside it in the
-// two maps. Packed structs have ports and addresses at odd places.
+// TestRefersToBytes checks that the protocol byte is found without BTF, although its neighboring bytes differ in the two maps.
+// Packed structs have ports and addresses at odd offsets.
 func TestRefersToBytes(t *testing.T) {
 	order := binary.BigEndian
 	for name, c := range map[string]struct {
@@ -148,8 +148,8 @@ func TestRefersToBytes(t *testing.T) {
 
 func lines(texts []string) string { return strings.Join(texts, "\n") }
 
-// TestRefersToHalves: a binding has one element for each direction, in one map. A byte of the key tells them apart. The
-// connections say who began them in a member of the same name, and some keep the port of the client.
+// TestRefersToHalves covers a NAT binding with one element for each direction in one map, distinguished by a byte of the key.
+// As distractions, connections have a member of the same name that says who began them, and some keep the client's port.
 func TestRefersToHalves(t *testing.T) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}

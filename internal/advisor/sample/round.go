@@ -14,11 +14,14 @@ import (
 // Round is a port counter: a number that says which port is next, and wraps from the last port to the first.
 // Each subscriber of a NAT can have one.
 type Round struct {
-	Port string // the part of an element of the other map that is its port: a text for schema.CompileReference; empty: programs calculate it from the counter
-	At   string // the counter, as in Field.Name
-	From string // the lowest port, likewise or as a number; empty: not known
-	To   string // the highest one; empty: the counter never wraps
-	Of   string // the part of an element of the other map that is the key of the counter's element; empty: there is only one
+	// Port is the part of the other map's elements that holds the port; see schema.CompileReference. It is empty if programs
+	// derive the port from the counter.
+	Port string
+	At   string // At names the counter, in the syntax of Field.Name.
+	From string // From is the lowest port, as a field name or a number. It is empty if unknown.
+	To   string // To is the highest port. It is empty if the counter never wraps.
+	// Of is the part of the other map's elements that is the key of their counter. It is empty if there is only one counter.
+	Of string
 }
 
 // InKey reports whether the port is in the keys of the other map, as in a NAT's reverse table.
@@ -27,11 +30,11 @@ func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 // portBlock is the range of ports that one element allocates.
 type portBlock struct{ low, high uint64 }
 
-// GoesRound finds the port counter, in each element of w, from which new elements of the other map have their ports. here
-// and there are as for RefersTo. If w has too few elements to show the first and the last port, From and To are empty.
+// GoesRound finds a port counter in each element of w from which new elements of the other map get their ports. here and there
+// have the same meaning as for RefersTo. If w has too few elements to show the port range, From and To are empty.
 func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
-	numbers = slices.DeleteFunc(numbers, func(of word) bool { // without types, the lower half of a longer one will do
+	numbers = slices.DeleteFunc(numbers, func(of word) bool { // Without BTF, the lower half of a longer counter is enough.
 		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
 	})
 	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
@@ -44,7 +47,8 @@ func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (
 	if len(growing) == 0 {
 		return Round{}, false
 	}
-	holder, is := other.find(search{other: w, here: there, there: here, least: 1}) // one subscriber will do: the ports prove it
+	// One subscriber is enough, because the ports confirm the match.
+	holder, is := other.find(search{other: w, here: there, there: here, least: 1})
 	if !is {
 		return Round{}, false
 	}
@@ -57,7 +61,7 @@ func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (
 	return round, round.Port != ""
 }
 
-// mayCountPorts reports whether a number was always a port, or one behind the last one, and grew in an element.
+// mayCountPorts reports whether a number never exceeded 65536, which is one past the last port, and grew in some element.
 func (w *Watched) mayCountPorts(of word) (grew bool) {
 	for _, numbers := range w.series(of, nil) {
 		for _, n := range numbers {
@@ -70,7 +74,7 @@ func (w *Watched) mayCountPorts(of word) (grew bool) {
 	return grew
 }
 
-// nameOf returns the name of a member of the values, or else that of its bytes.
+// nameOf returns the BTF name of a member of the value, or else its byte range.
 func (w *Watched) nameOf(m code.Member) string {
 	for _, of := range words("value", w.Value) {
 		if of.at == m.At && of.bytes == m.Bytes {
@@ -90,8 +94,8 @@ func (w *Watched) Rounds() (all []Round) {
 	return all
 }
 
-// bounds returns the members that are the first and the last port of a counter, from the code or else from the samples:
-// they never change, the counter is always between them, and the ranges of two elements are equal or disjoint.
+// bounds returns the members that hold the first and the last port of a counter. If the code does not show them, the samples
+// must: the members never change, the counter is always between them, and the ranges of two elements are equal or disjoint.
 func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween && u.At == next.at {
@@ -101,7 +105,7 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	if len(w.elements) < FewElements {
 		return "", ""
 	}
-	most, least := make(map[string]uint64), make(map[string]uint64) // of the counter in each element
+	most, least := make(map[string]uint64), make(map[string]uint64) // These are the extremes of the counter in each element.
 	for key, e := range w.elements {
 		all := e.numbers(key, next)
 		least[key], most[key] = all[0].n, all[0].n
@@ -119,7 +123,8 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 			all := e.numbers(key, of)
 			n := all[0].n
 			below = below && len(all) == 1 && n > 0 && n <= least[key]
-			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key] // after the last port, the counter wraps
+			// The counter may be one past the last port before it wraps.
+			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key]
 			if n > blocks[key].low {
 				closer++
 			}
@@ -151,7 +156,7 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	return low, high
 }
 
-// ports returns where elements can have a port, or the end of an address.
+// ports returns the 2-byte ranges of an element that can hold a port, or the end of an address.
 func (w *Watched) ports() (places []leaf) {
 	if w.Key.Layout.Known() && w.Value.Layout.Known() {
 		places = append(leaves("key", w.Key, false), leaves("value", w.Value, false)...)
@@ -160,7 +165,8 @@ func (w *Watched) ports() (places []leaf) {
 	return slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 || w.oftenChanges(p) })
 }
 
-// oftenChanges reports whether a part of the values changed in more than one of ten elements. A connection keeps its port.
+// oftenChanges reports whether a part of the values changed in more than one of ten elements. Such a part is not a port,
+// because a connection keeps its port.
 func (w *Watched) oftenChanges(p leaf) bool {
 	changed := 0
 	for key, e := range w.elements {
@@ -172,15 +178,15 @@ func (w *Watched) oftenChanges(p leaf) bool {
 	return 10*changed > len(w.elements)
 }
 
-// portOfNext returns the part of new elements of the other map that equals the counter at their insertion, or "".
-// holder returns the key of the element that has their counter.
+// portOfNext returns the part of the other map's new elements that equals the counter at the time of their insertion, or "".
+// holder maps an element of the other map to the key of the element that has its counter.
 func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, value []byte) string) string {
 	type port struct {
 		holder string
 		n      uint64
 	}
 	places := other.ports()
-	inserted, has := 0, make([]map[port]bool, 2*len(places)) // in network and in host byte order
+	inserted, has := 0, make([]map[port]bool, 2*len(places)) // Each place has two sets of ports, for network and host byte order.
 	for key, e := range other.elements {
 		first := e.values[0]
 		from := holder(key, first.value)
@@ -205,8 +211,8 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 			}
 		}
 	}
-	for at, ports := range has { // each once
-		distinct := make(map[uint64]bool) // every packet counter passes a small number that all elements have
+	for at, ports := range has { // Each port counts once.
+		distinct := make(map[uint64]bool) // The ports must differ, because any packet counter passes through a small constant.
 		for p := range ports {
 			distinct[p.n] = true
 		}

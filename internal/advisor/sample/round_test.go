@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// subscribers returns a NAT that has given each client a block of ports, and gives them out one after the other. The
-// elements that lead answers back have them.
+// subscribers simulates a NAT that gives each client a block of ports, and allocates them in sequence. The elements of the
+// reverse table hold the allocated ports.
 func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -44,7 +44,7 @@ func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watch
 			of.Add(of.keys, of.values, len(of.keys)/of.Key.Bytes, now, now+time.Millisecond, busyHost())
 			of.EndRead(true)
 		}
-		for range 2 { // connections begin before the next read
+		for range 2 { // Two connections begin before the next read.
 			i := (step*7 + len(keys)/8) % active
 			keys = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(1024+i*ports+given[i])), 6, 0)
 			values = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(values, uint32(0x0a000002+i)), uint16(30000+step*77)), 0, 0)
@@ -54,7 +54,7 @@ func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watch
 	return blocks, reverse
 }
 
-// TestGoesRound: each client has a number that says which of its ports is next.
+// TestGoesRound checks that each client's port counter is found, with its range.
 func TestGoesRound(t *testing.T) {
 	for _, c := range []struct {
 		typed bool
@@ -84,7 +84,7 @@ func TestGoesRound(t *testing.T) {
 				t.Errorf("typed %v: nothing was given out, and yet: %+v", c.typed, got)
 			}
 		}
-		// Any member of a single element can look like its first port. Only the code tells.
+		// With a single subscriber, any member can look like the first port, so only the code shows the range.
 		single, reverse := subscribers(c.typed, 1, 1, 1024)
 		if got, is := round(single, reverse); !is || got.At != c.want.At || got.From+got.To != "" {
 			t.Errorf("typed %v: of one subscriber, got %+v", c.typed, got)
@@ -96,8 +96,8 @@ func TestGoesRound(t *testing.T) {
 	}
 }
 
-// TestGoesRoundCounter: each connection counts its packets from 1, between two members that never change. Its other half has a
-// small number that is the same in all.
+// TestGoesRoundCounter checks that a connection's packet counter is not taken for a port counter, although it lies between two
+// constant members and passes a small number that all reverse elements have.
 func TestGoesRoundCounter(t *testing.T) {
 	out, in := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}, &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}
 	for step := range 30 {

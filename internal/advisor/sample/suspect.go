@@ -15,12 +15,13 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Advise proposes a field only with good evidence. This file asks the opposite: which bytes may mean something else on
-// another host, with any evidence at all. Bytes that the code shows to come from packets or constants are not suspect.
+// Advise proposes a field only with good evidence. This file errs on the other side: it finds the suspect bytes, for which
+// there is any evidence that they mean something else on another host. Bytes that the code shows to come from packets or
+// constants are not suspect.
 
-// Compare compares configured fields with the samples and the programs. missing are the suspect bytes: no field says what
-// they are, or the field is in doubt. Those that are not Sure are questions, which one of their Answers settles. wrong are
-// Time fields that programs use as a duration.
+// Compare compares the configured fields with the samples and the programs. missing has the suspect bytes, which have no field
+// or a doubtful field. An item that is not Sure is a question, which any of its Answers resolves. wrong names the Time fields
+// that programs use as a duration.
 func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
@@ -58,11 +59,11 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	}
 	configured := slices.Clone(settled)
 	advised := slices.DeleteFunc(w.Advise().Fields, func(f Advised) bool { return f.Kind != schema.Time && f.Kind != schema.Interface })
-	for i, f := range advised { // The history of a number, or of one variant of a union, says more than its latest values.
+	for i, f := range advised { // The history of a number, or of one variant of a union, is stronger evidence than its latest values.
 		advised[i].firm = f.present || f.When != nil
 	}
 	all := slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples())
-	// A suspect hides the later ones within its bytes. So those of a known kind come first, and then the longest ranges.
+	// A suspect hides later suspects within its bytes. So suspects of a known kind come first, and then the longest ranges.
 	rank := func(f Advised) int {
 		if f.Kind != schema.Same && f.like == "" {
 			return math.MaxInt
@@ -79,11 +80,12 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && f.Kind == schema.Interface
 			within := outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0
 			missing[i].firm = o.firm || other && within
-			if OnlyNearClock(o) && Overlap(w, o.Field, f.Field) && cmp.Or(f.like, f.Kind) == schema.Time { // The code may say more.
+			if OnlyNearClock(o) && Overlap(w, o.Field, f.Field) && cmp.Or(f.like, f.Kind) == schema.Time {
+				// The code may give a stronger reason.
 				missing[i].Reason = f.Reason
 			}
 		}
-		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // else it is a part of a number
+		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // Part of a number cannot have a kind.
 			continue
 		}
 		if settled = append(settled, m); !Fits(w, f) {
@@ -120,8 +122,8 @@ func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (
 	return numbers
 }
 
-// OtherClock returns the name of a Time field that is over a month ahead in most elements, or "". Jiffies begin near 2³², so
-// jiffies/256 that are read as seconds are half a year ahead.
+// OtherClock returns the name of a Time field that is over a month in the future in most elements, or "". That reveals a wrong
+// unit: jiffies begin near 2³², so jiffies/256 that are read as seconds are half a year ahead.
 func (w *Watched) OtherClock(fields []schema.Field) string {
 	const month = 31 * 24 * time.Hour
 	for _, f := range fields {
@@ -142,8 +144,8 @@ func (w *Watched) OtherClock(fields []schema.Field) string {
 	return ""
 }
 
-// Answers returns the lines of the option fields of which one settles a result of Compare, the likeliest first. The line
-// takes the place of one with the same name.
+// Answers returns the lines for the option fields that would resolve a result of Compare, the likeliest first. Such a line
+// replaces any configured line of the same name.
 func Answers(f Advised) []string {
 	return slices.Compact([]string{f.Name + ": " + f.String(), f.Name + ": " + cmp.Or(f.instead, string(schema.Same))})
 }
@@ -167,7 +169,7 @@ func Overlap(w *Watched, a, b schema.Field) bool {
 	return m.Key == o.Key && schema.Overlap(m.At, m.Bytes, o.At, o.Bytes)
 }
 
-// outside returns m without the bytes at both ends that others have.
+// outside trims from both ends of m the bytes that any of the others covers.
 func outside(m code.Member, others []code.Member) code.Member {
 	taken := func(at int) bool {
 		return slices.ContainsFunc(others, func(o code.Member) bool { return o.Key == m.Key && schema.Overlap(at, 1, o.At, o.Bytes) })
@@ -181,7 +183,8 @@ func outside(m code.Member, others []code.Member) code.Member {
 	return m
 }
 
-// suspect returns bytes that may be of a kind. They have the name of the member that begins with them, if they are no more than it.
+// suspect returns an Advised that proposes a kind for some bytes. It has the name of the struct member that starts with those
+// bytes and contains them, or else their byte range.
 func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advised {
 	f := Advised{Field: schema.Field{Name: m.String(), Kind: kind}, Reason: reason}
 	for _, p := range w.parts() {
@@ -194,8 +197,8 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 	return f
 }
 
-// MemberName returns the name of the only member that has exactly the bytes of f, or else the name of the bytes. Unlike
-// words, it knows addresses and ports.
+// MemberName returns the name of the only struct member that has exactly the bytes of f, or else their byte range. Unlike the
+// function words, it includes addresses and ports.
 func MemberName(w *Watched, f schema.Field) string {
 	m := w.locate(f)
 	for _, p := range w.parts() {
@@ -210,7 +213,7 @@ func MemberName(w *Watched, f schema.Field) string {
 	return m.String()
 }
 
-// doubt returns what speaks against a configured field.
+// doubt reports whether the code contradicts a configured field, and returns the alternative with the reason.
 func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	m := w.locate(f)
 	t, other := w.evidence(rawWord("value", m.At, m.Bytes)), Advised{Field: schema.Field{Name: f.Name, Kind: schema.Same}}
@@ -228,8 +231,9 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
 		})
 	}
-	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); { // then all hosts have what was written once
-	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // flags, and what the option free moves
+	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); {
+	// If copied, all hosts have the value that was written once.
+	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // Flags and port counters are rightly local.
 	case t.sent:
 		other.Reason = "a field is local, and goes into packets"
 	case does(code.MakesKeys):
@@ -246,7 +250,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	f.Confirmed = true
 	other.instead = f.String()
-	// Each host's loader fills an array or an initial field. If the bytes were shared, a standby's would replace the active host's.
+	// Each host's loader fills an array or an initial field. If the bytes were shared, a standby's values would replace the
+	// active host's.
 	if other.Reason != "" && (f.Initial || w.Key.Layout.Kind == layout.Bytes) {
 		other.Field = f
 		other.Reason += " (if all hosts must have the same value there, remove the field)"
@@ -272,10 +277,11 @@ func (w *Watched) programsFill(m code.Member) bool {
 	return true
 }
 
-// suspectsByCode returns the bytes that the code of the programs shows to be of this host, or does not explain.
+// suspectsByCode returns the bytes that the programs' code shows to be host-specific, or that the analysis cannot explain.
 func (w *Watched) suspectsByCode() (all []Advised) {
 	uses := slices.Clone(w.Uses)
-	slices.SortStableFunc(uses, func(a, b code.Use) int { return cmp.Compare(min(b.Bytes, 8), min(a.Bytes, 8)) }) // a number before its parts
+	// A whole number comes before its parts.
+	slices.SortStableFunc(uses, func(a, b code.Use) int { return cmp.Compare(min(b.Bytes, 8), min(a.Bytes, 8)) })
 	for _, u := range uses {
 		var f Advised
 		of := rawWord(partOf(u.Member), u.At, u.Bytes)
@@ -361,17 +367,18 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 // isPortable reports whether the code shows that a number means the same on all hosts, whatever it looks like.
 func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
 
-// Refutes reports whether the code speaks against a field that only samples suggest. An index of an interface
-// that programs store or read is among the suspects by the code.
+// Refutes reports whether the code contradicts a field that only samples suggest. That loses no real interface index, because
+// suspectsByCode already finds the indexes that programs store or read.
 func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
 	of := rawWord(partOf(m), m.At, m.Bytes)
 	t := w.evidence(of)
-	isAddress := m.Bytes == 4 && t.others && t.sent && !namesInterface(f.Name) // some look like a time in milliseconds
+	isAddress := m.Bytes == 4 && t.others && t.sent && !namesInterface(f.Name) // Some IPv4 addresses look like a time in milliseconds.
 	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
-// resembles returns what a number may be that only user space writes. If programs read it, they would show an interface.
+// resembles guesses the kind of a number that only user space writes. read is whether programs read the number. If they do,
+// small values alone do not suggest an interface, because the code would show that use.
 func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
@@ -389,15 +396,15 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 		return as(schema.Time, o.Unit, "it is "+nearClock)
 	case near:
 		return as(schema.Time, o.Unit, namedAndNear)
-	case named && len(w.Uses) > 0: // without the code, all bytes are in question anyway
+	case named && len(w.Uses) > 0: // If the code is unknown, all bytes are in question anyway.
 		return as(schema.Time, "", "its name says that it is a time")
 	}
 	return nil
 }
 
-// ownAddresses returns where elements have a hardware address of this host.
+// ownAddresses returns a field for each place where elements contain a hardware address of this host.
 func (w *Watched) ownAddresses(p part) (all []Advised) {
-	names := make(map[int]string) // of the interface, by the place of its address
+	names := make(map[int]string) // names maps the offset of an address to the name of its interface.
 	for key, e := range w.elements {
 		in := e.last()
 		if p.name == "key" {

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestSuspects: each answer settles its suspect.
+// TestSuspects checks the answers that are offered for suspect bytes, and that each answer resolves its question.
 func TestSuspects(t *testing.T) {
 	const now, address = time.Hour, "\x02\x11\x22\x33\x44\x55"
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000, HardwareAddresses: map[string]string{address: "lan0"}}
@@ -68,7 +68,7 @@ func TestSuspects(t *testing.T) {
 	}
 }
 
-// TestPadding: compilers leave what was on the stack between the members of a struct.
+// TestPadding checks that padding in a struct is not suspect, although compilers leave stack contents there.
 func TestPadding(t *testing.T) {
 	for at, want := range map[int]int{0: 1, 4: 0} {
 		value := layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "port", Layout: schema.NumberOf(4)}}}
@@ -79,7 +79,8 @@ func TestPadding(t *testing.T) {
 	}
 }
 
-// TestSuspectNames: a question names an address as the program does, but not if the answer would cover other bytes.
+// TestSuspectNames checks that a question uses the BTF name of an address, unless that name would cover more than the suspect
+// bytes.
 func TestSuspectNames(t *testing.T) {
 	address := schema.NumberOf(4)
 	address.Reversed = true
@@ -100,7 +101,8 @@ func TestSuspectNames(t *testing.T) {
 	}
 }
 
-// TestSamplesOverrule: values that do not fit a kind take away the field and the question. Weak evidence takes away nothing.
+// TestSamplesOverrule checks that values that contradict a kind remove the field and the question, and that weak evidence
+// removes neither.
 func TestSamplesOverrule(t *testing.T) {
 	const now, address = 400 * time.Hour, 0x0500000a
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000}
@@ -110,7 +112,7 @@ func TestSamplesOverrule(t *testing.T) {
 		does         code.Doing
 		bytes        int
 		values       []uint64
-		field, first string // the kinds of the advice and of the first answer
+		field, first string // These are the kinds in the advice and in the first answer.
 	}{
 		"addresses":                 {code.IsInterface, 4, many(address), "", ""},
 		"ports":                     {code.StoresInterface, 2, many(0x5000), "", ""},
@@ -152,7 +154,8 @@ func TestSamplesOverrule(t *testing.T) {
 	}
 }
 
-// TestAddressArray: the words that an IPv4 address leaves zero are no interfaces either, or no IPv6 connection would be replicated.
+// TestAddressArray checks that the words of an address array that IPv4 leaves zero are not taken for interfaces. Otherwise no
+// IPv6 connection would be replicated.
 func TestAddressArray(t *testing.T) {
 	number := schema.NumberOf(4)
 	address := layout.Layout{Kind: layout.Array, Bytes: 8, Count: 2, Element: &number}
@@ -168,7 +171,8 @@ func TestAddressArray(t *testing.T) {
 	}
 }
 
-// TestRangeAroundATime: of a struct that meets the clock as a whole, only numbers that the samples leave open are asked about.
+// TestRangeAroundATime covers a struct that the code combines with the clock as a whole. Only the numbers that the samples
+// leave open get a question.
 func TestRangeAroundATime(t *testing.T) {
 	const now = 400 * time.Hour
 	value := layout.Layout{Kind: layout.Struct, Bytes: 24}

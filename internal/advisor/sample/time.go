@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// slack is by how much a program may be late to write the time that it has read.
+	// slack is the longest expected delay between a program's reading of the clock and its write to the map.
 	slack = int64(10 * time.Millisecond)
-	// lateSlack is the same for a program that reads it once for many elements, as daemons and scripts do.
+	// lateSlack replaces slack for a program that reads the clock once for many elements, as daemons and scripts do.
 	lateSlack = int64(time.Second)
 )
 
-// Below an uptime of youngHost ticks, a time looks like any small number.
+// youngHost is the uptime, in ticks of a clock, below which a time looks like any small number.
 const youngHost = 300
 
 func clockUnits() []string { return []string{"", "us", "ms", "s", "jiffies", "jiffies/256"} }
 
-// inferTime decides whether a number shows the monotonic clock, and in which unit.
+// inferTime decides whether a number is a time of the monotonic clock, and in which unit.
 //
-// It is sure only if changes set the number to the present. A number with a constant lead can also be the
-// clock of another host, unless its name says that it is an expiry. A number near the clock can be a duration.
+// The result is sure only if updates set the number to the current time. A number with a constant lead can also be the clock of
+// another host, unless its name says that it is an expiry. A number near the clock can be a duration.
 func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advised, question string) {
 	if of.bytes < 4 {
 		return nil, ""
@@ -49,7 +49,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 		most = set + ahead
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true, present: ahead == 0}
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
-			found.Sure = false // connections can have numbers, and come at a steady rate
+			found.Sure = false // The number may be a serial number of connections that arrive at a steady rate.
 		}
 		if found.ahead = ahead > 0; found.ahead {
 			found.Reason = fmt.Sprintf("in %d elements, it is set like a deadline: this host's monotonic clock plus a fixed timeout", ahead)
@@ -82,8 +82,8 @@ func repeats(all [][]timedNumber) bool {
 	return false
 }
 
-// nearTime returns in how many elements a number of ns is near the clock, or 0 if it is no time. It is
-// for elements that were not seen to change.
+// nearTime counts the elements in which a number is close to the monotonic clock in nanoseconds, or returns 0 if the number is
+// not a time. It is meant for elements that were not seen to change.
 func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	if of.bytes < 8 {
 		return 0
@@ -97,12 +97,12 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 		case w.near(n):
 			near++
 			distinct[n] = true
-		case n < uint64(w.until) && n > uint64(time.Second): // an old element
+		case n < uint64(w.until) && n > uint64(time.Second): // The element may be old.
 			other++
 		default:
 			return 0
 		}
-		round = round && last.n%uint64(time.Millisecond) == 0 // configured durations are round, and readings of a clock are not
+		round = round && last.n%uint64(time.Millisecond) == 0 // Configured durations are round numbers, and clock readings are not.
 		if last.from != 0 {
 			seen++
 		}
@@ -113,8 +113,8 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	return near
 }
 
-// near reports whether n may be a moment in ns that the monotonic clock has shown lately, or
-// soon will. At least a minute after the boot, no counter is there by chance in many elements.
+// near reports whether n may be a recent or upcoming time of the monotonic clock, in nanoseconds. From a minute after boot, a
+// counter is unlikely to be that large in many elements.
 func (w *Watched) near(n uint64) bool {
 	now := uint64(w.until)
 	return now > uint64(time.Minute) && n > now/2 && n < now+now/2
@@ -134,18 +134,19 @@ func namesEnd(name string) bool {
 }
 
 const (
-	soonest  = int64(10 * time.Second)    // the least uptime at which programs write times
-	farthest = int64(31 * 24 * time.Hour) // the longest timeout
+	soonest  = int64(10 * time.Second)    // soonest is the lowest uptime at which programs write times.
+	farthest = int64(31 * 24 * time.Hour) // farthest is the longest plausible timeout.
 )
 
-// lead is the range of ticks by which numbers were ahead of a clock when they were written, if all had the same lead.
+// lead is the offset by which a set of numbers was ahead of a clock when they were written, assuming one offset for all. Write
+// times are known only as intervals, so the offset is a range of ticks.
 type lead struct {
 	least, most int64
-	from, to    uint64 // the last moment before one of them, and the first one after one
+	from, to    uint64 // from is the latest start, and to the earliest end, of the write intervals.
 	numbers     int
 }
 
-// with returns the lead of the numbers of both. It has least > most if there is none.
+// with returns the lead that fits the numbers of both l and o. If there is none, the result has least > most.
 func (l lead) with(o lead) lead {
 	if l.numbers == 0 {
 		return o
@@ -156,20 +157,20 @@ func (l lead) with(o lead) lead {
 // follows reports whether the numbers advanced with the clock. A constant does not.
 func (l lead) follows() bool { return l.numbers > 0 && l.least <= l.most && l.from > l.to }
 
-// followClock counts the elements whose numbers followed a clock: changes set the number to the present, or to
-// a constant lead, and were written at most that late. One of the two counts is 0. Both are 0 if more than
-// one in 20 elements did anything else.
+// followClock counts the elements whose numbers followed a clock. set counts those that updates set to the current time, and
+// ahead those with a constant lead. late is the allowed delay of a write. One of the two counts is 0, and both are 0 if more
+// than one in 20 elements did anything else.
 func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
 	first, last := clock(min(soonest, w.until)), clock(w.until+farthest)
 	others := 0
 	var present lead
-	var few []lead // of elements with too few changes to decide by themselves
+	var few []lead // few has the leads of elements with too few changes to decide on their own.
 	for _, numbers := range all {
 		var own lead
 		var each []lead
 		now, possible := true, true
 		for _, n := range numbers {
-			if n.n == 0 || n.n >= min(most, math.MaxInt64) { // never
+			if n.n == 0 || n.n >= min(most, math.MaxInt64) { // These values mean "never".
 				continue
 			}
 			possible = possible && n.n >= first && n.n <= last
@@ -209,7 +210,8 @@ func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, cloc
 	return 0, ahead
 }
 
-// mostAlike counts the leads that several numbers have in common: programs give all elements of a kind the same timeout.
+// mostAlike counts the numbers that share their lead with several others. Programs give all elements of a kind the same
+// timeout.
 func mostAlike(isValid []lead) (alike int) {
 	slices.SortFunc(isValid, func(a, b lead) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.least, b.least)) })
 	for len(isValid) > 0 {
@@ -239,7 +241,7 @@ func (w *Watched) isWallTime(all [][]timedNumber, late int64) bool {
 	return false
 }
 
-// orLocal makes a Time field Local if the word is too short for a time.
+// orLocal turns a Time field into a Local field if the word is too short to hold a time.
 func (a *Advised) orLocal(of word) *Advised {
 	whole := []schema.Field{{Name: "value", Kind: schema.Time, Unit: a.Unit}}
 	if _, err := schema.Compile(whole, schema.Type{}, schema.Type{Bytes: of.bytes, Layout: of.number}); err != nil {

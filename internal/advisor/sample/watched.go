@@ -10,43 +10,43 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Watched has the samples of one map. The zero Watched, with the types of the map, is ready to use.
-// It is not safe for concurrent use.
+// Watched has the samples of one map. It is ready to use once Key and Value are set. It is not safe for concurrent use.
 type Watched struct {
 	Key, Value schema.Type
-	CPUs       int        // of a per-CPU map: how many values an element has, each rounded up to 8 bytes; 0: it is no such map
-	NoCounts   bool       // the map cannot have Count fields
-	Uses       []code.Use // what programs do with the elements, if that is known
+	CPUs       int        // CPUs is the number of values per element in a per-CPU map, each padded to 8 bytes. It is 0 for other maps.
+	NoCounts   bool       // NoCounts is true if the map cannot have Count fields.
+	Uses       []code.Use // Uses is what programs do with the elements, if that is known.
 
 	elements          map[string]*element
 	changes           int
-	inserted, deleted int // between two reads
+	inserted, deleted int // inserted and deleted count the elements that appeared or vanished between two reads.
 	host              *schema.Host
 
 	// Times are nanoseconds of the monotonic clock.
-	until int64 // when the latest Add ended
-	full  int64 // when the first element was ignored; 0: none was
+	until int64 // until is when the read of the latest Add ended.
+	full  int64 // full is when an element was first ignored because of MostWatched, or 0.
 
-	// The reads that have ended, see EndRead.
+	// The following fields describe the completed reads; see EndRead.
 	reads int
-	whole bool  // the last read had all elements of the map
-	began int64 // when it began
+	whole bool  // whole is true if the last read covered all elements of the map.
+	began int64 // began is when the last read began.
 
-	// The read in progress.
-	begins int64      // when it began; 0: not yet
-	fresh  []*element // unknown so far; they may have been in the map before
-	place  int        // how many elements it had so far
-	reach  int        // an element that it misses was deleted if its place in the last read was before this
+	// The following fields describe the read in progress.
+	begins int64      // begins is when this read began, or 0 before its first Add.
+	fresh  []*element // fresh has the elements that this read saw first. They may have been in the map before.
+	place  int        // place counts the elements of this read so far.
+	// reach is the furthest position of the last read that this read has passed. A missing element before it was deleted.
+	reach int
 }
 
-// element is the history of one key: each value that differed from the one before.
+// element is the history of one key: each sampled value that differed from the previous value.
 type element struct {
 	values  []reading
-	seen    int64 // monotonic: when the latest read that found the element began
-	read    int   // Watched.reads at that time
-	place   int   // in that read
-	keptAt  int64 // monotonic: the latest use of an element that refers to this one, see NoteKeeper
-	deleted bool  // a later read did not find it
+	seen    int64 // seen is the monotonic start time of the latest read that found the element.
+	read    int   // read is the value of Watched.reads during that read.
+	place   int   // place is the element's position in that read.
+	keptAt  int64 // keptAt is the monotonic time of the latest use of a referring element; see NoteKeeper.
+	deleted bool  // deleted is true if a later read did not find the element.
 }
 
 // last returns the latest value.
@@ -55,17 +55,17 @@ func (e *element) last() []byte { return e.values[len(e.values)-1].value }
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte
-	from, to int64 // from 0: not known, it was there before
+	from, to int64 // from is 0 if the value was already there when the element was first read.
 }
 
-// MostWatched elements are remembered. Later ones are ignored.
+// MostWatched is the number of elements that a Watched remembers. It ignores further elements.
 const MostWatched = 1024
 
-// MostRead elements of each read are enough, if they are the first ones. That leaves room for new ones.
+// MostRead is how many of a map's first elements each read should add. It leaves half of MostWatched for new elements.
 const MostRead = MostWatched / 2
 
-// Add takes elements in host form, end to end, that were read between two moments of the
-// monotonic clock. It keeps nothing of keys and values.
+// Add records n elements in host form that were read between two moments of the monotonic clock. keys and values hold the
+// elements back to back, and Add does not retain these slices.
 func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h *schema.Host) {
 	if w.elements == nil {
 		w.elements = make(map[string]*element)
@@ -80,7 +80,7 @@ func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h 
 	}
 	for i := range n * slots {
 		key, value := keys[i/slots*w.Key.Bytes:][:w.Key.Bytes], values[i*slotBytes:][:w.Value.Bytes]
-		if w.CPUs > 0 { // the value of each CPU counts as an element
+		if w.CPUs > 0 { // The value of each CPU counts as a separate element.
 			key = binary.NativeEndian.AppendUint32(slices.Clip(key), uint32(i%slots))
 		}
 		e := w.elements[string(key)]
@@ -107,11 +107,11 @@ func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h 
 	}
 }
 
-// EndRead ends a read that began at the first element of the map. whole means that it had all elements.
-// An empty map needs an Add of no elements first.
+// EndRead ends a read that began at the first element of the map. whole means that the read covered all elements. For an empty
+// map, call Add with no elements first.
 //
-// Maps keep their order. So a new element before one that the previous read had was inserted
-// between the two reads.
+// Maps are always read in the same order. So a new element that precedes an element of the previous read was inserted between
+// the two reads.
 func (w *Watched) EndRead(whole bool) {
 	if w.reads > 0 && w.whole {
 		w.markInserted()
@@ -136,7 +136,7 @@ func (w *Watched) markInserted() {
 	w.fresh = w.fresh[:0]
 }
 
-// Len returns how many elements are known, and how often one of them changed.
+// Len returns the number of known elements, and the total number of changes to their values.
 func (w *Watched) Len() (elements, changes int) { return len(w.elements) / max(w.CPUs, 1), w.changes }
 
 // InPart reports whether the map had more elements than were read. RefersTo can then miss a reference.

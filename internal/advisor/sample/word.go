@@ -12,17 +12,17 @@ import (
 
 // word is a number in a key or value.
 type word struct {
-	name      string // as in Field.Name
+	name      string // name has the syntax of Field.Name.
 	at, bytes int
 	number    layout.Layout
-	shared    bool // other members of a union have the same bytes
+	shared    bool // shared is true if other members of a union have the same bytes.
 }
 
 // MostJudged is how many bytes of a key or value are examined if it has no layout.
 const MostJudged = 512
 
-// words returns the numbers of a type, in the order of inference. Without a layout, these are all
-// aligned words of the first MostJudged bytes, the long ones first.
+// words returns the numbers in a type, in the order in which they are examined. Without a layout, these are all aligned words
+// of the first MostJudged bytes, the longest first.
 func words(part string, t schema.Type) (all []word) {
 	if t.Layout.Known() {
 		return appendWords(nil, part, t.Layout, 0, false)
@@ -51,7 +51,7 @@ func byteRange(part string, at, bytes int) string {
 // memberName returns the last component of a name.
 func memberName(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// rawWord returns a word that is named by its bytes.
+// rawWord returns a word that is named by its byte range, such as value[8:16].
 func rawWord(part string, at, bytes int) word {
 	return word{name: byteRange(part, at, bytes), at: at, bytes: bytes, number: schema.NumberOf(bytes)}
 }
@@ -63,7 +63,7 @@ func (of *word) load(b []byte) uint64 { return of.number.Load(b[of.at:][:of.byte
 
 func (of *word) maxValue() uint64 { return 1<<(8*of.bytes) - 1 }
 
-// text returns a number as a condition names it.
+// text formats a number for a condition, using its enum name if it has one.
 func (of *word) text(n uint64) string {
 	for _, name := range of.number.Names {
 		if uint64(name.Value) == n {
@@ -84,13 +84,13 @@ func members(name string, l layout.Layout) iter.Seq2[string, layout.Field] {
 	}
 }
 
-// maxInArray elements of an array are examined.
+// maxInArray is how many elements of an array member are examined.
 const maxInArray = 8
 
 func appendWords(to []word, name string, l layout.Layout, at int, shared bool) []word {
 	switch l.Kind {
 	case layout.Int, layout.Enum:
-		if !l.Reversed { // an address or a port
+		if !l.Reversed { // A number in network byte order is an address or a port.
 			to = append(to, word{name, at, l.Bytes, l, shared})
 		}
 	case layout.Struct, layout.Union:
@@ -111,7 +111,7 @@ type timedNumber struct {
 	from, to int64
 }
 
-// series returns the history of a word in each element that in accepts. nil accepts all.
+// series returns the history of a word in each element that passes a filter. A nil filter passes all elements.
 func (w *Watched) series(of word, in func(*element) bool) (all [][]timedNumber) {
 	for key, e := range w.elements {
 		if in == nil || in(e) {
@@ -121,7 +121,7 @@ func (w *Watched) series(of word, in func(*element) bool) (all [][]timedNumber) 
 	return all
 }
 
-// numbers returns the history of a word in an element. Neighbours differ.
+// numbers returns the history of a word in an element, without consecutive duplicates.
 func (e *element) numbers(key string, of word) (numbers []timedNumber) {
 	if of.inKey() {
 		return []timedNumber{{n: of.load([]byte(key))}}
