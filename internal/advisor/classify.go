@@ -26,7 +26,7 @@ func newCandidate(o *observation) *candidate {
 	return c
 }
 
-// classify decides about a map by itself.
+// classify decides whether one map should be shared, without regard to the other maps.
 func classify(o *observation) *candidate {
 	c := newCandidate(o)
 	wrongInner := strings.HasSuffix(c.Target, "/*") && !option.CanBeInner(c.shape.Type)
@@ -59,7 +59,7 @@ func (c *candidate) classifyBySamples() {
 	c.Advice = c.samples.Advise()
 	life := c.samples.Life(c.Advice)
 	if c.Why, c.Shared = c.purpose(life); c.chosen {
-		c.Shared, c.Questions = true, nil // These questions ask whether to share the map.
+		c.Shared, c.Questions = true, nil // The questions so far ask whether to share the map, which the user has decided.
 	}
 	if c.Shared {
 		c.askGaps(life)
@@ -67,7 +67,7 @@ func (c *candidate) classifyBySamples() {
 	}
 }
 
-// share proposes the options that a shared map needs by itself.
+// share marks the map as shared, and proposes the options that do not depend on other maps.
 func (c *candidate) share(life sample.Life) {
 	c.Shared = true
 	c.takeFields()
@@ -76,12 +76,13 @@ func (c *candidate) share(life sample.Life) {
 	c.withholdHarmful(life)
 }
 
-// purpose says what a map is for, and whether that is state. It asks if the evidence is weak.
+// purpose describes what a map is for, and reports whether it holds state that hosts should share. It adds a question for the
+// user if the evidence is weak.
 func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	elements, changes := c.samples.Len()
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
-	written := c.samples.IsState() && !c.shape.IsArray() // by programs, as their code shows
+	written := c.samples.IsState() && !c.shape.IsArray() // The code shows that programs write state to the map.
 	switch member := HostLocalMember(c.samples.Key.Layout); {
 	case c.Advice.HostKeys:
 		return "its keys contain timestamps of this host", false
@@ -131,7 +132,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	return "state: elements change", true
 }
 
-// countEverywhere makes the local counters count fields, if the map can have them.
+// countEverywhere changes the advised fields to the kind count, which sums them over all hosts, if the map supports it.
 func (c *candidate) countEverywhere() {
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
@@ -142,10 +143,11 @@ func (c *candidate) countEverywhere() {
 	}
 }
 
-// TargetIsID is the question about a target id:N. A caller that replaces such targets drops the question.
+// TargetIsID is the question that a proposal gets if its target has the form id:N. A caller that replaces such targets drops
+// the question.
 const TargetIsID = "a map's ID differs between hosts, and changes with each reboot: pin the map, and use the pin as the target"
 
-// askGaps asks for what the samples of a shared map do not show.
+// askGaps adds a question for each fact that the samples of a shared map leave open.
 func (c *candidate) askGaps(life sample.Life) {
 	if strings.HasPrefix(c.Target, "id:") {
 		c.ask(TargetIsID)
@@ -168,7 +170,7 @@ func (c *candidate) askGaps(life sample.Life) {
 
 const noFields = "its elements change, and no byte was seen to be a time or a counter. If there is one, run this again for longer"
 
-// setField adds a field, in place of those that have some of its bytes.
+// setField adds a field to the proposal, and removes any field that conflicts with it.
 func (c *candidate) setField(f sample.Advised) {
 	conflicts := func(o sample.Advised) bool { return !sample.Fits(c.samples, o, f) }
 	c.Advice.Fields = append(slices.DeleteFunc(slices.Clone(c.Advice.Fields), conflicts), f)
@@ -188,20 +190,21 @@ func (c *candidate) proposePerCPU() {
 	}
 }
 
-// PerCPUFor returns the option percpu for a sampled map that gets the fields of a, or "" if it is no per-CPU map.
+// PerCPUFor returns the value of the option percpu for a sampled map with the advised fields, or "" if the map is not per-CPU.
 func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 	switch {
 	case w.CPUs == 0:
 		return ""
 	case a.HasKind(schema.Count):
 		return option.PerCPUSum
-	case w.SameOnAllCPUs(a) && !sample.Inserts(w.Uses): // an insert writes the value of one CPU only
+	case w.SameOnAllCPUs(a) && !sample.Inserts(w.Uses): // An insert by a program writes only one CPU's value.
 		return option.PerCPUSame
 	}
 	return option.PerCPUAny
 }
 
-// HostLocalMember returns the member of a key that names a socket, a process or the like, or "".
+// HostLocalMember returns the name of a struct member that identifies a host-local object, such as a socket or a process. It
+// returns "" if the layout has no such member.
 func HostLocalMember(l layout.Layout) string {
 	for _, f := range l.Fields {
 		for word := range strings.SplitSeq(strings.ToLower(f.Name), "_") {
@@ -216,8 +219,8 @@ func HostLocalMember(l layout.Layout) string {
 	return ""
 }
 
-// IsScratch reports whether programs use a map only while they handle one packet: they overwrite the few elements of
-// a per-CPU array. A short value that they count in and send is rather the port counter of each CPU.
+// IsScratch reports whether a map is scratch space for one packet: a small per-CPU array whose elements programs overwrite. A
+// short value that programs increment and put into packets is taken for a per-CPU port counter instead.
 func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
 	const mostElements, longestCounter = 8, 16
 	counter := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween) ||

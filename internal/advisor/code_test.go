@@ -15,7 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// TestSuggestQuiet: the code of the programs says what a map is for that has no elements yet.
+// TestSuggestQuiet checks that the code of the programs decides the proposal for a map that is still empty.
 func TestSuggestQuiet(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	lastSeen := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
@@ -33,14 +33,14 @@ func TestSuggestQuiet(t *testing.T) {
 	}
 }
 
-// secretive is a kernel that does not show the code of programs.
+// secretive is a kernel that refuses to show the code of programs.
 type secretive struct{ mapwatch.Kernel }
 
 func (secretive) Uses(context.Context, []uint32) ([]code.Use, error) {
 	return nil, mapwatch.ErrPermission
 }
 
-// TestSuggestUnread: it is said once why the code of the programs told nothing.
+// TestSuggestUnread checks that the reason why the programs could not be read appears only once.
 func TestSuggestUnread(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows"})
@@ -54,7 +54,7 @@ func TestSuggestUnread(t *testing.T) {
 	}
 }
 
-// closedPins has pins that this user may not read.
+// closedPins is a kernel with pins that this user may not read.
 type closedPins struct{ mapwatch.Kernel }
 
 func (closedPins) Match(string) ([]string, error) { return []string{"/sys/fs/bpf/nat/flows"}, nil }
@@ -62,14 +62,15 @@ func (closedPins) Describe(target string) (mapwatch.Description, error) {
 	return mapwatch.Description{}, fmt.Errorf("open map %s: %w", target, mapwatch.ErrPermission)
 }
 
-// TestStudyClosedPins: to a user who may not read the pins of a directory, it is not empty.
+// TestStudyClosedPins checks that a directory of unreadable pins causes a permission error, and is not reported as empty.
 func TestStudyClosedPins(t *testing.T) {
 	if _, err := expand(closedPins{}, []string{"/sys/fs/bpf/nat/"}); !errors.Is(err, mapwatch.ErrPermission) {
 		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }
 
-// TestMonitorDecidesOnce: the first decision stays, and only it is reported. Until then, scans share one Sampler.
+// TestMonitorDecidesOnce checks that only the first decision counts and is reported, and that scans share one Sampler until
+// then.
 func TestMonitorDecidesOnce(t *testing.T) {
 	var m Monitor
 	s := &Sampler{scans: SampledScans - 1}

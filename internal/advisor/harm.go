@@ -8,11 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// A wrong proposal may cost the failover, and must not harm the host that carries the traffic. The agent writes to that
-// host's maps what other hosts have written, and what some options tell it to. This file withholds the proposals by
-// which such a write could break what works.
+// A wrong proposal may cost the failover, but must not harm the host that carries the traffic. The agent writes to that host's
+// maps, both to apply other hosts' entries and to carry out some options. This file withholds the proposals under which such a
+// write could break working traffic.
 
-// withhold leaves a map out, and keeps its options as a proposal for the user to confirm.
+// withhold marks a map as not shared, but keeps its options as a proposal for the user to confirm.
 func (c *candidate) withhold(why string) {
 	c.Shared, c.Unconfirmed, c.Why = false, true, why
 }
@@ -31,11 +31,12 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 	}
 }
 
-// manyRules is how many elements make a map a table of rules or sessions, if programs only set times and count in it.
+// manyRules is the number of elements from which a map counts as a table of rules or sessions, provided that programs only
+// update timestamps and counters in it.
 const manyRules = 10
 
-// keepSettings is for a shared map whose elements a loader has written, and in which programs change some bytes. The
-// other bytes may be settings of this host, so another host's must not replace them.
+// keepSettings marks the bytes that never changed as local, in a shared map whose elements a loader has written and programs
+// update in part. Those bytes may be settings of this host, which another host's values must not replace.
 func (c *candidate) keepSettings() {
 	life := c.samples.Life(c.Advice)
 	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.samples.ChangesInPlace() {
@@ -44,7 +45,7 @@ func (c *candidate) keepSettings() {
 	settings := c.samples.Unchanged(c.Advice)
 	ofHost := func(f sample.Advised) bool { return schema.IsNamed(f.Kind) || f.Initial }
 	if elements, _ := c.samples.Len(); elements >= manyRules*max(c.samples.CPUs, 1) && !c.samples.ChangesShared(c.Advice) && !slices.ContainsFunc(c.Advice.Fields, ofHost) {
-		settings = c.samples.Common(c.Advice) // the rest belongs to each rule or session, and a daemon may edit it
+		settings = c.samples.Common(c.Advice) // The other bytes belong to each rule or session, and a daemon may edit them.
 	}
 	for _, name := range settings {
 		c.setField(sample.Advised{Field: schema.Field{Name: name, Kind: schema.Local, Initial: true},
@@ -55,7 +56,7 @@ func (c *candidate) keepSettings() {
 	}
 }
 
-// keepAllSettings applies keepSettings to the shared maps that are no parts of connections.
+// keepAllSettings applies keepSettings to the shared maps that the option keeps does not link to any map.
 func keepAllSettings(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.links) == 0 && !slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {

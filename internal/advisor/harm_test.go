@@ -17,8 +17,8 @@ var (
 	refreshes      = code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
 )
 
-// flowsOf returns a map in which an element begins each second and has packets for 5 s. It is deleted after
-// timeout(i) without one. The value is the time of the last packet, or else a count of packets.
+// flowsOf returns a map in which one flow begins each second and has packets for 5 s. Flow i is deleted after it has been idle
+// for timeout(i). The value is the time of the last packet if timed is true, and a packet count otherwise.
 func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses ...code.Use) *natMap {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range secondOf(now) + 1 {
@@ -38,7 +38,7 @@ func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses
 	return m
 }
 
-// TestProposeLifetime: every map gets the owner's deletes, and only connections get a timeout.
+// TestProposeLifetime checks that only maps of connections get idle-timeout, and that the others get "deletes: newest".
 func TestProposeLifetime(t *testing.T) {
 	after := func(d time.Duration) func(uint32) time.Duration { return func(uint32) time.Duration { return d } }
 	never, reads := after(time.Hour), useOf(0, code.Reads)
@@ -47,7 +47,7 @@ func TestProposeLifetime(t *testing.T) {
 	quiet.samples.Uses = []code.Use{inserts}
 	for name, c := range map[string]struct {
 		m    *natMap
-		want string // idle-timeout, deletes
+		want string // want has the options idle-timeout and deletes.
 	}{
 		"the samples show the timeout": {flowsOf("flows", true, after(8*time.Second), inserts, refreshes), "2h0m0s "},
 		"counters show it":             {flowsOf("flows", false, after(8*time.Second), inserts, counts), "2h0m0s "},
@@ -70,7 +70,8 @@ func TestProposeLifetime(t *testing.T) {
 	}
 }
 
-// TestProposeSettings: of a service's settings, programs change only whose turn it is. Each host keeps the other bytes.
+// TestProposeSettings covers a service's settings in which programs change only a round-robin index. The other bytes must stay
+// local to each host.
 func TestProposeSettings(t *testing.T) {
 	turn := code.Member{At: 4, Bytes: 4}
 	for name, uses := range map[string][]code.Use{
@@ -87,14 +88,14 @@ func TestProposeSettings(t *testing.T) {
 	}
 }
 
-// TestProposeTimers: the agent replaces a timer's callback only if that is known to delete its element.
+// TestProposeTimers checks that the option timer is proposed only if the program's timer callback deletes its element.
 func TestProposeTimers(t *testing.T) {
 	starts := func(after time.Duration) code.Use {
 		return code.Use{Member: deletesByTimer.Member, Does: code.TimesOut, After: after}
 	}
 	for name, c := range map[string]struct {
 		uses []code.Use
-		want time.Duration // 0: the map is withheld
+		want time.Duration // want is 0 if the map is withheld.
 	}{
 		"it sweeps or resets":      {[]code.Use{inserts, starts(time.Minute)}, 0},
 		"it deletes":               {[]code.Use{inserts, deletesByTimer, starts(30 * time.Second), starts(time.Minute)}, time.Minute},
@@ -108,7 +109,8 @@ func TestProposeTimers(t *testing.T) {
 	}
 }
 
-// TestProposeStateOfCPUs: the agent would overwrite what programs keep apart for each CPU.
+// TestProposeStateOfCPUs checks that a map with separate state for each CPU is withheld, because the agent would overwrite that
+// state.
 func TestProposeStateOfCPUs(t *testing.T) {
 	for tokens, shared := range map[code.Doing]bool{code.Subtracts: false, code.Reads: true} {
 		m := sampledMap("clients", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypePerCPUHash, CPUs: 2}, nil)
@@ -119,7 +121,8 @@ func TestProposeStateOfCPUs(t *testing.T) {
 	}
 }
 
-// TestProposeObservedTimeout: open connections may have a longer timeout than those that ended during the run.
+// TestProposeObservedTimeout checks that an observed timeout does not become idle-timeout. Open connections may have a longer
+// timeout than those that ended during sampling.
 func TestProposeObservedTimeout(t *testing.T) {
 	for observed, refresh := range map[time.Duration]time.Duration{8 * time.Second: 2 * time.Second, 18 * time.Second: 4 * time.Second} {
 		p := proposeAfter(t, time.Hour, 30, flowsOf("flows", true, func(uint32) time.Duration { return observed }, inserts, refreshes))["flows"]
@@ -129,8 +132,8 @@ func TestProposeObservedTimeout(t *testing.T) {
 	}
 }
 
-// TestProposeRulesWithTimes: in many rules, packets only set a time. A daemon's edit of a rule must reach other hosts, so only
-// what all rules have in common stays on each host.
+// TestProposeRulesWithTimes covers a table of rules in which packets only update a timestamp. A daemon's edit of a rule must
+// reach other hosts, so only the bytes that all rules have in common stay local.
 func TestProposeRulesWithTimes(t *testing.T) {
 	m := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 20}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range uint32(manyRules) {
@@ -145,11 +148,12 @@ func TestProposeRulesWithTimes(t *testing.T) {
 	}
 }
 
-// TestProposeListsOfPeople: an operator deletes a rule on any host. Where a cleanup may delete, only the owner's deletes count.
+// TestProposeListsOfPeople checks that an operator's list of rules accepts deletes from any host. If a cleanup might delete
+// elements, only the owner's deletes count.
 func TestProposeListsOfPeople(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		step         uint32 // between the values of elements
+		step         uint32 // step is the difference between the values of consecutive elements.
 		read, owners bool
 	}{{"blocklist", 0, true, false}, {"fw_rules", 0, true, false}, {"fw_rules", 77, true, true}, {"blocklist", 77, true, true}, {"blocklist", 0, false, true}, {"logins", 0, true, true}} {
 		m := sampledMap(c.name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
@@ -165,7 +169,7 @@ func TestProposeListsOfPeople(t *testing.T) {
 	}
 }
 
-// TestProposeExpiries: packets store when an element expires, so its time is never older than the moment of its delete.
+// TestProposeExpiries checks that the idle timeout is also measured if packets store a deadline instead of the current time.
 func TestProposeExpiries(t *testing.T) {
 	const timeout = 8 * time.Second
 	uses := flowsOf("uses", true, func(uint32) time.Duration { return timeout })

@@ -8,10 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// link is one line of the option keeps.
+// link is one line of the option keeps, which says how an element refers to an element of another map.
 type link struct {
-	to  string // the name of a map
-	key string // a text for schema.CompileReference
+	to  string // to is the name of the map that is referred to.
+	key string // key says how to build that map's key; see schema.CompileReference.
 }
 
 func (c *candidate) addLink(to, key string) {
@@ -19,7 +19,7 @@ func (c *candidate) addLink(to, key string) {
 	c.Keeps = strings.TrimPrefix(c.Keeps+"\n"+to+"="+key, "\n")
 }
 
-// keeps reports whether elements of c keep those of another map.
+// keeps reports whether the option keeps of c has a link to the other map.
 func (c *candidate) keeps(other *candidate) bool {
 	return slices.ContainsFunc(c.links, func(l link) bool { return l.to == other.Name })
 }
@@ -27,7 +27,7 @@ func (c *candidate) keeps(other *candidate) bool {
 // showsUse reports whether the map is shared, and its elements show that packets use them.
 func (c *candidate) showsUse() bool { return c.Shared && c.used }
 
-// proposeKeeps links elements that show their use to the elements that they refer to.
+// proposeKeeps proposes the option keeps for each map whose elements packets update, if they refer to other elements.
 func proposeKeeps(all []*candidate) {
 	for _, c := range all {
 		for _, to := range all {
@@ -49,7 +49,8 @@ func (c *candidate) linkTo(to *candidate) {
 	if len(keys) == 0 {
 		return
 	}
-	// Kept elements expire with the connections, and those that a daemon writes, such as subscribers or servers, must stay.
+	// Linked elements expire with their connections. Elements that a daemon writes, such as subscribers or servers, must stay,
+	// so they get no link.
 	life := to.samples.Life(to.Advice)
 	switch byDaemon := len(to.samples.Uses) > 0 && !to.programsInsert(); {
 	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
@@ -57,7 +58,8 @@ func (c *candidate) linkTo(to *candidate) {
 	case byDaemon && c.programsInsert() && to.IdleTimeout == 0:
 		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
-	case len(to.samples.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0: // connections change nothing there
+	case len(to.samples.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0:
+		// Connections change nothing in the other map.
 		c.ask("its elements refer to elements of %s, in which nothing changed. If they are deleted with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	}
@@ -71,14 +73,16 @@ func (c *candidate) linkTo(to *candidate) {
 	for _, key := range keys {
 		c.addLink(to.Name, key)
 		for part := range strings.SplitSeq(key, "+") {
-			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 { // one byte is the version or the like
+			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 {
+				// A single constant byte is usually a version number.
 				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program also uses other values, those connections can lose an element in a failover: correct that line", part)
 			}
 		}
 	}
 }
 
-// proposeKept adjusts the maps that others keep: they may have a reference count, and must have no timer.
+// proposeKept adjusts the maps that the option keeps leads to: they may have a reference count, and must not have the option
+// timer.
 func proposeKept(all []*candidate) {
 	for _, c := range all {
 		var keepers []sample.Keeper
@@ -99,7 +103,8 @@ func proposeKept(all []*candidate) {
 	}
 }
 
-// askUnkept warns of maps whose elements are inserted as connections are, show no use, and are kept by none.
+// askUnkept adds a question for each map that gets new elements, as a map of connections does, although packets do not update
+// them and no link of the option keeps leads to them.
 func askUnkept(all []*candidate) {
 	if !slices.ContainsFunc(all, (*candidate).showsUse) {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// constantsFor returns a map that has an element without changes for each key of another map.
+// constantsFor returns a map that has one element with a constant value for each key of another map.
 func constantsFor(name string, other *natMap, uses ...code.Use) *natMap {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}, func(now time.Duration) (keys, values []byte, n int) {
 		keys, _, n = other.content(now)
@@ -20,8 +20,8 @@ func constantsFor(name string, other *natMap, uses ...code.Use) *natMap {
 	return m
 }
 
-// TestProposeGrowingNumbers: a session has two numbers that grow with each packet. A number that goes into packets is no
-// counter, and the other number still shows that the session is in use.
+// TestProposeGrowingNumbers covers a session with two numbers that grow with each packet. A number that goes into packets is
+// not a counter, and the other number still shows that the session is in use.
 func TestProposeGrowingNumbers(t *testing.T) {
 	second, whole := code.Member{At: 8, Bytes: 8}, code.Member{Bytes: 16}
 	for name, c := range map[string]struct {
@@ -50,8 +50,8 @@ func TestProposeGrowingNumbers(t *testing.T) {
 	}
 }
 
-// TestProposeKeepsOfDaemon: kept elements expire with their connections, and a login that a daemon has added must stay.
-// So the user decides about that line.
+// TestProposeKeepsOfDaemon checks that a link to logins that a daemon adds is only offered in a question. With the link, a
+// login would expire with its connections.
 func TestProposeKeepsOfDaemon(t *testing.T) {
 	flows := flowsOf("flows", true, func(uint32) time.Duration { return time.Hour }, inserts, refreshes)
 	logins := constantsFor("logins", flows, code.Use{Member: code.Member{Bytes: 1}, Does: code.Reads})

@@ -63,7 +63,7 @@ func (k outerPins) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestSuggestInner: a load balancer has a map for each CPU, and packets may come to some of them only.
+// TestSuggestInner checks that all inner maps are sampled. A load balancer has one for each CPU, and only some may get packets.
 func TestSuggestInner(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	idle, busy := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu0"}), kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu1"})
@@ -75,7 +75,7 @@ func TestSuggestInner(t *testing.T) {
 	}
 }
 
-// unscanned is a kernel whose maps must not be read from end to end.
+// unscanned is a kernel that fails the test if a map is scanned.
 type unscanned struct {
 	mapwatch.Kernel
 	t *testing.T
@@ -96,7 +96,8 @@ func (m unscannedMap) Scan(context.Context, func(keys, values []byte, n int) err
 	return nil
 }
 
-// TestSuggestLargeArrays: to read millions of zeros takes seconds, and arrays of each CPU are never shared.
+// TestSuggestLargeArrays checks that huge arrays and per-CPU arrays are not scanned. Reading millions of zeros takes seconds,
+// and per-CPU arrays are never shared.
 func TestSuggestLargeArrays(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	mustWrite(t, kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/servers", Type: mapwatch.TypeArray, KeyBytes: 4, MaxEntries: 1 << 24}), 3)
@@ -114,7 +115,8 @@ func TestSuggestLargeArrays(t *testing.T) {
 	}
 }
 
-// TestSuggestEmptyPerCPU: a program that adds an element writes the value of its own CPU only.
+// TestSuggestEmptyPerCPU checks that a per-CPU map that programs insert into gets "percpu: any", because an insert writes only
+// one CPU's value.
 func TestSuggestEmptyPerCPU(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", Type: mapwatch.TypePerCPUHash, ValueBytes: 16}).SetUses(storesNow, inserts)
@@ -123,7 +125,8 @@ func TestSuggestEmptyPerCPU(t *testing.T) {
 	}
 }
 
-// TestSuggestArrayOfTimes: without refresh, each packet would be a change to replicate. A cleanup on another host may write zeros.
+// TestSuggestArrayOfTimes checks that an array with timestamps gets refresh, so that not every packet is replicated. It also
+// gets "deletes: newest", because a cleanup on another host may write zeros.
 func TestSuggestArrayOfTimes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
@@ -132,7 +135,8 @@ func TestSuggestArrayOfTimes(t *testing.T) {
 	}
 }
 
-// TestSuggestTimeout: programs end a flow after 10 s without packets, so another host must hear of its packets before that.
+// TestSuggestTimeout covers programs that delete a flow after 10 s without packets. refresh must be short enough for other
+// hosts to learn of packets before that.
 func TestSuggestTimeout(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	after := func(d time.Duration) code.Use {
@@ -144,7 +148,8 @@ func TestSuggestTimeout(t *testing.T) {
 	}
 }
 
-// TestSuggestTimeoutOfDatagrams: the code ends some flows after seconds, and a daemon may keep the others for hours.
+// TestSuggestTimeoutOfDatagrams checks that a short timeout in the code does not become idle-timeout, because a daemon may keep
+// other flows for hours.
 func TestSuggestTimeoutOfDatagrams(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).
@@ -155,7 +160,8 @@ func TestSuggestTimeoutOfDatagrams(t *testing.T) {
 	}
 }
 
-// TestSuggestSameValues: sessions of one direction had traffic, and those of the other one are in a map with the same values.
+// TestSuggestSameValues checks that an empty map gets the fields of a busy map with the same value struct, as when only one
+// direction of sessions has traffic.
 func TestSuggestSameValues(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	for name, of := range map[string]string{"down": "struct session", "up": "struct session", "other": "struct rule"} {
@@ -172,7 +178,7 @@ func TestSuggestSameValues(t *testing.T) {
 	}
 }
 
-// TestSuggestIndex: connections have the number of their server, and each host has its own table of servers.
+// TestSuggestIndex checks that the user is asked about an unshared table of servers whose indexes the connections store.
 func TestSuggestIndex(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	flows := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16})
@@ -185,7 +191,8 @@ func TestSuggestIndex(t *testing.T) {
 	}
 }
 
-// hostNumber returns the proposals for a NAT with one number for all ports. Its first port is 20000.
+// hostNumber returns the proposals for a NAT with one port counter for the whole host. The counter starts at first, and the
+// ports start at 20000.
 func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 	number := sampledMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
 	flows := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
@@ -210,7 +217,7 @@ func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 	return next, reverse
 }
 
-// TestProposeRange: the programs tell the first and the last port, unless the number was seen outside of them.
+// TestProposeRange checks that a counter's port range comes from the code, unless the counter was sampled outside that range.
 func TestProposeRange(t *testing.T) {
 	round := code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: 10000, Last: 60000}
 	adds := code.Use{Member: round.Member, Does: code.Adds, InPlace: true}
@@ -224,7 +231,7 @@ func TestProposeRange(t *testing.T) {
 	}
 }
 
-// TestProposeEndless: a counter that programs only add to needs no range.
+// TestProposeEndless checks that a counter that programs only add to gets the option free without an upper bound.
 func TestProposeEndless(t *testing.T) {
 	adds := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}
 	next, reverse := hostNumber(20000, adds)
@@ -236,13 +243,13 @@ func TestProposeEndless(t *testing.T) {
 	}
 }
 
-// TestDue: maps that are quick to read are read each time, the others in turn, and all of them within the budget.
+// TestDue checks that cheap maps are read in every interval and expensive maps less often, all within the CPU budget.
 func TestDue(t *testing.T) {
 	const intervals = 1000
 	all := []*watchedMap{{cost: 20 * readBudget}, {cost: readBudget / 100}, {cost: readBudget}, {}, {err: mapwatch.ErrGone}, {cost: readBudget}}
 	for i, m := range all {
 		m.samples = &sample.Watched{}
-		m.samples.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // the last one is empty
+		m.samples.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // The last map stays empty.
 	}
 	var spent time.Duration
 	reads := make([]int, len(all))
@@ -257,7 +264,7 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// TestSecondRead: the first read of a small map may have been disturbed, so the second one follows at once. That of a large one
+// TestSecondRead checks that a small map is read again at once, because its first read may have been disturbed. A large map
 // waits for the budget.
 func TestSecondRead(t *testing.T) {
 	for took, want := range map[time.Duration]int{readBudget / 2: 1, 3 * readBudget: 0} {
@@ -268,8 +275,8 @@ func TestSecondRead(t *testing.T) {
 	}
 }
 
-// TestProposeDistance: a program adds its lowest port to a number that it counts up. Statistics count new connections, too, but
-// no program reads them.
+// TestProposeDistance checks that a port counter is recognized if the program adds its lowest port to the counter. A statistic
+// that counts new connections is not, because no program reads it.
 func TestProposeDistance(t *testing.T) {
 	adds, reads := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads}
 	if next, reverse := hostNumber(3_000_007, adds, reads); next.Shared || !next.Unconfirmed || reverse.Free != "" || strings.Contains(strings.Join(next.Questions, ""), "free:") {
@@ -280,8 +287,8 @@ func TestProposeDistance(t *testing.T) {
 	}
 }
 
-// twoTables are the tables of a NAT, in which a connection has begun before each read. element returns the one of connection i
-// in table 0 or 1, if it has an age.
+// twoTables returns the two tables of a NAT in which one connection begins before each read. element returns the key and value
+// of connection i in table 0 or 1, age reads after the connection began.
 func twoTables(element func(table, i, age int) (key, value []byte)) []observation {
 	key, value := element(0, 0, 0)
 	var all []observation
@@ -303,11 +310,11 @@ func twoTables(element func(table, i, age int) (key, value []byte)) []observatio
 	return all
 }
 
-// TestProposeCopiedCounter: both tables of a NAT count the same packets. That is no number of the next port, also if it is between two
-// other numbers.
+// TestProposeCopiedCounter checks that a packet counter in both tables of a NAT is not taken for a port counter, even if it
+// lies between two constants.
 func TestProposeCopiedCounter(t *testing.T) {
 	all := twoTables(func(table, i, age int) (key, value []byte) {
-		if age < table { // it is read a moment later
+		if age < table { // The second table gets the element one read later.
 			return nil, nil
 		}
 		value = binary.NativeEndian.AppendUint16(binary.NativeEndian.AppendUint16(nil, 2), 9000)
@@ -321,8 +328,8 @@ func TestProposeCopiedCounter(t *testing.T) {
 	}
 }
 
-// TestProposeSamePorts: TCP and UDP have tables of their own, and count through the same ports. Programs add the elements of
-// one connection together, so those that began at other times do not belong together.
+// TestProposeSamePorts covers separate tables for TCP and UDP that count through the same ports. Programs insert the elements
+// of one connection together, so elements that appeared at different times must not be linked.
 func TestProposeSamePorts(t *testing.T) {
 	for ahead, keeps := range map[int]bool{0: true, 8: false} {
 		all := twoTables(func(table, i, age int) (key, value []byte) {
@@ -338,7 +345,7 @@ func TestProposeSamePorts(t *testing.T) {
 	}
 }
 
-// TestProposeNumberPerProtocol: an array has a number for TCP and one for UDP.
+// TestProposeNumberPerProtocol checks that an array with one port counter for TCP and one for UDP is recognized and withheld.
 func TestProposeNumberPerProtocol(t *testing.T) {
 	all := twoTables(func(_, i, _ int) (key, value []byte) {
 		return binary.BigEndian.AppendUint16([]byte{[]byte{6, 17}[i%2], 0}, uint16(1024+i/2+i%2*5000)), make([]byte, 4)

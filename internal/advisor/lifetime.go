@@ -13,16 +13,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Every map of connections gets the owner's deletes, so no cleanup on another host can end what the active host uses,
-// whichever fields are wrong. idle-timeout also lets entries expire once their owner is gone. That would lift bans
-// and end sessions, so a map gets idle-timeout only with evidence that its program deletes idle elements.
+// In every map of connections, only the host that owns an element may delete it. So a cleanup on another host cannot delete
+// what the active host uses, even if the fields are wrong. idle-timeout also lets entries expire once their owner is gone. Such
+// expiry would lift bans and end sessions, so a map gets idle-timeout only with evidence that its program deletes idle
+// elements.
 
-const usualRefresh = 15 * time.Second // a quarter of the shortest timeouts that are usual
+const usualRefresh = 15 * time.Second // usualRefresh is a quarter of the shortest common idle timeouts.
 
 // proposeLifetime sets idle-timeout, or else deletes and refresh, from how elements are used and deleted.
 func (c *candidate) proposeLifetime(life sample.Life) {
-	changing := life.Used > 0 || life.Refreshed // packets change times or counters
-	if c.shape.IsArray() {                      // a cleanup deletes an element by writing zeros
+	changing := life.Used > 0 || life.Refreshed // Packets update timestamps or counters.
+	if c.shape.IsArray() {                      // In an array, a cleanup deletes an element by writing zeros.
 		c.Deletes = option.DeletesNewest
 		c.explain("deletes", "only the host that last wrote or used an element may set it to zeros")
 		if c.Advice.HasKind(schema.Time) && changing {
@@ -39,7 +40,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	case c.endsIdle(life, timesOut):
 		c.IdleTimeout = timeout
 		c.explainTimeout(known)
-	case c.isWrittenByPeople(): // they delete on any host
+	case c.isWrittenByPeople(): // Operators must be able to delete a rule on any host.
 	case changing || life.Born > 0 && life.Gone > 0:
 		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
 		c.explain("idle-timeout", "only if your program deletes idle elements: write its timeout. The elements of a dead host then expire")
@@ -48,7 +49,8 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.Deletes = option.DeletesNewest
 		c.explain("deletes", "only the host that last wrote or used an element may delete it. Elements outlive that host")
 	}
-	if changing && c.looksLikeBans() { // with refresh, a host that gets their packets would own them, and undo the daemon's delete
+	if changing && c.looksLikeBans() {
+		// With refresh, a host that gets a banned client's packets would own the ban and undo the daemon's delete.
 		c.used = timer
 		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon deletes elements whose counters stop growing, add idle-timeout (docs/maps.md)")
 	} else if changing {
@@ -74,18 +76,19 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	case !c.used || !byPackets || hintsAtBans(c.Name):
 		return false
 	}
-	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0 // bans have counters, too
+	// Counters are weak evidence, because bans have them too.
+	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
 }
 
-// isWrittenByPeople reports whether there is evidence for a list of rules that no cleanup ages: the code shows that
-// programs only read the map, its name or type says so, and its values have no place for a time that was missed.
+// isWrittenByPeople reports whether the map looks like a list of rules that never expire: the code shows that programs only
+// read it, its name or type suggests rules, and its values cannot hide an unrecognized timestamp.
 func (c *candidate) isWrittenByPeople() bool {
 	return c.codeRead && !c.programsInsert() && !c.samples.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.samples.Value.Layout) &&
 		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
-// askLists asks about maps that may be lists or tables of logins. They keep deletes: newest, which protects logins from
-// another host's cleanup, and also undoes an operator's unban.
+// askLists adds a question for each map that may be either an operator's list or a table of logins. Such a map keeps "deletes:
+// newest", which protects logins from another host's cleanup, but also undoes an operator's unban.
 func askLists(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&
@@ -95,7 +98,8 @@ func askLists(all []*candidate) {
 	}
 }
 
-// looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
+// looksLikeBans reports whether the map looks like a list of bans: a daemon inserts the elements, and packets change nothing
+// but counters in them.
 func (c *candidate) looksLikeBans() bool {
 	return c.IdleTimeout == 0 && len(c.samples.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
 }
@@ -109,7 +113,8 @@ func (c *candidate) explainTimeout(known bool) {
 	c.ask("idle-timeout is a guess: write your program's longest timeout, also in any line of timer. If the value is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long")
 }
 
-// proposeRefresh is for a map in which packets change fields. It sets refresh unless idle-timeout implies a fitting one.
+// proposeRefresh sets the option refresh for a map in which packets change fields, unless idle-timeout already implies a short
+// enough interval.
 func (c *candidate) proposeRefresh(life sample.Life) {
 	refresh := usualRefresh
 	if life.Timeout > 0 {
@@ -131,8 +136,8 @@ func (o *observation) timerDeletes() bool {
 	return sample.HasTimer(o.samples.Value.Layout) && sample.Does(o.samples.Uses, code.DeletesByTimer)
 }
 
-// proposeTimer is for values with a bpf_timer. With the option timer, the agent replaces the timer's callback by one that
-// deletes the element, so the option needs evidence that the program's callback does the same.
+// proposeTimer proposes the option timer for a map whose values have a bpf_timer. With that option, the agent installs its own
+// callback, which deletes the element. So the option needs evidence that the program's callback does the same.
 func (c *candidate) proposeTimer(timeout time.Duration) {
 	switch {
 	case option.HasInner(c.MapConfig):
@@ -145,8 +150,8 @@ func (c *candidate) proposeTimer(timeout time.Duration) {
 	}
 }
 
-// shareTimeouts gives linked maps the longest idle-timeout among them, because their elements end together. Each map
-// states it, so that a wrong line of keeps takes the owner's deletes from none.
+// shareTimeouts raises the idle-timeout of each map to that of the maps that refer to it, because linked elements expire
+// together. Each map states the option itself, so that its elements stay protected even if a line of keeps is wrong.
 func shareTimeouts(all []*candidate) {
 	for changed := true; changed; {
 		changed = false
@@ -171,7 +176,8 @@ func hintsAtBans(name string) bool {
 	return sample.HasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
 }
 
-// withdrawTimer is for a kept map, in which the option would delete elements that are in use because of others.
+// withdrawTimer removes the option timer from a map that other maps refer to. The timer would delete elements that connections
+// in those maps still use.
 func (c *candidate) withdrawTimer() {
 	if delete(c.Withheld, "timer"); c.Timer != 0 {
 		c.Timer = 0

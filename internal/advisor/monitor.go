@@ -15,14 +15,14 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TypedMap is the part of mapwatch.Map that says what its elements consist of.
+// TypedMap is the part of mapwatch.Map that describes the sizes and types of a map's keys and values.
 type TypedMap interface {
 	Shape() mapwatch.Shape
 	Layouts() (key, value layout.Layout)
 }
 
-// newSamples returns the empty samples of a map. If the object file types has no types for the map, it
-// returns an error, and samples with the map's own types.
+// newSamples returns an empty set of samples for a map. types is the path of an object file with BTF, or "". If that file does
+// not describe the map, newSamples returns an error together with samples that use the map's own types.
 func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
 	shape := m.Shape()
 	key, value := m.Layouts()
@@ -39,24 +39,24 @@ func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
 		Key: schema.Type{Bytes: shape.KeyBytes, Layout: key}, Value: schema.Type{Bytes: shape.ValueBytes, Layout: value}}, err
 }
 
-// Sampler has the samples of a map that an agent replicates. It is not safe for concurrent use.
+// Sampler collects samples of a map that an agent replicates. It is not safe for concurrent use.
 type Sampler struct {
-	ID uint32 // of the kernel map, as in code.Use
+	ID uint32 // ID identifies the kernel map, as in code.Use.
 
 	samples *sample.Watched
 	view    *host.View
-	fields  []schema.Field // of the configuration
-	scans   int            // that found enough elements
-	missing string         // the fields that the map seems to need after these scans
+	fields  []schema.Field // fields are the configured fields.
+	scans   int            // scans counts the scans that found enough elements.
+	missing string         // missing lists the fields that these scans suggest and the configuration lacks.
 }
 
 // NewSampler returns a Sampler without samples. The Sampler owns view.
 func NewSampler(m TypedMap, id uint32, types string, fields []schema.Field, view *host.View) *Sampler {
-	samples, _ := newSamples(m, types) // the agent reports a wrong file when it binds the map
+	samples, _ := newSamples(m, types) // The agent reports a wrong types file when it binds the map.
 	return &Sampler{ID: id, samples: samples, view: view, fields: fields}
 }
 
-// add takes n elements whose read began a while ago.
+// add records n elements. ago is the time since the read of these elements began.
 func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
 	if err := s.view.Begin(false); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []st
 	return s.samples.Compare(s.fields)
 }
 
-// SurelyMissing returns the fields that Compare misses beyond doubt, as FieldsText does.
+// SurelyMissing returns the fields that Compare is sure the configuration lacks, in the format of FieldsText.
 func (s *Sampler) SurelyMissing(uses []code.Use) string {
 	missing, _ := s.Compare(uses)
 	return FieldsText(slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure }))
@@ -89,13 +89,13 @@ func (s *Sampler) SurelyMissing(uses []code.Use) string {
 func FieldsText(fields []sample.Advised) string { return fieldsText(fields, ", ") }
 
 const (
-	sampledElements = 64 // of each scan
-	// SampledScans is after how many scans a map needs no fields, as far as an agent can see.
+	sampledElements = 64 // sampledElements is how many elements are sampled from each scan.
+	// SampledScans is the number of scans that an agent samples before it concludes that a map lacks no field.
 	SampledScans = 5
 )
 
-// AddScan takes the first chunk of a scan, whose read began a while ago. If the last scan still shows no
-// missing field, AddScan reads the programs, which blocks for up to half a second.
+// AddScan samples the first chunk of a scan. ago is the time since the read began. If SampledScans scans have shown no missing
+// field, AddScan analyzes the programs, which blocks for up to half a second.
 func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Chunk, ago time.Duration) {
 	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
 		return
@@ -107,7 +107,7 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	}
 	if s.scans == SampledScans && s.missing == "" {
 		uses, err := kernel.Uses(ctx, []uint32{s.ID})
-		if err != nil { // it takes privileges that most agents lack
+		if err != nil { // Reading programs needs privileges that most agents lack.
 			uses = nil
 		}
 		s.missing = s.SurelyMissing(uses)
@@ -117,7 +117,7 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 // Monitor decides once whether a replicated map needs more fields, from its first scans or from its programs.
 // The zero Monitor is pending. It belongs to the event loop, and lends its Sampler to one scan at a time.
 type Monitor struct {
-	idle    *Sampler // nil: none yet, a scan has it, or decided
+	idle    *Sampler // idle is nil before the first scan, during a scan, and after the decision.
 	decided bool
 	missing string
 }
@@ -125,7 +125,7 @@ type Monitor struct {
 // Pending reports whether the decision is still open.
 func (m *Monitor) Pending() bool { return !m.decided }
 
-// Missing returns the fields that the map seems to need, as FieldsText does.
+// Missing returns the fields that the map seems to lack, in the format of FieldsText.
 func (m *Monitor) Missing() string { return m.missing }
 
 // Lend returns the Sampler of the earlier scans, or nil if the scan needs a new one.
@@ -135,7 +135,7 @@ func (m *Monitor) Lend() *Sampler {
 	return s
 }
 
-// Return takes a Sampler after a complete scan. It reports whether fields were found missing just now.
+// Return takes the Sampler back after a complete scan. It reports whether this call has found that fields are missing.
 func (m *Monitor) Return(s *Sampler) (found bool) {
 	if s.missing != "" || s.scans == SampledScans {
 		return m.Decide(s.missing)
@@ -146,7 +146,8 @@ func (m *Monitor) Return(s *Sampler) (found bool) {
 	return false
 }
 
-// Decide ends the sampling, unless it has ended. It reports whether fields were found missing just now.
+// Decide ends the sampling with the given result, and reports whether fields are missing. After the first decision it does
+// nothing and returns false.
 func (m *Monitor) Decide(missing string) (found bool) {
 	if m.decided {
 		return false

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Programs allocate ports from a free list (a queue or a set), from one counter for the host, or from a
-// counter for each subscriber. Each kind adds lines to the allocators of the map whose elements have the ports.
+// Programs allocate ports from a free list (a queue or a set), from one counter per host, or from one counter per subscriber.
+// Each allocator that is found becomes a line of the option free, in the map whose elements hold the ports.
 
 // proposeFree sets the option free from the allocators that were found.
 func proposeFree(all []*candidate) {
@@ -32,7 +32,7 @@ func proposeFree(all []*candidate) {
 	}
 }
 
-// proposeFreeLists finds the shared map whose new elements take their ports from each free list.
+// proposeFreeLists finds, for each free list, the shared map whose new elements take their ports from that list.
 func proposeFreeLists(all []*candidate) {
 	for _, list := range all {
 		if list.pool == nil {
@@ -52,7 +52,7 @@ func proposeFreeLists(all []*candidate) {
 			user, taken = list.takerByCode(all)
 		}
 		switch {
-		case user == nil && list.samples != nil: // an ordinary map
+		case user == nil && list.samples != nil: // The candidate is an ordinary map, not a free list.
 		case user == nil:
 			list.askQueue(all)
 		case len(taken.Unclear) > 0:
@@ -68,8 +68,8 @@ func proposeFreeLists(all []*candidate) {
 	}
 }
 
-// takerByCode returns the shared map whose keys have the ports of a queue, for when samples do not show it. The code must
-// leave no choice: the ports go to one place, and no other queue fills that place.
+// takerByCode returns the shared map whose keys hold the ports of the queue c, judging by the programs' code alone. It returns
+// nil unless the code is unambiguous: the ports go to one struct member, and no other queue fills that member.
 func (c *candidate) takerByCode(all []*candidate) (user *candidate, t sample.Taken) {
 	for _, o := range all {
 		for _, u := range o.uses() {
@@ -100,7 +100,7 @@ func freeListText(target string, t sample.Taken) string {
 	return text
 }
 
-// takesFrom finds the part of new elements that programs take from a free list.
+// takesFrom finds the bytes of the map's new elements that programs take from a free list.
 func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 	if t, is = o.samples.Takes(list.pool); !is || list.markBeside(t) != "" {
 		if beside, is := o.samples.TakesBeside(list.pool); is {
@@ -110,7 +110,8 @@ func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 	return t, is
 }
 
-// markBeside returns where programs store something beside a port that they release to a queue, or "".
+// markBeside returns the bytes of a queue item that t expects to be zero, but that programs write when they release a port. It
+// returns "" if there are none.
 func (o *observation) markBeside(t sample.Taken) string {
 	for _, u := range o.queueUses {
 		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
@@ -121,7 +122,7 @@ func (o *observation) markBeside(t sample.Taken) string {
 	return ""
 }
 
-// askQueue asks what a queue is for.
+// askQueue asks the user about a queue that could not be matched to a shared map.
 func (c *candidate) askQueue(all []*candidate) {
 	what := "if it has free ports or the like, new connections get ports in use after a failover"
 	for _, o := range all {
@@ -141,9 +142,9 @@ func (c *candidate) askQueue(all []*candidate) {
 	}
 }
 
-// proposeHostCounters finds arrays and global variables with a port counter for the whole host. If the
-// programs show its range, or that it never wraps, the counter becomes an allocator. Otherwise its map is withheld: in a shared counter,
-// a loader that starts on any host would reset the counter of the active host.
+// proposeHostCounters finds arrays and global variables that hold a port counter for the whole host. If the code shows the
+// counter's range, or that it never wraps, the counter goes into the option free. Otherwise its map is withheld: if the counter
+// were shared, a loader that starts on any host would reset it on the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.Advice.Fields) > 0 || c.samples == nil || !c.shape.IsArray() {
@@ -164,7 +165,7 @@ func proposeHostCounters(all []*candidate) {
 			continue
 		}
 		c.Why, c.Questions = "a port counter: new elements of "+user.Name+" allocate from it", nil
-		// An array that was 0 at first looks as if an element had been inserted, so it can be shared by now.
+		// An array element that changes from 0 looks like an insert, so classify may have marked the map as shared.
 		c.Shared, c.allocates = false, true
 		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
 			for _, r := range counters {
@@ -187,7 +188,8 @@ func proposeHostCounters(all []*candidate) {
 // SuspectAllocator returns the evidence that a map with these uses may allocate ports or addresses, and a remedy with the
 // option free. Both are empty unless programs write bytes of its values that go into packets or keys.
 func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy string) {
-	for _, does := range []code.Doing{code.Adds, code.Subtracts, code.StoresOther} { // counters first
+	for _, does := range []code.Doing{code.Adds, code.Subtracts, code.StoresOther} {
+		// Counters are the best evidence, so they come first.
 		for _, u := range uses {
 			if u.Key || u.Does != does || !slices.ContainsFunc(uses, func(o code.Use) bool {
 				return !o.Key && (o.Does == code.Sends || o.Does == code.MakesKeys) && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
@@ -218,9 +220,9 @@ func counterText(target string, r sample.Round) string {
 	return fmt.Sprintf("%s=%s from %s to %s at %s", target, cmp.Or(r.Port, "PORT"), cmp.Or(r.From, "LOWEST"), cmp.Or(r.To, "HIGHEST"), r.At)
 }
 
-// proposeSubscriberCounters finds port counters that an element has beside its first and last port, as the
-// subscribers of a NAT do. Each host keeps its own counter, and the agent moves it past the ports of others. A
-// replicated counter would be right only for the host that wrote it last, and two hosts that start have two.
+// proposeSubscriberCounters finds port counters that are stored in an element next to a port range, as a NAT does for each
+// subscriber. Each host keeps its own counter, and the agent advances it past the ports that other hosts use. A replicated
+// counter would be right only for the host that wrote it last.
 func proposeSubscriberCounters(all []*candidate) {
 	for _, c := range all {
 		if !c.isTable() {

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// TestProposeNumbers: a NAT gives each client ports of its own, one after the other. The agent takes the option free that is
-// proposed for that, and each host keeps its own number of the next port.
+// TestProposeNumbers covers a NAT that allocates ports in sequence from a block for each client. The agent must accept the
+// proposed option free, and the port counter must stay local to each host.
 func TestProposeNumbers(t *testing.T) {
 	const clients, ports = 10, 512
 	blocks := sampledMap("subscribers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
@@ -61,7 +61,8 @@ func TestProposeNumbers(t *testing.T) {
 	}
 }
 
-// TestProposeQuietQueue: if no connection begins, the code says where the ports of a queue go, unless it has a choice.
+// TestProposeQuietQueue checks that the code alone shows where the ports of a queue go if no connection begins, provided that
+// the code is unambiguous.
 func TestProposeQuietQueue(t *testing.T) {
 	takes := func(at int, queue uint32) code.Use {
 		return code.Use{Member: code.Member{Key: true, At: at, Bytes: 2}, Does: code.TakesPort, From: code.Member{Map: queue, Bytes: 2}, Swapped: true}
@@ -85,7 +86,8 @@ func TestProposeQuietQueue(t *testing.T) {
 	}
 }
 
-// TestProposeQuietCounter: if no connection begins, the code shows that a global variable may need the option free.
+// TestProposeQuietCounter checks that the code alone raises a question about the option free for a global variable, if no
+// connection begins.
 func TestProposeQuietCounter(t *testing.T) {
 	bss := sampledMap("bss", mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16, MaxEntries: 1}, nil)
 	bss.Globals, bss.samples.Uses = true, []code.Use{{Member: code.Member{At: 8, Bytes: 8}, Does: code.Adds}, {Member: code.Member{Bytes: 12}, Does: code.Sends}}

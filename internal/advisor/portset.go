@@ -14,18 +14,20 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// A program can have its free ports as the keys of a map: a port set. The first elements of a port set say little,
-// because the program can allocate any of 60,000. So Suggest reads the whole set before and after it samples the other maps.
+// A program can store its free ports as the keys of a map, here called a port set. Sampling the first elements of a port set
+// says little, because the program can allocate any of 60,000 ports. So Suggest reads the whole set before and after it samples
+// the other maps.
 
-// portKeys are the keys of a map that may be a port set, at one moment.
+// portKeys is a snapshot of the keys of a map that may be a port set.
 type portKeys struct {
-	has []bool        // by port; nil: it is no such map
-	at  time.Duration // monotonic: when the read ended
+	has []bool        // has is indexed by port. It is nil if the map is not a port set.
+	at  time.Duration // at is the monotonic time at which the read ended.
 }
 
 var errNoPorts = errors.New("these are no ports")
 
-// readPortKeys reads a map up to the first element that a port set cannot have. In an array, that is anything but 1.
+// readPortKeys reads the keys of a port set. It returns the zero portKeys as soon as an element cannot belong to a port set. In
+// an array, every nonzero value must be 1, which marks an allocated port.
 func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys {
 	shape := m.Shape()
 	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.KeyBytes != 2 && shape.KeyBytes != 4 || shape.ValueBytes > 8 ||
@@ -55,7 +57,8 @@ func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys
 	return k
 }
 
-// takenSince returns what was free in a map when it had these keys, and no longer is; nil: it is no port set.
+// takenSince returns the ports that were allocated since the snapshot k. It returns nil if there are none, or if the map is not
+// a port set.
 func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map, view *host.View) *sample.Pool {
 	if k.has == nil {
 		return nil

@@ -37,7 +37,7 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 				continue
 			}
 			key, value, err := types(p.Target)
-			if err != nil || m.KeyBytes != 0 && m.KeyBytes != key.Bytes { // another program uses the name
+			if err != nil || m.KeyBytes != 0 && m.KeyBytes != key.Bytes { // Another program has a map of the same name.
 				continue
 			}
 			misfit := m.Fits(key, value)
@@ -54,7 +54,7 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 			default:
 				found, revised = append(found, known), append(revised, withProfile(p, known, m))
 				for _, t := range m.Tables {
-					d, _ := kernel.Describe(t.Name) // FitsTables has opened it
+					d, _ := kernel.Describe(t.Name) // This cannot fail, because FitsTables has opened the table.
 					tables[d.ID] = true
 				}
 			}
@@ -83,7 +83,7 @@ func seeNotes(p profile.Profile) string {
 	return fmt.Sprintf("read the notes in 'mapgossip profiles %s'", p.Name)
 }
 
-// withProfile returns the proposal for a map that fits m.
+// withProfile returns the proposal for a map that matches the entry m of a profile.
 func withProfile(was Proposal, known profile.Profile, m profile.Map) Proposal {
 	p := Proposal{Shared: true, Why: known.Program, Because: map[string]string{"profile": seeNotes(known)}, Withheld: make(map[string]string)}
 	p.Name, p.Target, p.Profile = was.Name, was.Target, known.Name

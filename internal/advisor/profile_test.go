@@ -31,13 +31,14 @@ func addFilled(kernel *fake.Kernel, name string, keyBytes, valueBytes int) *fake
 	return m
 }
 
-// TestProposeProfiles: the results are NAME=PROFILE, with a # if the user must confirm them.
+// TestProposeProfiles checks which profile each map gets. A result is NAME=PROFILE, with a leading # if the user must confirm
+// it.
 func TestProposeProfiles(t *testing.T) {
 	for want, sizes := range map[string]map[string][2]int{
 		"fallback_cache=katran-v2 #other=": {"fallback_cache": {40, 16}, "reals": {4, 20}, "fallback_glru": {40, 16}, "other": {8, 8}},
-		"#fallback_cache=":                 {"fallback_cache": {40, 16}},    // no table
-		"#cilium_ct4_global=":              {"cilium_ct4_global": {14, 64}}, // another version
-		"ct_map=":                          {"ct_map": {16, 16}},            // another program
+		"#fallback_cache=":                 {"fallback_cache": {40, 16}},    // The profile's table is missing.
+		"#cilium_ct4_global=":              {"cilium_ct4_global": {14, 64}}, // The sizes are those of another version.
+		"ct_map=":                          {"ct_map": {16, 16}},            // The map belongs to another program.
 		"v6_state_map=":                    {"v6_state_map": {16, 16}},
 		"#cilium_ct4_global=cilium-dsr #cilium_ct4_global=cilium-egress": {"cilium_ct4_global": {14, 56}, "cilium_lb4_backends_v3": {4, 12},
 			"cilium_lb4_services_v2": {12, 12}, "cilium_nodeport_neigh4": {4, 8}},
@@ -62,7 +63,8 @@ func TestProposeProfiles(t *testing.T) {
 	}
 }
 
-// TestProposeNumberFields: a number gets its field only if the samples show that the field identifies each row.
+// TestProposeNumberFields checks that a row number gets a field of the kind number only if the samples show that the content
+// identifies each row.
 func TestProposeNumberFields(t *testing.T) {
 	numbers := func(names ...string) layout.Layout {
 		l := layout.Layout{Kind: layout.Struct, Bytes: 4 * len(names)}

@@ -15,17 +15,20 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Proposal says what to do with a map. Package node has an alias, so exported fields and methods are public.
+// Proposal says whether and how to share a map. Package node has an alias of this type, so its exported fields and methods are
+// public API.
 type Proposal struct {
-	option.MapConfig                   // if Shared, what the agent needs to know of the map
-	Shared           bool              // hosts should share the map
-	Why              string            // or why not
-	Advice           sample.Advice     // behind Fields
-	Because          map[string]string // why an option is set or withheld, by its name
-	Withheld         map[string]string // options that can do harm if they are wrong, by name: the user confirms them
-	Unconfirmed      bool              // not Shared because that could do harm, but MapConfig says how to share the map
-	Later            time.Duration     // always 0: IdleTimeout has replaced the option expire
-	Questions        []string          // what could not be decided, and the observation that would answer it
+	option.MapConfig                   // MapConfig is the proposed configuration, if Shared is true.
+	Shared           bool              // Shared is true if hosts should share the map.
+	Why              string            // Why is the reason for sharing or not sharing the map.
+	Advice           sample.Advice     // Advice has the evidence for the option Fields.
+	Because          map[string]string // Because says, by option name, why an option is set or withheld.
+	// Withheld has, by name, the options that the user must confirm because a wrong value can do harm.
+	Withheld map[string]string
+	// Unconfirmed means that sharing could do harm, so Shared is false, but MapConfig says how to share the map.
+	Unconfirmed bool
+	Later       time.Duration // Later is always 0. It belongs to the option expire, which IdleTimeout replaces.
+	Questions   []string      // Questions say what could not be decided, and which observation would decide it.
 
 	unshareable bool
 }
@@ -53,7 +56,7 @@ func (p *Proposal) explain(name, why string) { p.Because[name] = why }
 // takeFields sets the option fields from Advice.
 func (p *Proposal) takeFields() { p.Fields = fieldsText(p.Advice.Fields, "\n") }
 
-// fieldsText returns fields as the configuration has them.
+// fieldsText formats fields in the syntax of the configuration.
 func fieldsText(fields []sample.Advised, separator string) string {
 	var texts []string
 	for _, f := range fields {
@@ -62,19 +65,19 @@ func fieldsText(fields []sample.Advised, separator string) string {
 	return strings.Join(texts, separator)
 }
 
-// candidate is a proposal in the making, with its evidence.
+// candidate is an unfinished Proposal together with the observations that it is based on.
 type candidate struct {
 	Proposal
 	*observation
-	used       bool     // packets are known to change the elements, or to start their timers
-	links      []link   // the lines of Keeps
-	allocates  bool     // it is named in the option free of another map
-	numbered   bool     // it is the table of number fields
-	allocators []string // the lines of Free
+	used       bool     // used is true if packets are known to change the elements or to start their timers.
+	links      []link   // links are the lines of the option keeps.
+	allocates  bool     // allocates is true if the option free of another map names this map.
+	numbered   bool     // numbered is true if fields of the kind number select rows of this map.
+	allocators []string // allocators are the lines of the option free.
 }
 
-// propose decides which maps of a program to share, and how. It is pure but for observation.has.
-// Each pass builds on the earlier ones.
+// propose decides which maps of a program to share, and how. It does no I/O except through observation.has. Each pass builds on
+// the earlier passes.
 func propose(observed []observation) []Proposal {
 	var all []*candidate
 	for i := range observed {
@@ -99,10 +102,12 @@ func propose(observed []observation) []Proposal {
 	askLists(all)
 	var proposals []Proposal
 	for _, c := range inOrder(all) {
-		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types
+		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) {
+			// The agent refuses the option types if no other option needs it.
 			c.Types = c.typesFile
 		}
-		if c.PerCPU == "" && c.shape.IsPerCPU() && len(c.Questions) > 0 { // the user may share it, and the agent then requires the option
+		if c.PerCPU == "" && c.shape.IsPerCPU() && len(c.Questions) > 0 {
+			// If the user decides to share the map, the agent requires the option percpu.
 			c.PerCPU = option.PerCPUAny
 			c.explain("percpu", "all CPUs get the value that changed last. For rules that user space writes, use 'same'")
 		}
@@ -111,7 +116,8 @@ func propose(observed []observation) []Proposal {
 	return proposals
 }
 
-// askUnreadCode says why the programs could not be read, at the first map with a question. The reason is the same for all.
+// askUnreadCode tells the user why the programs could not be read. The reason is the same for all maps, so it is added only to
+// the first map that has a question.
 func askUnreadCode(all []*candidate) {
 	for _, c := range all {
 		if c.codeErr != nil && len(c.Questions) > 0 {
@@ -121,8 +127,8 @@ func askUnreadCode(all []*candidate) {
 	}
 }
 
-// proposeRules finds maps of rules, such as port forwards: programs insert the connections, and no element
-// of these maps. No rule expires for lack of packets, and none keeps other elements.
+// proposeRules finds maps of rules, such as port forwards: programs insert connections into other maps, and never insert into
+// these. A rule does not expire for lack of packets, and gets no links to other elements.
 func proposeRules(all []*candidate) {
 	programsInsert := false
 	var rules []*candidate
@@ -132,7 +138,7 @@ func proposeRules(all []*candidate) {
 		case c.programsInsert():
 			programsInsert = true
 		case c.samples.Life(c.Advice).Born > 0:
-			return // a daemon inserts connections, and may insert others into the quiet maps
+			return // A daemon inserts connections, so the quiet maps may hold connections too.
 		case c.used && c.IdleTimeout == 0:
 			rules = append(rules, c)
 		}
@@ -200,7 +206,7 @@ func askUnshared(all []*candidate) {
 	}
 }
 
-// askSuspects asks once for each map about the bytes that would keep a rehearsal from saying yes.
+// askSuspects adds one question per map about the bytes that may be host-specific, and would keep a rehearsal from saying yes.
 func askSuspects(all []*candidate) {
 	for _, c := range all {
 		if !c.Shared || c.samples == nil {
@@ -231,14 +237,14 @@ func askSuspects(all []*candidate) {
 	}
 }
 
-// inOrder puts each kept map before the maps that keep it, and the maps that are not shared at the end.
+// inOrder sorts the maps so that each comes before the maps that refer to it. Maps that are not shared come last.
 func inOrder(all []*candidate) (sorted []*candidate) {
 	rest := slices.Clone(all)
 	for len(rest) > 0 {
 		next := slices.IndexFunc(rest, func(c *candidate) bool {
 			return c.Shared && !slices.ContainsFunc(rest, func(o *candidate) bool { return o != c && c.keeps(o) })
 		})
-		if next < 0 { // the rest keep each other, or are not shared
+		if next < 0 { // The remaining maps refer to each other, or are not shared.
 			next = max(0, slices.IndexFunc(rest, func(c *candidate) bool { return c.Shared }))
 		}
 		c := rest[next]

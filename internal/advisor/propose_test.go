@@ -21,10 +21,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Validate checks maps as the agent does. Package node imports this one, so main_test.go sets it from outside.
+// Validate checks maps as the agent does. Package node imports this package, so main_test.go sets Validate from the external
+// test package.
 var Validate func([]option.MapConfig) error
 
-// natMap is one map of a made-up program, and what it has in it at a moment.
+// natMap is one map of a simulated program. content returns its elements at a given time.
 type natMap struct {
 	observation
 	content func(now time.Duration) (keys, values []byte, n int)
@@ -36,7 +37,7 @@ func sampledMap(name string, shape mapwatch.Shape, content func(now time.Duratio
 		Key: schema.Type{Bytes: shape.KeyBytes}, Value: schema.Type{Bytes: shape.ValueBytes}}}, content}
 }
 
-// TestPropose watches a NAT of two tables that also has settings, statistics, a cursor and more.
+// TestPropose checks the proposals for a NAT with two tables, settings, statistics, a port counter and other maps.
 func TestPropose(t *testing.T) {
 	const uptime = 10 * time.Hour
 	order := binary.BigEndian
@@ -54,7 +55,7 @@ func TestPropose(t *testing.T) {
 	connections := func(now time.Duration) (all []connection) {
 		for i := max(0, int((now-uptime)/time.Second)-20); i <= int((now-uptime)/time.Second)+12; i++ {
 			c := connection{client: 0x0a000002 + uint32(i%5), port: uint16(33000 + i*7919%20000), public: uint16(20000 + 3*i)}
-			c.used = begins(i) + min(now-begins(i), 10*time.Second).Truncate(time.Second) // a packet each second, for 10 s
+			c.used = begins(i) + min(now-begins(i), 10*time.Second).Truncate(time.Second) // One packet arrives each second, for 10 s.
 			if begins(i) < now && now < c.used+8*time.Second {
 				all = append(all, c)
 			}
@@ -93,7 +94,8 @@ func TestPropose(t *testing.T) {
 	}
 	maps := []*natMap{
 		sampledMap("nat.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(20000, 3)),
-		sampledMap("stats.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(7, 1)), // counts connections
+		// This variable only counts connections.
+		sampledMap("stats.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(7, 1)),
 		forward, reverse,
 		sampledMap("config", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypeArray}, constant(3, 8)),
 		sampledMap("servers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, constant(3, 8)),
@@ -180,7 +182,7 @@ func TestPropose(t *testing.T) {
 	}
 }
 
-// TestProposedNames: a program is often loaded once for each interface, so its maps have the same names.
+// TestProposedNames checks that maps with the same name get unique names, as when a program is loaded once for each interface.
 func TestProposedNames(t *testing.T) {
 	var all []observation
 	for _, target := range []string{"/sys/fs/bpf/eth0/maps/flows", "/sys/fs/bpf/eth1/maps/flows", "/sys/fs/bpf/eth2/maps/flows", "id:7", "id:8"} {
@@ -197,7 +199,7 @@ func TestProposedNames(t *testing.T) {
 	}
 }
 
-// TestProposedOptions: whatever the type of a map, the agent takes the options that are proposed for it.
+// TestProposedOptions checks that the agent accepts the proposed options for every type of map.
 func TestProposedOptions(t *testing.T) {
 	number := layout.Layout{Kind: layout.Int, Type: "__u64", Bytes: 8}
 	used := layout.Field{Name: "last_seen", Layout: number}
@@ -206,7 +208,7 @@ func TestProposedOptions(t *testing.T) {
 		for _, fields := range [][]layout.Field{{used}, {used, timer}, {timer}} {
 			shape := mapwatch.Shape{KeyBytes: 8, ValueBytes: 24, Type: of}
 			if shape.IsArray() && len(fields) == 1 && fields[0].Name == "timer" {
-				continue // it has no state
+				continue // Such an array has no state.
 			}
 			if shape.IsPerCPU() {
 				shape.CPUs = 2
@@ -239,7 +241,7 @@ func TestProposedOptions(t *testing.T) {
 	}
 }
 
-// TestProposeLimits: the counters of a limit by windows add up over all hosts, and over all CPUs.
+// TestProposeLimits checks that the counters of a fixed-window rate limit are summed over all hosts and all CPUs.
 func TestProposeLimits(t *testing.T) {
 	for _, of := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash} {
 		shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 16, Type: of}
@@ -254,7 +256,7 @@ func TestProposeLimits(t *testing.T) {
 			for client := range uint32(10) {
 				keys = binary.NativeEndian.AppendUint32(keys, client*client)
 				phase := time.Duration(client) * 123456789
-				in := (now + phase) % (1100 * time.Millisecond) // the window
+				in := (now + phase) % (1100 * time.Millisecond) // This is the time since the window began.
 				for range max(1, shape.CPUs) {
 					values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, uint64(now-in)), uint64(1+in/time.Millisecond))
 				}
@@ -269,8 +271,8 @@ func TestProposeLimits(t *testing.T) {
 	}
 }
 
-// TestProposeRules: people write the port forwards of a NAT whose program adds its connections itself. Rules do not expire, and
-// neither does what a daemon adds, unless elements were seen to time out.
+// TestProposeRules covers the port forwards of a NAT whose program inserts its own connections. Rules must not expire, and
+// neither must elements that a daemon adds, unless some were seen to time out.
 func TestProposeRules(t *testing.T) {
 	for _, daemon := range []bool{false, true} {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
@@ -302,7 +304,8 @@ func TestProposeRules(t *testing.T) {
 	}
 }
 
-// TestProposeUnused: elements have the time at which they began, and nothing shows whether packets set it anew.
+// TestProposeUnused covers elements with a timestamp that no packet was seen to update. The user is asked about that, unless
+// the code shows that packets do not update it.
 func TestProposeUnused(t *testing.T) {
 	m := sampledMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
 	var keys, values []byte
@@ -329,7 +332,7 @@ func TestProposeUnused(t *testing.T) {
 	}
 }
 
-// TestSuggestTypes: an object file that has the types of none of the maps is a mistake.
+// TestSuggestTypes checks that Suggest fails if the types file describes none of the maps.
 func TestSuggestTypes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows"})
@@ -338,7 +341,7 @@ func TestSuggestTypes(t *testing.T) {
 	}
 }
 
-// useOf is what a program does with a member of 8 bytes.
+// useOf returns a program's use of an 8-byte member of the value.
 func useOf(at int, does code.Doing) code.Use {
 	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }

@@ -19,7 +19,7 @@ func (s *Sampler) Read(ctx context.Context, m mapwatch.Map) {
 	}
 }
 
-// ReadLong is Read for values of any length. Of long ones, it takes fewer.
+// ReadLong is like Read, but accepts values of any length. It samples fewer elements if the values are long.
 func (s *Sampler) ReadLong(ctx context.Context, m mapwatch.Map) {
 	began := time.Now()
 	if m.Shape().ValueBytes != s.samples.Value.Bytes || m.Shape().KeyBytes != s.samples.Key.Bytes {
@@ -45,7 +45,7 @@ func (s *Sampler) Locate(f schema.Field) (schema.Place, error) {
 	return schema.Locate(f, s.samples.Key, s.samples.Value)
 }
 
-// Samples returns the samples, with the uses of the latest Compare.
+// Samples returns the samples, including the program uses that were passed to the latest call of Compare.
 func (s *Sampler) Samples() *sample.Watched { return s.samples }
 
 // Suspects returns the result of sample.Suspects for the configured fields.
@@ -60,14 +60,15 @@ func (s *Sampler) Check() error {
 // OtherClock returns the result of sample.Watched.OtherClock for the configured fields.
 func (s *Sampler) OtherClock() string { return s.samples.OtherClock(s.fields) }
 
-// ZeroedIn returns the name of a field of the value that is zero on other hosts although a reference reads it, or "".
+// ZeroedIn returns the name of a local field from which a line of the option keeps builds its key, or "". Such a field is zero
+// on other hosts, so the key would be wrong there.
 func (s *Sampler) ZeroedIn(reference string) string {
 	r, err := schema.CompileReference(reference, s.samples.Key, s.samples.Value)
-	if err != nil { // the status of the map has it
+	if err != nil { // The status of the map reports this error.
 		return ""
 	}
 	for _, f := range s.fields {
-		place, _ := schema.Locate(f, s.samples.Key, s.samples.Value) // see Check
+		place, _ := schema.Locate(f, s.samples.Key, s.samples.Value) // Check reports this error.
 		if f.Kind == schema.Local && strings.HasPrefix(f.Name, "value") && !f.Initial && f.Bits == "" && len(f.When) == 0 && r.Reads(place.At, place.Bytes) {
 			return f.Name
 		}

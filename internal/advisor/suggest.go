@@ -19,22 +19,22 @@ import (
 
 // observation is a map of a program, and what happened in it while it was sampled.
 type observation struct {
-	target string // for the configuration
-	chosen bool   // the user has decided to share the map
+	target string // target names the map in the configuration.
+	chosen bool   // chosen is true if the user has decided to share the map.
 	shape  mapwatch.Shape
 	mapwatch.Description
-	samples *sample.Watched // nil: the map was not opened
+	samples *sample.Watched // samples is nil if the map was not opened.
 
-	opened    []mapwatch.Map        // the map, or its inner maps
-	has       func(key []byte) bool // at present
-	typesFile string                // the object file that the types are from; empty: the map
-	err       error                 // why the map was not sampled
-	slow      bool                  // the budget allowed only a few reads
-	codeErr   error                 // why the programs could not be read
-	codeRead  bool                  // the programs were read
+	opened    []mapwatch.Map        // opened has the map, or its inner maps.
+	has       func(key []byte) bool // has looks a key up in the kernel map.
+	typesFile string                // typesFile is the object file that supplied the types, or "" if the map did.
+	err       error                 // err says why the map was not sampled.
+	slow      bool                  // slow is true if the CPU budget allowed only a few reads.
+	codeErr   error                 // codeErr says why the programs could not be read.
+	codeRead  bool                  // codeRead is true if the programs were read.
 
-	pool      *sample.Pool // of a queue, or of a map that may be a set of free ports; else nil
-	queueUses []code.Use   // what programs do with that queue
+	pool      *sample.Pool // pool has the samples of a queue or a possible port set, and is nil otherwise.
+	queueUses []code.Use   // queueUses is what programs do with the map, if it is a queue.
 }
 
 // uses returns what programs do with the map, if that is known.
@@ -48,7 +48,7 @@ func (o *observation) uses() []code.Use {
 // programsInsert reports whether programs are known to insert elements.
 func (o *observation) programsInsert() bool { return sample.Inserts(o.samples.Uses) }
 
-// isScratch reports whether the type of the map says that it has no state.
+// isScratch reports whether the map is a per-CPU array, a type that usually holds statistics or scratch space.
 func (o *observation) isScratch() bool { return o.shape.IsPerCPU() && o.shape.IsArray() }
 
 // isTable reports whether the map was opened, and its keys are neither indexes nor prefixes.
@@ -56,8 +56,8 @@ func (o *observation) isTable() bool {
 	return o.samples != nil && o.has != nil && option.HasPlainKeys(o.shape)
 }
 
-// Sample reads a map of the host that view shows again and again, until duration has passed or ctx ends. The result
-// shows which fields the map needs. types is as option.MapOptions.Types.
+// Sample reads a map repeatedly until duration has passed or ctx is done. The samples show which fields the map needs. view
+// supplies the host's clock and interfaces, and types has the meaning of option.MapOptions.Types.
 func Sample(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
 	m, err := kernel.Open(target)
 	if err != nil {
@@ -76,16 +76,16 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target
 	return m.Shape(), samples, nil
 }
 
-// Suggest samples the maps of a program, as Sample does one, and proposes which of them hosts should share,
-// and how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern. Kept maps come before those
-// that keep them, and maps that are not shared come last.
+// Suggest samples all maps of a program, and proposes which of them hosts should share, and how. A target can be a directory of
+// pins (/sys/fs/bpf/nat/) or a pattern. In the result, each map comes before the maps that refer to it, and maps that are not
+// shared come last.
 func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]Proposal, error) {
 	targets, err := expand(kernel, targets)
 	if err != nil {
 		return nil, err
 	}
 	observed := make([]observation, len(targets))
-	defer closeAll(observed) // not earlier: propose looks up what elements refer to
+	defer closeAll(observed) // The maps stay open until here, because propose looks keys up in them.
 	if err := observe(ctx, kernel, view, observed, targets, types, duration); err != nil {
 		return nil, err
 	}
@@ -117,8 +117,8 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 	w := newWatcher(view)
 	defer w.closeQueues()
 	watched, ports := make([]*watchedMap, len(all)), make([]portKeys, len(all))
-	var typesErr error // why the file has no types for a map
-	var ids []uint32   // of the maps that were opened
+	var typesErr error // typesErr says why the types file does not describe some map.
+	var ids []uint32   // ids has the IDs of the maps that were opened.
 	for i, target := range targets {
 		o := &all[i]
 		o.target = target
@@ -179,7 +179,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 	return nil
 }
 
-// open opens the map, or all of its inner maps. The target then ends in /*.
+// open opens the map. For a map of maps, it opens all inner maps and appends /* to the target.
 func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err error) {
 	m, err := kernel.Open(o.target)
 	if err == nil {
@@ -190,7 +190,7 @@ func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err erro
 	}
 	inner, _ := kernel.Inner(o.target + "/*")
 	for _, target := range inner {
-		if m, err = kernel.Open(target); err == nil { // else it was just deleted, or all are of a wrong type
+		if m, err = kernel.Open(target); err == nil { // Open fails if the inner map was just deleted or has an unsupported type.
 			all = append(all, m)
 		}
 	}
@@ -203,7 +203,7 @@ func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err erro
 	return all, nil
 }
 
-// expand returns the maps that targets stand for, in their order and each once.
+// expand resolves directories and patterns to the targets of single maps, in order and without duplicates.
 func expand(kernel mapwatch.Kernel, targets []string) (found []string, err error) {
 	known := make(map[uint32]bool)
 	for _, target := range targets {
@@ -228,7 +228,7 @@ func expand(kernel mapwatch.Kernel, targets []string) (found []string, err error
 				denied = err
 			}
 			switch {
-			case parsed.IsPattern() && err != nil: // a program or a link
+			case parsed.IsPattern() && err != nil: // The pin is a program or a link.
 			case err != nil:
 				return nil, err
 			case !known[d.ID]:

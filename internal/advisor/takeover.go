@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// signOfPair returns evidence that only one of several hosts carries the traffic at a time, or "".
+// signOfPair returns evidence that this host belongs to an active/standby pair, or "" if there is none.
 func signOfPair() string {
 	interfaces, _ := net.Interfaces()
 	if name := virtualRouter(interfaces); name != "" {
@@ -26,10 +26,10 @@ func signOfPair() string {
 	return ""
 }
 
-// virtualRouter returns an interface with the address of a virtual router (RFC 9568, section 7.3), or "".
+// virtualRouter returns the name of an interface with a VRRP MAC address (RFC 9568, section 7.3), or "".
 func virtualRouter(interfaces []net.Interface) string {
 	for _, i := range interfaces {
-		for _, version := range []byte{1, 2} { // of IP: 4 and 6
+		for _, version := range []byte{1, 2} { // 1 stands for IPv4, and 2 for IPv6.
 			if bytes.HasPrefix(i.HardwareAddr, []byte{0, 0, 0x5e, 0, version}) {
 				return i.Name
 			}
@@ -41,8 +41,8 @@ func virtualRouter(interfaces []net.Interface) string {
 const ifOneActive = ". This configuration is right with one active host or with several. If only one at a time carries the traffic, " +
 	"run this again with --apply takeover: then the program on standby cannot delete what is in use (docs/failover.md)"
 
-// askTakeover asks whether the maps are for a pair with one active host, if there is evidence for that. Nothing on one host
-// proves it: with two addresses, both hosts of a pair are active.
+// askTakeover asks the user whether only one host is active at a time, if there is evidence of an active/standby pair. The
+// evidence is no proof: with two virtual addresses, both hosts of a pair are active.
 func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
 		if p := &all[i]; evidence != "" && p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0) && !option.HasInner(p.MapConfig) {
@@ -52,7 +52,7 @@ func askTakeover(all []Proposal, evidence string) {
 	}
 }
 
-// ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time carries the traffic.
+// ProposeTakeover adapts the result of Suggest to a cluster in which only one host at a time carries the traffic.
 func ProposeTakeover(all []Proposal) {
 	for i := range all {
 		p := &all[i]

@@ -10,11 +10,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// proposeTwins gives quiet maps the options of a busy twin.
+// proposeTwins gives each map without traffic the options of a busy twin. Twins are the IPv4 and IPv6 versions of a map, or
+// maps whose values have the same struct type.
 func proposeTwins(all []*candidate) {
 	for _, c := range all {
 		for _, busy := range all {
-			// Traffic shows more than the code alone.
+			// The twin's traffic is better evidence than the code that uses an empty map.
 			if busy.Shared && (!c.Shared || c.isEmpty() && !busy.isEmpty()) {
 				c.copyTwin(busy, all)
 			}
@@ -22,8 +23,8 @@ func proposeTwins(all []*candidate) {
 	}
 }
 
-// copyTwin gives c the options of a map if the names differ only in the version of IP, or if c is empty
-// and has values of the same struct.
+// copyTwin gives c the options of the map busy if their names differ only in the IP version, or if c is empty and both have the
+// same value struct.
 func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if c.samples == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
 		return
@@ -56,7 +57,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	for _, f := range fields {
 		copied = append(copied, f.Field)
 	}
-	// A suspicion that the busy twin's values refute gets the kind same, or a rehearsal would ask it of the empty map.
+	// Bytes that the busy twin's values show to be host-independent get the kind same. Otherwise a rehearsal would ask about
+	// them in the empty map.
 	for _, f := range sample.Suspects(c.samples, copied) {
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name
@@ -70,7 +72,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 			fields = append(fields, f)
 		}
 	}
-	// A table with the same struct can have another timeout, so it keeps the options that its own code has shown.
+	// A map with the same value struct can have another timeout, so c keeps the options that were derived from the code.
 	keepsOptions := c.Shared && !byVersion && len(c.Advice.Fields) > 0 && !busy.Advice.HasKind(schema.Count)
 	c.Advice = sample.Advice{Fields: fields}
 	defer c.takeFields()
@@ -98,8 +100,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	}
 }
 
-// hasKeyOrderOf reports whether the members that both keys have are in the same order. A link lists the parts of a key
-// in that order.
+// hasKeyOrderOf reports whether the struct members that the keys of both maps have in common are in the same order. A line of
+// the option keeps lists the parts of a key in that order.
 func (c *candidate) hasKeyOrderOf(twin *candidate) bool {
 	if c.samples == nil || twin.samples == nil {
 		return false
@@ -113,7 +115,8 @@ func (c *candidate) hasKeyOrderOf(twin *candidate) bool {
 	return slices.IsSorted(places)
 }
 
-// hasAlike reports whether the name of a field means the same in a twin. A range of bytes does only if the sizes are equal.
+// hasAlike reports whether the name of a field denotes the same data in c as in its twin. A byte range does so only if the keys
+// or values of both maps have the same size.
 func (c *candidate) hasAlike(twin *candidate, f sample.Advised) bool {
 	if strings.HasPrefix(f.Name, "key[") {
 		return c.samples.Key.Bytes == twin.samples.Key.Bytes

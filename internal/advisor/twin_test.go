@@ -16,7 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestSuggestPart: of a large map, only a part is compared with the others, and suggest says so.
+// TestSuggestPart checks that suggest tells the user if it has compared only part of a large map with the other maps.
 func TestSuggestPart(t *testing.T) {
 	for elements, says := range map[int]bool{sample.MostRead / 2: false, 4 * sample.MostRead: true} {
 		kernel := fake.NewKernel(nil)
@@ -38,8 +38,8 @@ func TestSuggestPart(t *testing.T) {
 	}
 }
 
-// TestTwinOfGlobals: the global variables of two programs have other places, also if their names differ in the version of
-// IP only.
+// TestTwinOfGlobals checks that the global variables of two programs are never twins. Their offsets differ, even if their names
+// differ only in the IP version.
 func TestTwinOfGlobals(t *testing.T) {
 	shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}
 	four, six := sampledMap("nat4.bss", shape, nil), sampledMap("nat6.bss", shape, nil)
@@ -52,8 +52,8 @@ func TestTwinOfGlobals(t *testing.T) {
 	}
 }
 
-// TestTwinByStruct: an empty map with values of the same struct gets the fields of the busy one. It does not get keeps, which
-// would lead into the wrong table. A map for sockets, or one that could not be read, is no twin.
+// TestTwinByStruct checks that an empty map gets the fields of a busy map with the same value struct. It does not get keeps,
+// which would lead into the wrong table. A map keyed by sockets, or an unreadable map, is not a twin.
 func TestTwinByStruct(t *testing.T) {
 	member := func(name string) layout.Layout {
 		return layout.Layout{Kind: layout.Struct, Type: "struct " + name, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}}}
@@ -86,7 +86,8 @@ func TestTwinByStruct(t *testing.T) {
 	}
 }
 
-// TestProposeTypes: the agent refuses the option types for a map that names no member.
+// TestProposeTypes checks that the option types is left out if no option names a struct member, because the agent would refuse
+// it.
 func TestProposeTypes(t *testing.T) {
 	m := sampledMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
 	m.typesFile, m.samples.Uses = "nat.o", []code.Use{inserts}
@@ -95,7 +96,8 @@ func TestProposeTypes(t *testing.T) {
 	}
 }
 
-// counting returns a map in whose 10 elements value has been read 20 times.
+// counting returns the observation of a map with 10 elements that was read 20 times. value returns an element's value at a
+// given time.
 func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) observation {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
 	m.samples.Uses = uses
@@ -111,8 +113,8 @@ func counting(name string, value func(now time.Duration) []byte, uses ...code.Us
 	return m.observation
 }
 
-// TestProposeBans: a daemon bans clients for a while, and programs count their packets. With refresh, a host that still gets
-// such packets would undo the end of the ban.
+// TestProposeBans checks that a daemon's bans get no refresh, although programs count their packets. With refresh, a host that
+// still gets such packets would undo the end of a ban.
 func TestProposeBans(t *testing.T) {
 	counter := code.Member{Bytes: 8}
 	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
@@ -134,7 +136,8 @@ func TestProposeBans(t *testing.T) {
 	}
 }
 
-// TestTwinOfLimits: the code shows a time in the empty map for IPv6, and the traffic shows that it is the start of a window.
+// TestTwinOfLimits checks that an empty IPv6 map gets the rate-limit window that the IPv4 traffic shows, although the code
+// shows only a timestamp.
 func TestTwinOfLimits(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}}
 	six := sampledMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
@@ -150,7 +153,8 @@ func TestTwinOfLimits(t *testing.T) {
 	}
 }
 
-// TestTwinWithoutFields: programs add elements to the empty map for IPv6, and only the traffic of IPv4 shows that they have a time.
+// TestTwinWithoutFields checks that an empty IPv6 map that programs insert into gets a time field that only the IPv4 traffic
+// shows.
 func TestTwinWithoutFields(t *testing.T) {
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
 	six.samples.Uses = []code.Use{inserts}
@@ -163,7 +167,8 @@ func TestTwinWithoutFields(t *testing.T) {
 	}
 }
 
-// TestTwinGetsAllFields: the code gives the empty map a counter and a false interface. Its sibling's values correct both.
+// TestTwinGetsAllFields checks that a busy twin's values correct the fields that the code suggests for an empty map, here a
+// counter and a false interface.
 func TestTwinGetsAllFields(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.IsInterface}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
@@ -178,7 +183,8 @@ func TestTwinGetsAllFields(t *testing.T) {
 	}
 }
 
-// TestTwinWithAnotherKeyOrder: a link lists the parts of a key in order, so it is wrong for a twin whose key has another order.
+// TestTwinWithAnotherKeyOrder checks that keeps is not copied to a twin whose key has another order, because a link lists the
+// parts of a key in order.
 func TestTwinWithAnotherKeyOrder(t *testing.T) {
 	table := func(name, first, second string) *candidate {
 		number := layout.Layout{Kind: layout.Int, Bytes: 4}

@@ -19,35 +19,35 @@ import (
 )
 
 const (
-	// readInterval is the time between two reads of a map. Limits have windows of a second and more, and
-	// two reads in one window show that a counter grows in it.
+	// readInterval is the time between two reads of a map. Rate limits have windows of a second or more, and it takes two reads
+	// within one window to see a counter grow.
 	readInterval = 700 * time.Millisecond
-	// Above readBudget of CPU time in each interval, the maps that take longest are read less often.
+	// readBudget is the CPU time for all reads of one interval. Beyond it, the most expensive maps are read less often.
 	readBudget = readInterval / 50
-	// Of an array with more than longArray elements, only the first ones are read: a scan also reads all that are 0.
+	// longArray is the length above which only the first elements of an array are read, because a scan would also read every
+	// unused element.
 	longArray = 1 << 18
 )
 
-// watcher reads maps again and again, one after the other. So it is known what was read before what, also if the
-// process stalls.
+// watcher reads maps repeatedly. It reads them in sequence, so the order of the reads is known even if the process stalls.
 type watcher struct {
 	view      *host.View
 	queues    []queue
 	maps      []*watchedMap
-	intervals int // that have begun
+	intervals int // intervals counts the read intervals that have begun.
 }
 
-// watchedMap is a map, or all inner maps of one.
+// watchedMap is a map that the watcher reads, or all inner maps of a map of maps.
 type watchedMap struct {
 	samples      *sample.Watched
 	kernel       []mapwatch.Map
-	cost, credit time.Duration // CPU time: of a read, and the share of the budget that is not spent yet
-	last         time.Duration // CPU time of the last read
+	cost, credit time.Duration // cost is the CPU time of a read, and credit is the map's unspent share of readBudget.
+	last         time.Duration // last is the CPU time of the last read.
 	reads        int
-	err          error // why it is no longer read
+	err          error // err is the error that has stopped the reads.
 }
 
-// Below fewReads, times and counters can look like any other number.
+// fewReads is the number of reads below which timestamps and counters can look like any other number.
 const fewReads = 8
 
 // isSlow reports whether a map was read too seldom, because a read takes long.
@@ -56,20 +56,20 @@ func (w *watcher) isSlow(m *watchedMap) bool {
 	return elements > 0 && m.reads < min(fewReads, w.intervals)
 }
 
-// newWatcher returns a watcher on the host that view shows.
+// newWatcher returns a watcher that gets the host's clock and interfaces from view.
 func newWatcher(view *host.View) *watcher {
 	w := &watcher{view: view}
-	_ = w.view.Begin(true) // jiffies take a privilege: without it, run reads the other facts
+	_ = w.view.Begin(true) // Reading jiffies needs a privilege. If that fails, run starts the view without jiffies.
 	return w
 }
 
-// queue is a queue or stack beside the maps. Its front can be read without taking it out.
+// queue is a BPF queue or stack that is sampled along with the maps, by peeking at its next item.
 type queue struct {
 	list mapwatch.FreeList
 	*sample.Pool
 }
 
-// addQueue returns the samples of a queue, or nil if the target is none.
+// addQueue starts sampling a queue, and returns its samples. It returns nil if the target is not a queue or stack.
 func (w *watcher) addQueue(kernel mapwatch.Kernel, target string) *sample.Pool {
 	list, err := kernel.FreeList(target)
 	if err != nil {
@@ -80,7 +80,7 @@ func (w *watcher) addQueue(kernel mapwatch.Kernel, target string) *sample.Pool {
 	return q.Pool
 }
 
-// pollQueues samples the front of each queue. It runs before each read of a map, so it is known what was free then.
+// pollQueues samples the front of each queue. It runs before each read of a map, to show which ports were free at that time.
 func (w *watcher) pollQueues() {
 	for _, q := range w.queues {
 		next, err := q.list.Next()
@@ -112,7 +112,7 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	if err := w.view.Begin(false); err != nil {
 		return err
 	}
-	runtime.LockOSThread() // for its CPU time
+	runtime.LockOSThread() // The cost of a read is measured as the CPU time of this thread.
 	defer runtime.UnlockOSThread()
 	for end := time.Now().Add(duration); ; {
 		w.intervals++
@@ -131,8 +131,8 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	}
 }
 
-// took notes the CPU time of a read. The shorter of the last two counts: the first read also allocates memory, and any read can be disturbed.
-// Only a first read that takes more than the whole budget counts at once.
+// took records the CPU time of a read. The cost is the shorter of the last two times, because the first read also allocates
+// memory and any read can be disturbed. A first read counts at once only if it exceeds the whole budget.
 func (m *watchedMap) took(d time.Duration) {
 	if m.reads == 0 && d > readBudget {
 		m.last = d
@@ -141,7 +141,7 @@ func (m *watchedMap) took(d time.Duration) {
 	m.reads++
 }
 
-// needs returns how much the map should get in each interval. A large map that has always been empty can wait.
+// needs returns the CPU time that the map should get in each interval. A large map that has always been empty gets little.
 func (m *watchedMap) needs() time.Duration {
 	if elements, _ := m.samples.Len(); elements == 0 {
 		return min(m.cost, readBudget/20)
@@ -149,8 +149,8 @@ func (m *watchedMap) needs() time.Duration {
 	return m.cost
 }
 
-// due shares out the budget of one interval, and returns the maps that have enough for a read. The shares are
-// max-min fair: equal, but no more than a map needs.
+// due divides the CPU budget of one interval among the maps, and returns the maps that have enough credit for a read. The
+// shares are max-min fair: equal, but no more than a map needs.
 func due(all []*watchedMap) (now []*watchedMap) {
 	all = slices.DeleteFunc(slices.Clone(all), func(m *watchedMap) bool { return m.err != nil })
 	left := readBudget
@@ -176,7 +176,7 @@ func threadTime() time.Duration {
 
 var errEnough = errors.New("these elements are enough")
 
-// read reads the first elements once. Of a key that several inner maps have, the first one counts.
+// read samples the first elements of the map once. If several inner maps have the same key, the first inner map counts.
 func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 	facts := view.Host()
 	began, err := view.Monotonic()
@@ -207,13 +207,13 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 			break
 		}
 	}
-	if ctx.Err() == nil { // else this read is not over
+	if ctx.Err() == nil { // A canceled read is incomplete.
 		m.samples.EndRead(err == nil)
 	}
 	return nil
 }
 
-// scanFirst is Map.Scan, but takes the first elements of a long array for all of them.
+// scanFirst is like Map.Scan, but reads only the first elements of a long array.
 func scanFirst(ctx context.Context, m mapwatch.Map, fn func(keys, values []byte, n int) error) error {
 	if shape := m.Shape(); !shape.IsArray() || shape.MaxEntries <= longArray {
 		return m.Scan(ctx, fn)
