@@ -15,10 +15,10 @@ const maxFutures = 16
 // ahead. The zero value has none.
 type Futures map[string]future
 
-// future is what was refused of one member.
+// future records the latest refusal of one member's entries.
 type future struct {
-	refused int64 // boot: when an entry was last refused
-	wall    int64 // the latest time of a refused entry
+	refused int64 // refused is when an entry was last refused, on the boot clock.
+	wall    int64 // wall is the latest timestamp of a refused entry.
 }
 
 // Add notes a refusal. It ignores a new member if there are maxFutures already.
@@ -31,9 +31,8 @@ func (f *Futures) Add(member string, refused, wall int64) {
 	}
 }
 
-// Forget drops members of which no entry was refused after since (boot), or whose entries
-// are not later than latest (wall). Anti-entropy offers such entries again, and then they
-// are taken.
+// Forget drops each member that has had no entry refused after since (boot clock), or whose timestamps do not exceed latest
+// (wall time). Anti-entropy offers those entries again, and the map then accepts them.
 func (f Futures) Forget(since, latest int64) {
 	for member, last := range f {
 		if last.refused < since || last.wall <= latest {
@@ -42,7 +41,8 @@ func (f Futures) Forget(since, latest int64) {
 	}
 }
 
-// Describe says whose entries wait. It is empty if there are none. wall is the present.
+// Describe returns a message that names the members whose entries are refused, or "" if there are none. wall is the current
+// time.
 func (f Futures) Describe(wall int64, skew time.Duration) string {
 	if len(f) == 0 {
 		return ""

@@ -4,11 +4,12 @@ import "time"
 
 // Members has an upper bound of each member's wall clock, minus this host's boot clock. The zero value knows no clock.
 type Members struct {
-	other    int64            // of a member that has not answered yet; 0: not known
-	measured map[string]int64 // by member
+	other    int64            // other is the bound for a member that has not answered yet, or 0 if unknown.
+	measured map[string]int64 // measured has the bounds by member ID.
 }
 
-// NewMembers keeps the measured bounds, and assumes maxSkew for all other members. boot and wall are the present on this host.
+// NewMembers keeps the measured bounds, and assumes that all other members are ahead by maxSkew. boot and wall are the current
+// time on this host.
 func NewMembers(measured map[string]int64, boot int64, wall time.Time, maxSkew time.Duration) Members {
 	return Members{other: wall.UnixNano() - boot + int64(maxSkew), measured: measured}
 }

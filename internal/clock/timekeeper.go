@@ -8,68 +8,63 @@ import (
 	"time"
 )
 
-// Timekeeper gives the time for the timestamps of local changes, and for deciding whether
-// another member's timestamp lies in the future. This is the host's wall clock. But if that is
-// ahead of more than half of the other members' clocks by more than the allowed skew, it is
-// the median of those, so that no stamp lies in the others' future. A clock that is behind
-// is not corrected: its stamps harm no other member.
+// Timekeeper gives the time for the timestamps of local changes, and for deciding whether another member's timestamp lies in
+// the future. That time is normally the host's wall clock. If the host is ahead of more than half of the other members by more
+// than the allowed skew, it is the median of their clocks, so that no timestamp lies in their future. A clock that is behind is
+// not corrected, because its timestamps harm no other member.
 //
 // A Timekeeper stores each clock as its difference to this host's boot clock, which runs while
 // the host sleeps and which no program sets. So it does not matter when a clock was measured.
 // If this host's wall clock is set, the next Read takes that into account.
 //
-// Wall uses the latest known offset, also for a moment before the clock was set. Setting a
-// clock usually corrects it, and if not, the other clocks show that. So no stamp lies in
-// the future, unless the key's previous entry does. With the offset of that moment, stamps
-// would lie in the future whenever the clock was set back.
+// Wall uses the latest known offset, even for a moment before the wall clock was set. Setting a clock usually corrects it, and
+// otherwise the other clocks reveal the error. So no timestamp lies in the future, unless the key's previous entry does. If
+// Wall used the offset of that earlier moment, timestamps would lie in the future whenever the clock was set back.
 type Timekeeper struct {
-	skew   int64      // nanoseconds by which clocks may differ
-	own    int64      // this host's wall clock minus its boot clock
-	others []int64    // the other members' wall clocks minus this host's boot clock, ascending
-	state  comparison // of own and others
-	waited int        // calls of SetOthers that were ignored because too few clocks were known
-	logged relation   // the latest one in the log
+	skew   int64      // skew is the allowed difference between clocks, in nanoseconds.
+	own    int64      // own is this host's wall clock minus its boot clock.
+	others []int64    // others are the other members' wall clocks minus this host's boot clock, ascending.
+	state  comparison // state compares own with others.
+	waited int        // waited counts the calls of SetOthers that were ignored because too few clocks were known.
+	logged relation   // logged is the relation that was last logged.
 }
 
-// comparison compares this host's clock with those of the other members. To end a
-// disagreement, the clocks must be nearer by steadyShare than to begin it, so that a clock
-// at the limit does not switch back and forth.
+// comparison is the result of comparing this host's clock with those of the other members. A disagreement ends only at a
+// smaller difference than it begins (see steadyShare), so that a clock at the limit does not flap.
 type comparison struct {
 	relation relation
-	ahead    int // others that own is ahead of by more than the skew
-	behind   int // others that own is behind by more than the skew
+	ahead    int // ahead counts the clocks that this host leads by more than the skew.
+	behind   int // behind counts the clocks that this host trails by more than the skew.
 }
 
 type relation uint8
 
 const (
-	clockAgrees relation = iota // with at least half of the others, or there are none
-	clockAhead                  // of more than half of the others
-	clockBehind                 // more than half of the others
-	clockApart                  // from more than half of the others, in both directions
+	clockAgrees relation = iota // This host agrees with at least half of the others, or there are none.
+	clockAhead                  // This host is ahead of more than half of the others.
+	clockBehind                 // This host is behind more than half of the others.
+	clockApart                  // This host differs from more than half of the others, in both directions.
 )
 
 const (
-	steadyShare = 10 // 1/10 of the skew
-	fewClocks   = 3  // wait for this many clocks if there are more members
-	fewPatience = 10 // but for this many ticks only, because some clocks may never be known
+	steadyShare = 10 // The hysteresis is the skew divided by steadyShare.
+	fewClocks   = 3  // SetOthers waits for this many clocks, if there are that many other members.
+	fewPatience = 10 // SetOthers waits at most this many ticks, because some clocks may never be known.
 )
 
 // NewTimekeeper returns a Timekeeper that allows clocks to differ by skew.
 func NewTimekeeper(skew time.Duration) *Timekeeper { return &Timekeeper{skew: int64(skew)} }
 
-// Read takes one reading of this host's wall clock, made between two readings of its boot
-// clock, all in nanoseconds. If the process stalled in between, these prove little, and
-// own changes no more than they prove.
+// Read records one reading of this host's wall clock, made between two readings of its boot clock, all in nanoseconds. The
+// offset between the two clocks is adjusted only as far as these readings prove, so a stall between them does no harm.
 func (k *Timekeeper) Read(wall, before, after int64) {
 	k.own = min(max(k.own, wall-after), wall-before)
 	k.compare()
 }
 
-// SetOthers takes, once a tick, the wall clocks of the other living members, each minus this
-// host's boot clock. unknown is how many living members have an unknown clock. If very few
-// are known, SetOthers keeps the earlier ones for some ticks, because these few may be the wrong
-// ones. The Timekeeper owns the slice.
+// SetOthers records the wall clocks of the other live members, each minus this host's boot clock. Call it once a tick. unknown
+// is how many live members have an unknown clock. If very few clocks are known, SetOthers keeps the previous set for some
+// ticks, because those few may be wrong. The Timekeeper takes ownership of the slice.
 func (k *Timekeeper) SetOthers(others []int64, unknown int) {
 	if len(others) < min(fewClocks, len(others)+unknown) && k.waited < fewPatience {
 		k.waited++
@@ -89,8 +84,7 @@ func (k *Timekeeper) compare() {
 	k.state = s
 }
 
-// compareBy compares the clocks for a given skew. It subtracts clocks and adds nothing, so
-// no skew can overflow.
+// compareBy compares the clocks for a given skew. It never adds the skew to a clock, so a huge skew cannot overflow.
 func (k *Timekeeper) compareBy(skew int64) (s comparison) {
 	n := len(k.others)
 	s.ahead = sort.Search(n, func(i int) bool { return k.own-k.others[i] <= skew })
@@ -106,12 +100,11 @@ func (k *Timekeeper) compareBy(skew int64) (s comparison) {
 	return s
 }
 
-// median returns the median of the other clocks, and of two the one that is behind. There
-// must be one.
+// median returns the lower median of the other clocks. At least one clock must be known.
 func (k *Timekeeper) median() int64 { return k.others[(len(k.others)-1)/2] }
 
-// Wall converts a time of the boot clock to the time for stamps, in nanoseconds since 1970.
-// It keeps the order of times until the next Read or SetOthers.
+// Wall converts a time of the boot clock to the wall time for timestamps, in nanoseconds since 1970. It preserves the order of
+// times until the next Read or SetOthers.
 func (k *Timekeeper) Wall(boot int64) int64 {
 	if k.state.relation == clockAhead {
 		return boot + k.median()
@@ -133,8 +126,8 @@ func (k *Timekeeper) Offset() time.Duration {
 	return time.Duration(k.own - k.median())
 }
 
-// Describe says how this host's clock disagrees with most others, what follows and what to
-// do. It is empty if the clock agrees.
+// Describe returns a message that says how this host's clock disagrees with most others, with the consequence and the remedy.
+// It returns "" if the clock agrees.
 func (k *Timekeeper) Describe() string {
 	those, fix := fmt.Sprintf("those of %d of %d other members", max(k.state.ahead, k.state.behind), len(k.others)), "fix this host's clock (NTP)"
 	if len(k.others) == 1 {

@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keeper is a Timekeeper that allows 5 s, whose own clock is ahead of the true
-// time by own, and which heard clocks that are ahead by others; boot is 1000 s.
+// keeper returns a Timekeeper that allows a skew of 5 s, at a boot time of 1000 s. own and others say how far this host's clock
+// and the other members' clocks are ahead of the true time.
 func keeper(own time.Duration, others ...time.Duration) *Timekeeper {
 	k := NewTimekeeper(5 * time.Second)
 	var clocks []int64
@@ -31,9 +31,9 @@ func TestTimekeeper(t *testing.T) {
 		what   string
 		own    time.Duration
 		others []time.Duration
-		want   time.Duration // that wall is ahead of the true time by
+		want   time.Duration // want is how far Wall is ahead of the true time.
 		offset time.Duration
-		says   string // in the sentence; empty: there is none
+		says   string // says is part of the description, or empty if there is none.
 	}{
 		{"alone", h, nil, h, 0, ""},
 		{"all right", 0, []time.Duration{s, -s, 0}, 0, 0, ""},
@@ -74,9 +74,8 @@ func TestTimekeeper(t *testing.T) {
 	}
 }
 
-// TestTimekeeperStep: a step of the own clock counts with the next reading,
-// though the others' clocks were measured before it; a sleep, in which both clocks
-// go on, is none.
+// TestTimekeeperStep checks that a step of this host's wall clock is detected at the next reading, although the other clocks
+// were measured earlier. A suspend, during which both clocks advance, is not a step.
 func TestTimekeeperStep(t *testing.T) {
 	k := keeper(0, 0, 0, 0)
 	k.Read(trueTime+3600e9+1e9, 1001e9, 1001e9)
@@ -96,7 +95,7 @@ func TestTimekeeperStep(t *testing.T) {
 	}
 }
 
-// TestTimekeeperAtTheBound: a clock at the bound is told of once.
+// TestTimekeeperAtTheBound checks that a clock that jitters around the allowed skew changes the state only once.
 func TestTimekeeperAtTheBound(t *testing.T) {
 	k := keeper(0, 0, 0)
 	changes := 0
@@ -115,8 +114,8 @@ func TestTimekeeperAtTheBound(t *testing.T) {
 	}
 }
 
-// TestTimekeeperHearsFew: where one clock is known out of three, it may be the bad
-// one. It counts when the others remain unknown.
+// TestTimekeeperHearsFew checks that one known clock out of three is not trusted at first, because it may be wrong. It counts
+// once the others have stayed unknown for a while.
 func TestTimekeeperHearsFew(t *testing.T) {
 	k := keeper(0)
 	behind := func() []int64 { return []int64{trueTime - 3600e9 - 1000e9} }
@@ -137,7 +136,7 @@ func TestTimekeeperHearsFew(t *testing.T) {
 	}
 }
 
-// TestTimekeeperLaws compares with the plain meaning of the words.
+// TestTimekeeperLaws compares a Timekeeper with a naive implementation of its documented rules.
 func TestTimekeeperLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := rapid.OneOf(rapid.Int64Range(0, 30), rapid.SampledFrom([]int64{math.MaxInt64, trueTime}))
@@ -146,9 +145,9 @@ func TestTimekeeperLaws(t *testing.T) {
 		others := rapid.SliceOfN(clock, 0, 7).Draw(t, "others")
 		own, boot := clock.Draw(t, "own"), rapid.Int64Range(0, 20).Draw(t, "boot")
 		k.Read(own, 0, 0)
-		k.SetOthers(slices.Clone(others), 0) // measured when the boot clock was 0
+		k.SetOthers(slices.Clone(others), 0) // These clocks were measured when the boot clock was 0.
 		if own < math.MaxInt64 {
-			k.Read(own+boot, boot, boot) // both clocks went on
+			k.Read(own+boot, boot, boot) // Both clocks have advanced.
 		}
 		off := func(clock int64) (ahead, behind int) {
 			for _, o := range others {
@@ -197,17 +196,17 @@ func TestTimekeeperLaws(t *testing.T) {
 	})
 }
 
-// TestTimekeeperHeldUp: a reader that stands still between its two clocks does
-// not take that time for a difference of theirs.
+// TestTimekeeperHeldUp checks that a stall between reading the wall clock and the boot clock is not taken for a step of the
+// wall clock.
 func TestTimekeeperHeldUp(t *testing.T) {
 	k := keeper(0, 0, 0)
 	want := k.Wall(2000e9)
-	k.Read(trueTime+1000e9, 2000e9, 2060e9) // the wall clock was read first, or last, or in between
+	k.Read(trueTime+1000e9, 2000e9, 2060e9) // The wall clock may be read at any point of the stall.
 	k.Read(trueTime+1060e9, 2000e9, 2060e9)
 	if got := k.Wall(2000e9); got != want {
 		t.Errorf("the clock moved by %v", time.Duration(got-want))
 	}
-	k.Read(trueTime+1063e9, 2000e9, 2060e9) // it was set ahead, by 3 s at least
+	k.Read(trueTime+1063e9, 2000e9, 2060e9) // The wall clock was set ahead by at least 3 s.
 	if got := time.Duration(k.Wall(2000e9) - want); got != 3*time.Second {
 		t.Errorf("the clock moved by %v, want 3s", got)
 	}
