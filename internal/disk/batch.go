@@ -24,7 +24,7 @@ type record struct {
 	kind     recordKind
 }
 
-// Batch holds copies of records, so that the store can change while the disk writes them.
+// Batch holds copies of records, so that the store can change while the records are being written.
 type Batch struct {
 	records []record
 	data    []byte // data backs the keys and values of records.
@@ -59,7 +59,7 @@ func (b *Batch) memoryBytes() int {
 	return fixedBytes + cap(b.records)*int(unsafe.Sizeof(record{})) + 2*cap(b.data)
 }
 
-// writeTo appends the records to the journal, and returns why dir keeps no state, or nil.
+// writeTo appends the records to the journal. It returns an error if the write fails or dir is broken.
 func (b *Batch) writeTo(dir *state.Dir) error {
 	for i := range b.records {
 		switch r := &b.records[i]; r.kind {

@@ -22,16 +22,16 @@ type Config struct {
 	Path     string // Path is the directory of FS on this host.
 	Identity state.Identity
 	Log      *slog.Logger
-	Check    func(meta []byte) error // Check is as for state.OpenChecked.
+	Check    func(meta []byte) error // Check is passed to state.OpenChecked.
 	Mark     Mark
-	Note     func() string // Note returns the text for the Mark, which is not empty. Flush calls it.
+	Note     func() string // Note returns the text for the Mark, and must not return "". Flush calls it.
 }
 
 // Open opens the state directory. If the directory has become unusable, Open returns what it can
 // read, and a Writer that reports the fault until a snapshot succeeds.
 //
-// Open fails if the directory is locked, has a later version, or is a wrong path: unwritable and
-// without this member's state.
+// Open fails if the directory is locked or was written by a later version. It also fails if the path seems wrong, which means
+// that the directory is unwritable and has no state of this member.
 func Open(c Config) (*Writer, *state.Saved, error) {
 	w := &Writer{config: c, opened: make(chan struct{}), next: new(Batch), timer: time.NewTimer(0), note: c.Mark.ReadMark(), due: true}
 	var calls sync.WaitGroup
@@ -71,11 +71,11 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 	return w, r.saved, nil
 }
 
-// Opened is closed once every call that Open made to the disk has returned.
+// Opened returns a channel that is closed once every call that Open made to the disk has returned.
 func (w *Writer) Opened() <-chan struct{} { return w.opened }
 
-// OpenedBehind reports whether the state that Open returned may be behind: the Mark was set, or the
-// directory was unwritable. The earlier run may have been unable to write either.
+// OpenedBehind reports whether the state that Open returned may be out of date, because the Mark was set or the directory was
+// unwritable. In the second case, the previous process may have failed to write both the state and the Mark.
 func (w *Writer) OpenedBehind() bool { return w.behind }
 
 // Behind returns the text of the Mark, or "" if the Mark is not set.
@@ -87,7 +87,7 @@ func (c Config) read(files state.FS) (r result) {
 	case r.err == nil:
 		r.saved, r.err = state.Read(files, c.Identity, c.Log, c.Check)
 		r.foreign = r.err == nil && r.saved.Meta == nil
-	case errors.Is(r.err, fs.ErrPermission): // Only the directory's owner can tell whose state it hides.
+	case errors.Is(r.err, fs.ErrPermission): // Only the directory's owner suggests whether the unreadable state is this agent's.
 		var stat syscall.Stat_t
 		r.foreign = syscall.Stat(c.Path, &stat) != nil || int(stat.Uid) != os.Geteuid()
 	default:
@@ -111,7 +111,7 @@ func Check(path string) error {
 	}).err
 }
 
-// Tolerates reports whether a member starts although Check has returned fault for its directory.
+// Tolerates reports whether a member can start even though Check has returned the given error for its directory.
 func Tolerates(fault error, path, cluster, member string) bool {
 	if errors.Is(fault, state.ErrLocked) {
 		return false
@@ -129,8 +129,8 @@ type result struct {
 	err     error
 }
 
-// attempt runs f on a goroutine of calls, and gives up when the disk makes no progress for openWait.
-// It counts polls instead of reading the clock, because a process that was stopped has not waited.
+// attempt runs f on a goroutine of the given WaitGroup, and gives up when the disk makes no progress for openWait. It counts
+// polls instead of reading the clock, so that time in which the process was stopped does not count as a stall.
 func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) result {
 	const polls = 10
 	watched := &watchedFS{FS: files}

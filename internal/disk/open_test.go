@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// slowFS is a directory and its only file.
+// slowFS is a state.FS with a single file whose reads are slow.
 type slowFS struct {
 	state.FS
 	state.Reader

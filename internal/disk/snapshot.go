@@ -6,14 +6,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// Source supplies a snapshot. It flushes or posts the latest Meta, and adds all entries to b. After
-// each part it calls write, which blocks and empties b. It returns false if the agent stops.
+// Source supplies a snapshot. It flushes or posts the latest Meta, and adds all entries to b. After each chunk it calls write,
+// which blocks and empties b. It returns false if the agent is stopping.
 type Source func(b *Batch, write func()) (complete bool)
 
 // Due reports whether it is time for a snapshot, which also repairs an incomplete state.
 func (w *Writer) Due() bool {
 	if errors.Is(w.Err(), errStalled) && w.isComplete() {
-		return false // An overflow of the queue would void the snapshot.
+		return false // An overflow of the queue would invalidate the snapshot.
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -74,7 +74,7 @@ func (w *Writer) current() *state.Dir {
 	return w.dir
 }
 
-// reopen locks the directory anew, because the path may lead to another one by now.
+// reopen locks the directory again, because the path may lead to another directory by now.
 func (w *Writer) reopen() error {
 	<-w.opened
 	_ = w.release() // The snapshot replaces what a failed Close loses.

@@ -16,7 +16,7 @@ const (
 	writeStall = time.Second            // Err reports a write that takes this long.
 	syncStall  = 10 * time.Second       // Err reports an fsync that takes this long.
 
-	batchBytes = 256 << 10 // Append flushes at this size of keys and values.
+	batchBytes = 256 << 10 // Append flushes once the keys and values reach this size.
 	queueBytes = 32 << 20  // The queue is discarded above this size.
 )
 
@@ -25,30 +25,30 @@ var (
 	errBehind  = errors.New("the saved state is behind the maps")
 )
 
-// unusable adds the remedy to the cause for which no state is kept.
+// unusable wraps the reason why the state cannot be saved, and adds the remedy.
 func unusable(cause error) error {
 	return fmt.Errorf("keep state: %w; repair the disk or the directory, and the state catches up", cause)
 }
 
-// Writer writes to a state directory, and waits only briefly for it. Err and Opened are safe for
-// concurrent use. Only the event loop calls the other methods.
+// Writer writes to a state directory, and never waits long for the disk. Err and Opened are safe for concurrent use. Only the
+// event loop calls the other methods.
 type Writer struct {
 	config Config
 	opened chan struct{}
 	work   sync.WaitGroup // work counts the goroutines that call the disk.
-	unread bool           // unread means that this run could not read the state. After Open, only reopen uses it.
+	unread bool           // unread means that Open could not read the state. After Open, only reopen uses it.
 	behind bool           // behind is the result of OpenedBehind.
 
 	next     *Batch
 	timer    *time.Timer
 	note     string // note is the text of the Mark, or "" while the state is not behind.
-	reported bool   // reported means that the log has the present fault.
+	reported bool   // reported means that the current fault has been logged.
 
 	mu          sync.Mutex
 	dir         *state.Dir // dir is nil while records are discarded.
-	retired     *state.Dir // retired has missed records. It only holds the lock, until reopen.
-	broken      error      // broken says why only a snapshot can complete the state.
-	unmarked    error      // unmarked says why the Mark of a state that is behind is not set.
+	retired     *state.Dir // retired is a Dir that has missed records. It only holds the lock until reopen.
+	broken      error      // broken says why the saved state is incomplete. Only a snapshot repairs it.
+	unmarked    error      // unmarked says why the Mark could not be set although the state is behind.
 	due         bool       // due is dir.Due after the last write.
 	queue       []*Batch   // The first Batch is being written.
 	queuedBytes int
@@ -56,7 +56,7 @@ type Writer struct {
 	snapshots   bool      // snapshots means that a snapshot is in progress.
 }
 
-// Append is state.Dir.Append.
+// Append queues a call of state.Dir.Append.
 func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	if len(w.next.data) >= batchBytes {
 		w.Flush()
@@ -64,16 +64,16 @@ func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	w.next.Add(mapName, e, standing)
 }
 
-// AllApplied is state.Dir.AllApplied.
+// AllApplied queues a call of state.Dir.AllApplied.
 func (w *Writer) AllApplied() { w.next.records = append(w.next.records, record{kind: kindAllApplied}) }
 
-// Meta is state.Dir.Meta.
+// Meta queues a call of state.Dir.Meta.
 func (w *Writer) Meta(text []byte) {
 	w.next.records = append(w.next.records, record{kind: kindMeta, entry: crdt.Entry{Value: w.next.clone(text)}})
 }
 
-// Flush returns when the journal has all records, or else when the Mark is set. A stall delays
-// all calls together by writeWait.
+// Flush returns when the journal has all records, or else when the Mark is set. During a stall, all calls together wait at most
+// writeWait.
 func (w *Writer) Flush() {
 	b := w.next
 	if oldest := w.enqueue(b); w.await(b.done, writeWait-b.queued.Sub(oldest)) {
@@ -88,7 +88,7 @@ func (w *Writer) Flush() {
 	w.setMark(w.config.Note())
 }
 
-// Post is Flush for records that the next run can do without. It neither waits nor sets the Mark.
+// Post is like Flush for records that a restart can do without. It neither waits nor sets the Mark.
 func (w *Writer) Post() {
 	w.enqueue(w.next)
 	w.next = new(Batch)
@@ -109,7 +109,7 @@ func (w *Writer) await(done <-chan struct{}, limit time.Duration) bool {
 	}
 }
 
-// enqueue adds a Batch to the queue, and returns since when the oldest one waits.
+// enqueue adds a Batch to the queue, and returns the time at which the oldest waiting Batch was queued.
 func (w *Writer) enqueue(b *Batch) (oldest time.Time) {
 	b.queued, b.done = time.Now(), make(chan struct{})
 	w.mu.Lock()
@@ -155,7 +155,7 @@ func (w *Writer) drain() {
 	<-b.done
 }
 
-// retireLocked ends the writing to the journal, which must have no gap.
+// retireLocked stops all writes to the journal, because a journal must not continue after a gap.
 func (w *Writer) retireLocked(cause error) {
 	if w.dir != nil {
 		w.dir, w.retired, w.broken = nil, w.dir, unusable(cause)
@@ -188,7 +188,7 @@ func (w *Writer) setMark(note string) {
 	w.unmarked = unmarked
 }
 
-// Err returns why the state is not kept at present, or nil.
+// Err returns why the state is not being saved at present, or nil.
 func (w *Writer) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -219,7 +219,7 @@ func (w *Writer) Maintain() {
 	w.reported = err != nil
 }
 
-// Sync begins to make the records survive a power cut, and to check that the directory is still there.
+// Sync starts a background fsync of the records, and a check that the directory still exists.
 func (w *Writer) Sync() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

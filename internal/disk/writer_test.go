@@ -36,7 +36,7 @@ type rig struct {
 	keys int
 }
 
-// withRig runs a story on a Writer that has saved one entry.
+// withRig runs a test function on a Writer that has saved one entry.
 func withRig(t *testing.T, story func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{t: t, disk: fakefs.New()}
@@ -72,7 +72,7 @@ func (r *rig) takeSnapshot(complete bool) {
 	})
 }
 
-// want checks the number of saved entries, and that Err and the Mark say whether these are all.
+// want checks the number of saved entries. Err and the Mark must report a fault exactly if some entries are unsaved.
 func (r *rig) want(entries int) {
 	r.t.Helper()
 	time.Sleep(writeStall)
