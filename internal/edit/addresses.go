@@ -56,7 +56,7 @@ func (set prefixSet) overlap(p netip.Prefix) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// cut yields the fewest prefixes that cover p without the set.
+// cut yields the fewest prefixes that cover exactly the addresses of p that are not in the set.
 func (set prefixSet) cut(p netip.Prefix) iter.Seq[netip.Prefix] {
 	var walk func(p netip.Prefix, yield func(netip.Prefix) bool) bool
 	walk = func(p netip.Prefix, yield func(netip.Prefix) bool) bool {
@@ -130,7 +130,8 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 	return l.addCut(masked, value, line)
 }
 
-// addCut adds the parts of a prefix that --except does not cover. Inside addPrefix, its loop would allocate for every line.
+// addCut adds the parts of a prefix that --except does not cover. It is separate from addPrefix, where its range-over-func loop
+// would allocate for every line.
 func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	l.excepted++
 	for part := range l.except.cut(p) {
@@ -141,7 +142,7 @@ func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	return nil
 }
 
-// addPart adds one key for a prefix, or outside an LPM trie one for each of its addresses.
+// addPart adds the key of a prefix. If the map is not an LPM trie, it adds one key for each address in the prefix.
 func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 	f := l.format
 	if _, covers := l.members.overlap(p); covers && value != nil {

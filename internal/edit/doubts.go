@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// For compatibility, ambiguous input is accepted with a warning. Package keytext has the doubts about single keys.
+// These are the warnings about ambiguous input, which is accepted for compatibility. Package keytext has the warnings about
+// single keys.
 const (
 	doubtHostBits keytext.Doubt = "the prefix has host bits, which are cleared: check its length, and whether the file is cut off"
 	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: use 'load --except members'"
@@ -17,7 +18,7 @@ const (
 	doubtReplace  keytext.Doubt = "check whether the file is complete"
 )
 
-// doubts collects doubtful input, and keeps the first case of each kind.
+// doubts collects warnings about ambiguous input. It keeps the first case of each kind, and counts the rest.
 type doubts []doubtCase
 
 type doubtCase struct {
@@ -27,7 +28,7 @@ type doubtCase struct {
 	more    int
 }
 
-// add notes a doubt, unless it is empty. subject is called only for the first case.
+// add records a warning, unless d is empty. subject is called only for the first case of a kind.
 func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
 	if d == "" {
 		return
@@ -47,7 +48,7 @@ func (c doubtCase) err() error {
 	return atLine(c.line, fmt.Errorf("%s%s: %s", c.subject, more, c.doubt))
 }
 
-// String returns one line for each kind.
+// String returns one line for each kind of warning.
 func (ds doubts) String() string {
 	var lines []string
 	for _, c := range ds {

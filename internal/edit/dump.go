@@ -22,12 +22,13 @@ type dumpedEntry struct {
 	SharedFields string `json:"shared_fields"`
 }
 
-// isDump reports whether a file begins with an entry in JSON. A key of a list may be in braces, too.
+// isDump reports whether a file begins with an entry in JSON. A brace alone is not enough, because a key in a list may be in
+// braces too.
 func isDump(head string) bool {
 	return regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"`).MatchString(head)
 }
 
-// readDump reads the output of 'dump -o json', also after jq has indented it or has made an array of it.
+// readDump reads the output of 'dump -o json', even if jq has indented it or turned it into an array.
 func (l *list) readDump(in *lines, array bool) error {
 	fields := l.format.Fields
 	if fields != nil && fields.Schema().Value.HasKind(schema.Count) {
@@ -63,14 +64,15 @@ func (l *list) readDump(in *lines, array bool) error {
 	return nil
 }
 
-// addDumped adds one entry of a dump. fingerprint is that of the map's fields.
+// addDumped adds one entry of a dump. fingerprint identifies the map's current fields.
 func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	host := &l.format.Shape
 	mapTranslates := l.format.Fields.Translates()
 	dumpTranslates := e.SharedFields != "" && (e.SharedKey != e.Key || e.SharedValue != e.Value)
 	sameFields := e.SharedFields == fingerprint
 	switch {
-	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil): // addHost would refuse an element that "keeps" shares although "only" excludes it.
+	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil):
+		// addHost would refuse an element that "only" excludes but that is shared through "keeps".
 		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
 		if err != nil {
 			return err

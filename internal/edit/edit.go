@@ -14,7 +14,7 @@ import (
 // ErrInput means that a key, a value or a file is malformed or does not fit the map. No content has changed.
 var ErrInput = errors.New("nothing was written")
 
-// chunkKeys is how many keys one iteration handles, which takes less than a millisecond.
+// chunkKeys is how many keys one iteration of the event loop handles, which takes less than a millisecond.
 const chunkKeys = 512
 
 // Options are the options of a load. node.LoadOptions documents them.
@@ -26,7 +26,7 @@ type Options struct {
 	Except, Column         string
 }
 
-// Report is defined in a public package, where go doc shows its fields.
+// Report is the result of a write. It is defined in a public package, so that go doc shows its fields.
 type Report = status.WriteReport
 
 func count(r *Report, effect reconcile.Effect) {
@@ -42,23 +42,23 @@ func count(r *Report, effect reconcile.Effect) {
 	}
 }
 
-// Map is a replicated map, for one operation.
+// Map gives one put, delete or load access to a replicated map.
 type Map struct {
 	Name         string
 	Format       Format
 	Options      option.MapOptions
 	DeletesCount bool   // DeletesCount is false if the active host would ignore this standby's deletes.
 	Renews       bool   // Renews means that entries expire and have no owners, so that a refused list must still renew its entries.
-	Unfilled     string // Unfilled says why other members may have entries that this member is missing. It is empty otherwise.
+	Unfilled     string // Unfilled says why this member may still lack entries of other members, or is empty.
 
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.
 	Call func(ctx context.Context, f func(Iteration)) error
 }
 
-// Iteration is the access to a map during one iteration of the event loop.
+// Iteration gives access to a map during one iteration of the event loop.
 type Iteration struct {
 	State     *reconcile.Map
-	Wall, Now int64  // Wall and Now are the present, as wall time and on the boot clock.
+	Wall, Now int64  // Wall and Now are the current time, on the wall clock and on the boot clock.
 	CarryOut  func() // CarryOut saves, sends and applies the writes so far.
 }
 
@@ -121,10 +121,10 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	return renewer.report, &refusal{m.Name, fault, renewer.report.Renewed}
 }
 
-// mostOf is the least number of entries whose deletion by --replace can be doubtful.
+// mostOf is the number of entries that a map must have before --replace warns about deleting most of them.
 const mostOf = 10
 
-// checkReplace refuses a list that would empty the map, and doubts one that deletes most entries.
+// checkReplace refuses a list that would empty the map, and warns about a list that would delete most entries.
 func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
 	if force {
 		return nil
@@ -144,7 +144,7 @@ func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
 	return err
 }
 
-// refusal is an error that is ErrInput.
+// refusal is the error for input that was rejected. It wraps ErrInput.
 type refusal struct {
 	mapName string
 	cause   error
@@ -209,7 +209,8 @@ func (m *Map) checkOptions(updates, deletes bool) error {
 	return fmt.Errorf("map %s has %s: change that option, or run the command on a host without it", m.Name, cause)
 }
 
-// checkCapacity returns an error if the list's new keys do not fit beside the map's entries. An LRU map evicts for them.
+// checkCapacity returns an error if the list's new keys do not fit beside the map's entries. An LRU map always passes, because
+// it evicts old entries.
 func (m *Map) checkCapacity(ctx context.Context, l *list) error {
 	if !l.hasValues || m.Format.Shape.Evicts() {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
-// This file reads the files of other programs, or says what they are.
+// This file reads the output of other tools, such as bpftool and ipset, and recognizes formats that cannot be loaded.
 
 var (
 	bpftoolDump = regexp.MustCompile(`^\[\s*(\{\s*"key"\s*:\s*\[\s*"0x|\]$)`)
@@ -23,7 +23,8 @@ var (
 	ipsetSave   = regexp.MustCompile(`^(create \S+ (hash|bitmap|list):|add \S+ \S)`)
 )
 
-// explainFile returns an error that names the format of a file that is no list, or nil. head is the start of the file.
+// explainFile returns an error that names the file's format if it is recognizably not a list of keys, or else nil. head is the
+// start of the file.
 func explainFile(head string) error {
 	switch {
 	case strings.HasPrefix(head, "<"):
@@ -58,7 +59,7 @@ func (l *list) readBpftool(in *lines) error {
 		if err := decoder.Decode(&element); err != nil {
 			return malformed(err)
 		}
-		if len(element.Values) > 0 { // Each CPU gets the value of the first one, as with put.
+		if len(element.Values) > 0 { // All CPUs get the first CPU's value, as with put.
 			element.Value = element.Values[0].Value
 		}
 		key, value, err := l.decode(digits(element.Key), digits(element.Value), l.format.Shape.KeyBytes, l.format.Shape.ValueBytes)
@@ -144,7 +145,7 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 	first, separator := true, rune(0)
 	return func(line string, _ int) (string, error) {
 		text := strings.TrimSpace(strings.TrimLeft(line, "#;"))
-		// Between semicolons, a row can begin with an empty cell.
+		// If semicolons separate the columns, a leading semicolon is an empty cell and not a comment.
 		isComment := strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") && (first && strings.HasPrefix(line, "; ") || !first && separator != ';')
 		if strings.Trim(line, ",; ") == "" || isComment && index > 0 {
 			return "", nil

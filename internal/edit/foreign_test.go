@@ -42,7 +42,7 @@ func TestForeignFiles(t *testing.T) {
 	}
 }
 
-// FuzzColumn: a table never yields more keys than it has lines.
+// FuzzColumn checks that a table never yields more keys than it has lines.
 func FuzzColumn(f *testing.F) {
 	f.Add(cleanTable, "address", "members,192.0.2.7")
 	f.Add("a|b\n1|::1\n", "2", "")

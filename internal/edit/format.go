@@ -17,9 +17,9 @@ import (
 // Format is what the parsers must know of a map.
 type Format struct {
 	Shape      mapwatch.Shape // Shape describes the host form.
-	Key, Value layout.Layout  // Key and Value may be unknown.
+	Key, Value layout.Layout  // Key and Value are the BTF layouts, which may be unknown.
 	Declared   keytext.Declaration
-	Members    []Member            // A key that covers a member's address is doubtful.
+	Members    []Member            // Members are needed to warn about a key that covers a member's address.
 	Fields     *hostmap.Translated // Fields is nil if the shared form is the host form.
 	Capacity   int                 // Capacity is how many shared elements the agent can write into the kernel map.
 }
@@ -34,8 +34,8 @@ func (l *list) value(text string) ([]byte, error) {
 	return value, nil
 }
 
-// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read goes on after the first fault
-// of a list, and passes all usable keys to renew in parts that fit the map.
+// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read continues after the first error in a
+// list, and calls renew whenever the list has filled up to the map's capacity.
 func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
 	var value []byte
 	if o.Value != "" {
@@ -66,7 +66,7 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	return cmp.Or(atLine(in.number, in.failure()), err)
 }
 
-// readList reads one key from each line, and gives all keys the same value. It returns the first fault.
+// readList reads one key from each line, and gives all keys the same value. It returns the first error.
 func (l *list) readList(in *lines, column string, value []byte, renew func() error) (fault error) {
 	find, head := keyFinder(l.plainKey), in.head()
 	if ipsetSave.MatchString(head) {
@@ -84,7 +84,7 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 				return err
 			}
 			l.clear()
-			_ = l.addLine(find, line, value, in.number) // Only the first fault is reported.
+			_ = l.addLine(find, line, value, in.number) // Only the first error is reported.
 		}
 		if err != nil && fault == nil {
 			if explained := explainFile(head); explained != nil {

@@ -46,7 +46,7 @@ func parsed(t *testing.T, f *Format, file, value string) string {
 	return parsedWith(t, f, file, Options{Value: value})
 }
 
-// parsedWith is parsed with all options. The doubts follow the entries.
+// parsedWith is like parsed, but takes all options. Warnings follow the entries in the result.
 func parsedWith(t *testing.T, f *Format, file string, o Options) string {
 	l, err := readAll(t, f, iotest.HalfReader(strings.NewReader(file)), o)
 	if err != nil {
@@ -135,7 +135,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestBrokenUpload: the first part of a list must not pass for the whole list.
+// TestBrokenUpload checks that a truncated upload is not accepted as a whole list.
 func TestBrokenUpload(t *testing.T) {
 	file := io.MultiReader(strings.NewReader(cleanList), iotest.ErrReader(io.ErrUnexpectedEOF))
 	if _, err := readAll(t, trie, file, Options{Value: "01"}); !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -156,7 +156,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// FuzzRead: an accepted file has distinct keys that the kernel takes, and these keys read back from their hex.
+// FuzzRead checks that an accepted file yields distinct keys that the kernel accepts, and that these keys parse back from their
+// hex.
 func FuzzRead(f *testing.F) {
 	formats := []*Format{trie, hash4, hash6, array, ports, pairs}
 	for i, file := range []string{cleanList, inUTF16("10.0.0.1 # x\r\n", binary.LittleEndian), "::1\n", "7\r8", "443;", "a=1,b=2"} {

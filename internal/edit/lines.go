@@ -32,9 +32,9 @@ type lines struct {
 	utf16 binary.ByteOrder // utf16 is nil for UTF-8.
 	block []byte
 
-	text   string // text is decoded, and next has not returned it yet.
+	text   string // text is the decoded input that next has not returned yet.
 	unread string // unread is the part of the current line that Read has not returned yet.
-	number int    // number is that of the current line.
+	number int    // number is the number of the current line.
 	bytes  int64
 	err    error // err is io.EOF once text holds the end of the file.
 }
@@ -72,7 +72,7 @@ func (in *lines) fill() {
 	if in.err != nil {
 		return
 	}
-	// io.ReadFull would report the end of a short file like a broken upload.
+	// io.ReadFull is unsuitable, because it returns ErrUnexpectedEOF both for a short file and for a broken upload.
 	n, err := 0, in.ctx.Err()
 	for n < len(in.block) && err == nil {
 		var read int
@@ -118,7 +118,7 @@ func (in *lines) next() (line string, more bool) {
 		for end < len(text) && text[end] != '\n' && text[end] != '\r' {
 			end++
 		}
-		if end+1 < len(text) || end > maxLineBytes || in.err != nil { // The byte after a CR must be known.
+		if end+1 < len(text) || end > maxLineBytes || in.err != nil { // The byte after a CR must be read, because it may be an LF.
 			break
 		}
 		in.fill()

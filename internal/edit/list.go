@@ -13,15 +13,15 @@ import (
 
 var errFull = errors.New("it does not fit")
 
-// list holds distinct keys and their values in shared form, in the order of the input. Its memory has no pointers,
-// because a Go map of a million keys costs as much time as the kernel needs to insert them.
+// list holds distinct keys and their values in shared form, in the order of the input. It uses flat slices without pointers,
+// because filling a Go map with a million keys takes as long as inserting them into the kernel map.
 type list struct {
 	format               *Format
 	keyBytes, valueBytes int
 
 	keys    []byte
 	values  []byte   // Consecutive keys with equal values share one copy in values.
-	valueOf []uint32 // valueOf holds the number of each key's value, from 1. A delete has 0.
+	valueOf []uint32 // valueOf has the 1-based index of each key's value, or 0 for a delete.
 	lines   []uint32 // lines holds the line in which each key first occurs.
 	index   []cell   // index is a hash table with linear probing. Its size is a power of two.
 	seed    maphash.Seed
@@ -37,7 +37,7 @@ type list struct {
 	hostKey, shared []byte // These buffers are reused for each line.
 }
 
-// cell refers to a key by its number, from 1. The zero cell is free.
+// cell is a slot of the hash table. number is the 1-based index of a key, or 0 if the slot is free.
 type cell struct{ hash, number uint32 }
 
 func newList(f *Format) *list {
@@ -50,7 +50,7 @@ func newList(f *Format) *list {
 	return l
 }
 
-// clear removes all keys, and keeps what was counted.
+// clear removes all keys, but keeps the statistics and warnings.
 func (l *list) clear() {
 	l.keys, l.values, l.valueOf, l.lines = l.keys[:0], l.values[:0], l.valueOf[:0], l.lines[:0]
 	clear(l.index)
@@ -72,14 +72,14 @@ func (l *list) has(key []byte) bool {
 	return c.number != 0
 }
 
-// prefetch loads the store's memory for the next keys. Call it with each i in turn.
+// prefetch loads the store's memory for the next keys into the CPU cache. Call it with each i in turn.
 func (l *list) prefetch(state *reconcile.Map, i int) {
 	if i%reconcile.PrefetchKeys == 0 {
 		state.Prefetch(l.len()-i, func(j int) []byte { return l.key(i + j) })
 	}
 }
 
-// addListed is addText for a line of a list, where a small prefix may stand for its addresses.
+// addListed is like addText for a line of a list, where a small prefix may stand for all its addresses.
 func (l *list) addListed(key string, value []byte, line int) error {
 	prefix, err := l.format.Declared.ReadPrefix(key, &l.format.Shape)
 	if prefix.IsValid() {
@@ -123,7 +123,7 @@ func (l *list) addHost(key, value []byte, line int) (err error) {
 	return l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line)
 }
 
-// add adds an entry in shared form. An empty value is a delete. Of several values for one key, the last counts.
+// add adds an entry in shared form. An empty value is a delete. If a key is repeated, the last value wins.
 func (l *list) add(key, value []byte, line int) error {
 	c, hash := l.find(key)
 	if c.number != 0 {
@@ -141,7 +141,7 @@ func (l *list) add(key, value []byte, line int) error {
 	return nil
 }
 
-// addValue stores a value, and returns its number for valueOf. In an array, zeros are a delete.
+// addValue stores a value, and returns its index for valueOf. In an array map, an all-zero value is a delete.
 func (l *list) addValue(value []byte) uint32 {
 	if len(value) == 0 || l.format.Shape.IsArray() && l.format.Fields.IsZero(value) {
 		l.hasDeletes = true
