@@ -11,7 +11,7 @@ import (
 // Advice returns what an operator can do about the findings of a status, the most urgent first. If the member
 // is not ready or not in sync and no finding has a remedy, a line says whether waiting is enough.
 func Advice(s status.Status, now time.Time) []string {
-	var advice, later []string // later: what does not explain why this member is not ready
+	var advice, later []string // later has the advice that does not explain why this member is not ready.
 	list := OfStatus(s, now)
 	for _, f := range list {
 		switch {
@@ -22,11 +22,11 @@ func Advice(s status.Status, now time.Time) []string {
 			later = append(later, f.Remedy)
 		case f.Severity&(Unhealthy|unready) == 0 || f.Kind == HeldRollout:
 			advice = append(advice, f.String())
-		case !slices.Contains(advice, f.Remedy): // the evidence stands above, under its verdict
+		case !slices.Contains(advice, f.Remedy): // The status already prints the evidence under its verdict.
 			advice = append(advice, f.Remedy)
 		}
 	}
-	// The status may be that of another release, and has its reasons only as text.
+	// The status may come from another release, and has its reasons only as text.
 	filling := len(s.NotReady) > 0 && !slices.ContainsFunc(s.NotReady, func(why string) bool { return !strings.Contains(why, ": not filled: ") })
 	switch {
 	case len(advice) > 0:

@@ -12,8 +12,8 @@ import (
 
 var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// TestAdviseOfClocks: the clock that differs from most is wrong. With one other member,
-// nothing decides which one that is.
+// TestAdviseOfClocks checks that the advice blames the clock that differs from most. With only one other member, it blames
+// neither clock.
 func TestAdviseOfClocks(t *testing.T) {
 	other := func(name string, offsetMS float64) status.Member {
 		return status.Member{Node: name, State: "alive", InSync: true, LastSync: now, ClockOffsetMS: offsetMS, RTTMS: 1}
@@ -36,8 +36,7 @@ func TestAdviseOfClocks(t *testing.T) {
 	}
 }
 
-// TestAdviseNothingHeldBack: the advice to remove an absent member comes only if deletes
-// wait for it.
+// TestAdviseNothingHeldBack checks that removing a dead member is advised only if tombstones wait for that member.
 func TestAdviseNothingHeldBack(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true,
 		Members: []status.Member{{Node: "lb-2", State: "dead", Addr: "127.0.0.2:7946"}},
@@ -52,7 +51,7 @@ func TestAdviseNothingHeldBack(t *testing.T) {
 	}
 }
 
-// TestAdviseOfRenamedHost: the old name of a host is not said to be down where the host lives.
+// TestAdviseOfRenamedHost checks that a host's old name is not reported as down if a live member has the same address.
 func TestAdviseOfRenamedHost(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
 		{Node: "fw-1", State: "alive", Self: true, InSync: true, Addr: "127.0.0.1:7946"},
@@ -64,7 +63,8 @@ func TestAdviseOfRenamedHost(t *testing.T) {
 	}
 }
 
-// TestAdviseOfAnotherCluster: what a cut network needs is of no use there.
+// TestAdviseOfAnotherCluster checks that a seed that leads to another cluster gets the advice to merge, and no advice about the
+// network.
 func TestAdviseOfAnotherCluster(t *testing.T) {
 	s := status.Status{Encrypted: true, NotReady: []string{"no member reached yet of the seeds lb-9"}, Splits: []string{"seed lb-9 leads to …"}}
 	if got := Advice(s, now); len(got) != 1 || !strings.Contains(got[0], "mapgossip merge") {
@@ -72,7 +72,8 @@ func TestAdviseOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestAdviseOfFullMap: no program can add a connection, though the members are in sync.
+// TestAdviseOfFullMap checks that a full map is reported although the members are in sync, because programs cannot add
+// connections.
 func TestAdviseOfFullMap(t *testing.T) {
 	for _, test := range []struct {
 		m    status.MapStatus
@@ -81,11 +82,11 @@ func TestAdviseOfFullMap(t *testing.T) {
 		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000}, true},
 		{status.MapStatus{Type: mapwatch.TypePerCPUHash, Entries: 1000}, true},
 		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 999}, false},
-		{status.MapStatus{Type: mapwatch.TypeLRUHash, Entries: 1000}, false},               // it makes room
-		{status.MapStatus{Type: mapwatch.TypeArray, Entries: 1000}, false},                 // it has all elements from the start
-		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Held: 10}, false},        // so many are not in the kernel map
-		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Error: "full"}, false},   // that says it
-		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, PendingApply: 1}, false}, // a writer makes room at this moment
+		{status.MapStatus{Type: mapwatch.TypeLRUHash, Entries: 1000}, false},               // An LRU map evicts.
+		{status.MapStatus{Type: mapwatch.TypeArray, Entries: 1000}, false},                 // An array always has all its elements.
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Held: 10}, false},        // Held entries are not in the kernel map.
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Error: "full"}, false},   // The error already says so.
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, PendingApply: 1}, false}, // The agent is about to free space.
 	} {
 		test.m.Name, test.m.Bound, test.m.MaxEntries = "flows", true, 1000
 		s := status.Status{Ready: true, InSync: true, Encrypted: true, Maps: []status.MapStatus{test.m}}
@@ -95,7 +96,8 @@ func TestAdviseOfFullMap(t *testing.T) {
 	}
 }
 
-// TestAdviseOfRefusingMember: an exchange does not repair what the kernel of another host refuses.
+// TestAdviseOfRefusingMember checks that the advice is not to wait if another host's kernel refuses entries, because
+// anti-entropy cannot repair that.
 func TestAdviseOfRefusingMember(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
 		{Node: "fw-1", State: "alive", Self: true, InSync: true},
@@ -110,8 +112,8 @@ func TestAdviseOfRefusingMember(t *testing.T) {
 	}
 }
 
-// TestAdviseFailover: each reason why no other host could carry the traffic has a way out, which names
-// the map and the host.
+// TestAdviseFailover checks that each reason why no other host could carry the traffic has a remedy that names the map and the
+// host.
 func TestAdviseFailover(t *testing.T) {
 	for want, m := range map[string]status.Member{
 		"map flows: lb-2 has no map of this name":                                {State: "alive", Lacks: []string{"flows"}, Without: []string{"flows"}},
@@ -128,7 +130,7 @@ func TestAdviseFailover(t *testing.T) {
 	}
 }
 
-// TestAdviseOfReturned: an agent that is back, and whose messages are refused, need not be started.
+// TestAdviseOfReturned checks that the advice is not to start an agent that is running again, but whose messages are refused.
 func TestAdviseOfReturned(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{{Node: "lb-2", State: "left", Absent: true}},
 		Ways: []status.Way{{Member: "lb-2", Fault: "key", Advice: "lb-2 does not talk to lb-1: …"}}}

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// aside matches the parts of a capture reason that never state its cause.
+// aside matches the parts of a capture reason that never state its cause. A capture reason is the message that explains why a
+// method of capturing map changes is unavailable.
 var aside = regexp.MustCompile(`^capture by [^:]*: | \([^)]*\)|: ` + mapwatch.ErrPermission.Error() + `|: ` + mapwatch.ErrUnsupported.Error())
 
 // CaptureCause returns the cause in a capture reason, which has the form "action: action: cause; remedy"

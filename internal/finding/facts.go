@@ -15,34 +15,35 @@ import (
 )
 
 const (
-	maxClockOffset = time.Second     // a member whose clock is further behind loses conflicts
-	maxSyncAge     = 5 * time.Minute // since the last exchange with a living member
+	maxClockOffset = time.Second     // A member whose clock is behind by more than maxClockOffset loses conflicts.
+	maxSyncAge     = 5 * time.Minute // maxSyncAge is the longest expected time since the last exchange with a live member.
 
-	// unready is the severity of all that a member must wait for.
+	// unready is the severity of any condition that a member must wait out before it is ready.
 	unready = NotReady | BlocksRollout | Unfit | OutOfSync
 )
 
-// Facts are what findings are computed from. Of ignores the verdicts in Status. A probe may leave out the
-// members, which decide only Unfit and OutOfSync.
+// Facts are the input from which Of computes findings. Of ignores the verdicts in Status. A health probe may leave out the
+// members, which affect only Unfit and OutOfSync.
 type Facts struct {
 	status.Status
 	Now time.Time
 
-	// Only the agent knows the other fields.
-	Err        error               // why the event loop has not answered
-	Waits      []string            // what the member waits for until it is filled
-	OwnSplits  []string            // of Status.Splits: those that a seed of this host causes
-	ClockFault string              // how this host's clock disagrees with most others
-	Readiness  map[string]Severity // by map name: which verdicts besides Unhealthy the map decides while it has an error, or is not read
+	// Only the agent itself can fill in the following fields.
+	Err        error    // Err says why the event loop has not answered.
+	Waits      []string // Waits says what the member still needs to complete its initial sync.
+	OwnSplits  []string // OwnSplits are the items of Status.Splits that a seed of this host causes.
+	ClockFault string   // ClockFault says how this host's clock disagrees with most others.
+	// Readiness has, by map name, the verdicts besides Unhealthy that fail while the map has an error or is unread.
+	Readiness map[string]Severity
 }
 
-// OfStatus returns the findings that a status shows, which may be that of another release or implementation.
+// OfStatus returns the findings that a status shows. The status may come from another release or implementation.
 func OfStatus(s status.Status, now time.Time) List {
 	return Of(Facts{Status: s, Now: now, Waits: s.NotReady})
 }
 
-// AgainstHandover returns why a host is not fit. A planned move can wait, so rows that may be out of use count, too,
-// and so does the option direction.
+// AgainstHandover returns the reasons not to hand traffic over to a host. It is stricter than Fit, because a planned move can
+// wait: it also counts missing table rows that may be out of use, and an unsuitable option direction.
 func AgainstHandover(s status.Status) []string {
 	_, reasons := OfStatus(s, time.Time{}).Verdict(Unfit)
 	for _, member := range s.Members {
@@ -56,15 +57,16 @@ func AgainstHandover(s status.Status) []string {
 		switch {
 		case m.Direction == "send" && activeMayWrite(s, m):
 			reasons = append(reasons, "map "+m.Name+" has direction=send, so it gets no entries of the active host: remove that option, or move by 'takeover' and 'standby'")
-		case m.Direction == "receive" && m.Role != "": // a map without roles may be a list that another host publishes
+		case m.Direction == "receive" && m.Role != "": // A map without roles may be a list that another host publishes.
 			reasons = append(reasons, "map "+m.Name+" has direction=receive, so the agent would delete new connections: remove that option")
 		}
 	}
 	return reasons
 }
 
-// activeMayWrite reports whether another, active member may send entries of a map that this host only sends. A status
-// lacks the directions of other members. In a pair, a member that sends is unbacked; a third member hides that.
+// activeMayWrite reports whether another, active member may send entries of a map that this host only sends. A status does not
+// show the directions of other members. In a pair, a sender is reported as unbacked, because nobody receives its entries. With
+// a third member that sign is missing, so any active member counts.
 func activeMayWrite(s status.Status, m status.MapStatus) bool {
 	return slices.ContainsFunc(s.Members, func(o status.Member) bool {
 		return !o.Self && o.Role == status.RoleActive && (m.Members > 2 || slices.Contains(o.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}))
@@ -154,7 +156,7 @@ func (c *collector) localMap(m status.MapStatus) {
 	switch {
 	case m.Error != "":
 		remedy := "fix the error above; the other members go on without this one"
-		if !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error()) { // a status has only the text
+		if !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error()) { // A status has only the text of the error.
 			remedy = "nothing is at " + m.Target + ": start the program that makes it, or fix the agent's --map; the agent finds it within a second"
 		} else if m.PendingApply > 0 {
 			remedy = "fix the error above; every second the agent retries the writes that failed"
@@ -171,11 +173,11 @@ func (c *collector) localMap(m status.MapStatus) {
 			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
 		}
 	}
-	if m.Held > 0 && m.Role != status.RoleStandby { // fitness has the severity
+	if m.Held > 0 && m.Role != status.RoleStandby { // The method fitness adds the finding that has a severity.
 		note(Divergence, ": the agent keeps "+phrase.Count(m.Held, "old element")+" of a host without traffic out of this map, because ports may conflict",
 			"this ends when that host uses or deletes the connections; if they are over, delete them there")
 	}
-	if m.UndoingFor != "" { // no severity: the agent does as configured, and to take this host out of service would not help
+	if m.UndoingFor != "" { // There is no severity: the agent works as configured, and taking this host out of service would not help.
 		note(UndoneDeletes, fmt.Sprintf(": the agent keeps undoing this host's deletes (%d so far), because %s owns the elements", m.Counters.Undeleted, m.UndoingFor), c.undoneRemedy(m))
 	}
 	if m.NeedsFields != "" {
@@ -197,7 +199,7 @@ func LimitedCapacity(mapName, reason string) Finding {
 	return Finding{Map: mapName, Kind: Capacity, Remedy: "map " + mapName + ": " + reason}
 }
 
-// undoneRemedy says what ends the undoing of deletes in a map.
+// undoneRemedy returns the remedy for a map in which the agent keeps undoing this host's deletes.
 func (c *collector) undoneRemedy(m status.MapStatus) string {
 	if slices.ContainsFunc(c.Members, func(o status.Member) bool { return o.Node == m.UndoingFor && o.State == gossip.StateAlive }) {
 		return fmt.Sprintf("if a cleanup takes them for idle, name the time of the last packet in fields ('mapgossip suggest %s'); to delete them, do so on %s", m.Target, m.UndoingFor)
@@ -207,7 +209,7 @@ func (c *collector) undoneRemedy(m status.MapStatus) string {
 
 // members adds the findings about the clock, the reachability and the maps of each member.
 func (c *collector) members() {
-	// Only with two other members is it clear whose clock is wrong: the one that differs from most.
+	// It takes two other members to tell whose clock is wrong, namely the clock that differs from most.
 	own, pair := milliseconds(c.ClockOffsetMS), livingOthers(c.Status) < 2
 	if pair {
 		own = 0
@@ -217,7 +219,7 @@ func (c *collector) members() {
 	for _, w := range c.Ways {
 		c.add(Finding{Member: w.Member, Kind: Reachability, Remedy: w.Advice})
 	}
-	living := make(map[string]string) // by address, to recognise a host that came back under another name
+	living := make(map[string]string) // living has the live members by address, to recognize a host that came back under another name.
 	for _, m := range c.Members {
 		if m.State == gossip.StateAlive {
 			living[m.Addr] = m.Node
@@ -238,7 +240,7 @@ func (c *collector) members() {
 		case isSilent(m) && living[m.Addr] != "":
 			note(Reachability, fmt.Sprintf("%s has gone, and %s is at its address %s", m.Node, living[m.Addr], m.Addr),
 				fmt.Sprintf("if that is the same host under another name, or %s is gone for good, 'mapgossip remove %s'", m.Node, m.Node))
-		case c.hasPathFault(m): // that says why the member is not reached
+		case c.hasPathFault(m): // The finding about the path already says why the member is unreachable.
 		case isSilent(m):
 			note(Reachability, m.Node+" does not answer", fmt.Sprintf("is its host up, and do TCP and UDP pass both ways (%s)?", m.Addr))
 		case m.State != gossip.StateAlive:
@@ -254,12 +256,12 @@ func (c *collector) members() {
 	}
 }
 
-// memberMaps adds the maps and entries that one member lacks.
+// memberMaps adds the findings about maps and entries that one member lacks.
 func (c *collector) memberMaps(m status.Member) {
 	note := func(name string, kind Kind, evidence, remedy string) {
 		c.add(Finding{Map: name, Member: m.Node, Kind: kind, Evidence: "map " + name + ": " + evidence, Remedy: remedy})
 	}
-	remote := !m.Self && m.State == gossip.StateAlive // localMap has the causes on this host
+	remote := !m.Self && m.State == gossip.StateAlive // For this host, localMap reports the causes.
 	for _, name := range m.Alone {
 		note(name, Divergence, "only "+m.Node+" has it, so it is not replicated", "give it the same name in --map on all members")
 	}
@@ -275,7 +277,7 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 	for _, name := range m.Lacks {
 		layouts := slices.ContainsFunc(c.Maps, func(o status.MapStatus) bool { return o.Name == name && o.Layouts != "" })
-		if remote && !layouts && !slices.Contains(m.Without, name) { // both have findings of their own
+		if remote && !layouts && !slices.Contains(m.Without, name) { // The two excluded cases have their own findings.
 			note(name, Divergence, m.Node+" has none, or one of another shape", "'mapgossip status' there says which; start the program that makes it there")
 		}
 	}
@@ -286,15 +288,15 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 }
 
-// fitness adds what the cluster holds against this host.
+// fitness adds the findings that make this host unfit to take over, based on a comparison with the other members.
 //
-// That no other member could take over from this one does not count: the last host alive, and each of two on
-// standby, must be able to take over. Nor does a map that only this host has, unless the others probably have
-// it under another name.
+// A host is not unfit merely because no other member could take over from it: the last live host, and each of two standbys,
+// must be able to take over. A map that only this host has does not count either, unless the others probably have it under
+// another name.
 func (c *collector) fitness() {
 	misnamed := slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool { return m.Similar != "" })
 	standby := slices.ContainsFunc(c.Members, func(m status.Member) bool { return m.Self && m.Role == status.RoleStandby })
-	living, differ := 0, []string(nil) // differ: maps in which all living members differ from this one
+	living, differ := 0, []string(nil) // differ lists the maps in which all live members differ from this member.
 	for _, m := range c.Members {
 		if m.Self || m.State != gossip.StateAlive {
 			continue
@@ -325,12 +327,13 @@ func (c *collector) fitness() {
 	}
 }
 
-// redundancy adds why no other host could carry the traffic of some host: members that are gone, maps that only
-// some members have, and roles.
+// redundancy adds the findings that leave some host without a replacement: absent members, maps that only some members have,
+// and missing or conflicting active roles.
 func (c *collector) redundancy() {
-	without, unkept := make(map[string][]string), make(map[string][]string) // members, by map name
-	inactive := make(map[string]bool)                                       // maps for which no host is active
-	rivals := make(map[string][]string)                                     // members that are active at once, by map name
+	without, unkept := make(map[string][]string), make(map[string][]string) // Both list members by map name.
+	inactive := make(map[string]bool)                                       // inactive marks the maps for which no host is active.
+	// rivals lists the members that are active at once, by map name.
+	rivals := make(map[string][]string)
 	for _, m := range c.Members {
 		for _, name := range m.Without {
 			without[name] = append(without[name], m.Node)
@@ -345,7 +348,7 @@ func (c *collector) redundancy() {
 				inactive[u.Map] = true
 			}
 		}
-		if m.Absent && m.State == gossip.StateLeft && !c.hasPathFault(m) { // a fault shows that its agent runs
+		if m.Absent && m.State == gossip.StateLeft && !c.hasPathFault(m) { // A path fault shows that the member's agent still runs.
 			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " stopped cleanly and is expected back", Remedy: "start its agent, or " + removeIfGone(m)})
 		} else if m.Absent {
 			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " is expected back", Remedy: removeIfGone(m)})
@@ -383,12 +386,13 @@ func removeIfGone(m status.Member) string {
 	return fmt.Sprintf("if it is gone for good, 'mapgossip remove %s'", m.Node)
 }
 
-// isSilent reports whether a member has stopped answering, without having left in order.
+// isSilent reports whether a member has stopped answering without leaving cleanly.
 func isSilent(m status.Member) bool {
 	return m.State == gossip.StateDead || m.State == gossip.StateSuspect
 }
 
-// isFull reports whether no program can add an element to a map, though the map lacks no entry.
+// isFull reports whether a map has reached its capacity, so that programs cannot insert, while no replicated entry is waiting
+// for it.
 func isFull(m status.MapStatus) bool {
 	shape := mapwatch.Shape{Type: m.Type}
 	return !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 0 && m.Entries >= m.MaxEntries

@@ -11,12 +11,12 @@ type Finding struct {
 	Map, Member string
 	Kind        Kind
 	Severity    Severity
-	Evidence    string   // what was observed, in a sentence that names the subject
-	Remedy      string   // what to do; empty if Evidence says so, or if waiting is enough
-	Setting     string   // the line of configuration that settles the finding, if one is known
-	Answers     []string // of a question: each of these lines settles it
-	Cause       string   // of a question: the part of its text that other bytes or maps can have, too
-	Values      string   // of suspect bytes: a few sampled values. Only a rehearsal has them, because they are content of a map
+	Evidence    string   // Evidence says what was observed, in a sentence that names the subject.
+	Remedy      string   // Remedy says what to do. It is empty if Evidence says so, or if waiting is enough.
+	Setting     string   // Setting is the configuration line that resolves the finding, if one is known.
+	Answers     []string // Answers are configuration lines, any one of which resolves a question.
+	Cause       string   // Cause is the part of a question's text that other questions can have in common.
+	Values      string   // Values has a few samples of suspect bytes. Only a rehearsal sets it, because it reveals map content.
 }
 
 // String returns the evidence and the remedy in one line.
@@ -24,25 +24,25 @@ func (f Finding) String() string {
 	switch {
 	case f.Evidence == "" || f.Remedy == "":
 		return f.Evidence + f.Remedy
-	case f.Kind == UnnamedAllocator: // a rehearsal continues the same evidence with the setting
+	case f.Kind == UnnamedAllocator: // The clause is not part of Evidence, because a rehearsal continues Evidence differently.
 		return f.Evidence + ", and no map names it in free: " + f.Remedy
 	}
 	return f.Evidence + ": " + f.Remedy
 }
 
-// Severity is the set of verdicts that a finding turns to no. It is a set and no scale, because the verdicts
-// are independent: a host that is being filled is healthy and not ready, and one with a wrong clock is the
-// reverse. A finding without a severity is only shown.
+// Severity is the set of verdicts that a finding turns to no. It is a set and not a scale, because the verdicts are
+// independent: a host in its initial sync is healthy but not ready, and a host with a wrong clock is the reverse. A finding
+// without a severity is only displayed.
 type Severity uint8
 
 const (
-	Unhealthy     Severity = 1 << iota // a human is needed: /healthz
-	NotReady                           // this member lacks what the cluster knows: /readyz
-	BlocksRollout                      // a roll-out must not go on to the next host: /readyz?rollout
-	Unfit                              // this host could not take over: /fitz and status --self
-	OutOfSync                          // some host could not be replaced: status
+	Unhealthy     Severity = 1 << iota // An operator must intervene (/healthz).
+	NotReady                           // This member lacks entries that the cluster has (/readyz).
+	BlocksRollout                      // A roll-out must not continue to the next host (/readyz?rollout).
+	Unfit                              // This host could not take over (/fitz and status --self).
+	OutOfSync                          // Some host could not be replaced (status).
 
-	// The other two decide only the rehearsal.
+	// The remaining two severities affect only the verdict of a rehearsal.
 
 	// Harmful means that a failover costs connections, at once or later.
 	Harmful
@@ -51,51 +51,52 @@ const (
 	Suspect
 )
 
-// Kind says what a finding is about. Views select by it, and never search a text.
+// Kind says what a finding is about. Views select findings by their kind, and never by their text.
 type Kind uint8
 
-// Kinds of findings about the agent and the cluster. Of computes them.
+// These are the kinds of findings about the agent and the cluster. The function Of computes them.
 const (
-	Agent         Kind = iota + 1 // the agent does not answer, or is not filled yet
-	Conflict                      // two members have one node ID or address
-	Split                         // a seed leads to another cluster
-	StateDir                      // the state directory cannot be written
-	Clock                         // clocks disagree
-	MapFault                      // a map of this host is not served as it is configured
-	Layout                        // members have different layouts of a map
-	Capacity                      // a map is full or too small
-	Tombstones                    // deletes wait for a member
-	Reachability                  // a member is not reached
-	Divergence                    // a member lacks maps or entries
-	Encryption                    // there is no keyring
-	UndoneDeletes                 // the agent keeps writing back what programs of this host delete
-	Redundancy                    // no other member could take over
+	Agent         Kind = iota + 1 // The agent does not answer, or has not completed its initial sync.
+	Conflict                      // Two members have the same node ID or address.
+	Split                         // A seed leads to another cluster.
+	StateDir                      // The state directory cannot be written.
+	Clock                         // The clocks of members disagree.
+	MapFault                      // A map of this host is not replicated as configured.
+	Layout                        // Members have different layouts of a map.
+	Capacity                      // A map is full or too small.
+	Tombstones                    // Tombstones are kept because a member does not answer.
+	Reachability                  // A member cannot be reached.
+	Divergence                    // A member lacks maps or entries.
+	Encryption                    // Traffic is unencrypted, because there is no keyring.
+	UndoneDeletes                 // The agent keeps restoring elements that programs of this host delete.
+	Redundancy                    // No other member could take over.
 )
 
-// Kinds of findings about the configuration and the programs. Package audit computes them.
+// These are the kinds of findings about the configuration and the programs. Package audit computes them.
 const (
-	MissingField     Kind = iota + Redundancy + 1 // a time or an interface is copied as it is
-	WrongField                                    // a duration is translated as a time
-	MissingTimer                                  // values have a bpf_timer, and the option timer is not set
-	UnsharedMap                                   // programs keep state in a map that is not replicated
-	UnnamedAllocator                              // programs allocate ports from a map that free does not name
-	UnusedMap                                     // no program uses a replicated map
-	Expiry                                        // the option expire does not suit the other options
-	Unwritable                                    // a map is frozen, or the agent may only read it
-	Question                                      // the samples of suggest leave something open; package advisor computes these
-	Unreadable                                    // the programs cannot be read, so that findings may be missing
-	Unanswered                                    // a member does not say what its maps hold
+	MissingField     Kind = iota + Redundancy + 1 // A timestamp or an interface index is copied without translation.
+	WrongField                                    // A duration is translated as if it were a timestamp.
+	MissingTimer                                  // The values have a bpf_timer, and the option timer is not set.
+	UnsharedMap                                   // Programs keep state in a map that is not replicated.
+	UnnamedAllocator                              // Programs allocate ports from a map that the option free does not name.
+	UnusedMap                                     // No program uses a replicated map.
+	Expiry                                        // The option expire does not suit the other options.
+	Unwritable                                    // A map is frozen, or the agent may only read it.
+	Question                                      // The samples of suggest leave a question open. Package advisor computes this kind.
+	Unreadable                                    // The programs cannot be read, so findings may be missing.
+	Unanswered                                    // A member does not report what its maps hold.
 )
 
-// Kinds of findings about the targets and contents of maps. Of computes them. They come last, because the numbers above are released.
+// These are the kinds of findings about the targets and contents of maps. The function Of computes them. They come last,
+// because the numbers above are part of a release and must not change.
 const (
-	EmptyPattern Kind = iota + Unanswered + 1 // a pattern matches no replicated map
-	StaleMap                                  // programs use another kernel map than the replicated one
-	LossRisk                                  // entries or deletes can get lost although the agent works as configured
-	HeldRollout                               // the configuration has replaced a target by one that no member has found
+	EmptyPattern Kind = iota + Unanswered + 1 // A pattern matches no replicated map.
+	StaleMap                                  // Programs use another kernel map than the replicated one.
+	LossRisk                                  // Entries or deletes can get lost although the agent works as configured.
+	HeldRollout                               // The configuration has switched to a target that no member has found.
 )
 
-// List is findings in the order in which views show them.
+// List holds findings in the order in which views show them.
 type List []Finding
 
 // With returns the findings that have one of these severities.
@@ -127,7 +128,7 @@ func (l List) where(keep func(Finding) bool) (kept List) {
 	return kept
 }
 
-// Verdict reports whether no finding has that severity. Otherwise it returns the evidence of those that have.
+// Verdict reports whether no finding has the severity s. If some do, it returns their evidence.
 func (l List) Verdict(s Severity) (ok bool, reasons []string) {
 	reasons = l.With(s).each(func(f Finding) string { return f.Evidence })
 	return len(reasons) == 0, reasons

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// Fit reports whether a host could take over, and the reasons if not. With names, only these maps and the host
-// as a whole count, so that one program's map does not keep another program waiting.
+// Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those maps and the host as a
+// whole count, so that one program's map does not keep another program waiting.
 func Fit(s status.Status, names []string) (fit bool, reasons []string) {
 	if len(names) > 0 {
 		s = restrict(s, names)
@@ -27,7 +27,7 @@ func Fit(s status.Status, names []string) (fit bool, reasons []string) {
 	return len(reasons) == 0 && s.Ready, append([]string{}, reasons...)
 }
 
-// restrict returns a copy of s without what Fit would hold against other maps than the named ones.
+// restrict returns a copy of s without the problems of maps that are not in names.
 func restrict(s status.Status, names []string) status.Status {
 	other := func(name string) bool { return !slices.Contains(names, name) }
 	about := func(reason, name string) bool { return strings.HasPrefix(reason, "map "+name+": ") }
@@ -44,7 +44,7 @@ func restrict(s status.Status, names []string) status.Status {
 		m.Differ, m.Lacks = without(m.Differ, other), without(m.Lacks, other)
 		m.Missing = without(m.Missing, func(lost status.Missing) bool { return other(lost.Map) })
 		m.Unbacked = without(m.Unbacked, func(u status.Unbacked) bool { return other(u.Map) })
-		if m.Self { // Keep the lone maps of other members: they may reveal a misspelled name here.
+		if m.Self { // Maps that only another member has stay listed, because they may reveal a misspelled name here.
 			m.Alone = without(m.Alone, other)
 			m.WhyNot = without(m.WhyNot, func(reason string) bool {
 				return len(without(strings.Fields(strings.ReplaceAll(reason, ",", " ")), other)) == 0

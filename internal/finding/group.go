@@ -17,9 +17,9 @@ var (
 	quantity  = regexp.MustCompile(`^[+-]?\d[\d.µnmshd]*$`) // A quantity is a count or a duration.
 )
 
-// GroupByCause shortens the lines about the members of a large cluster. Of lines that differ only in members,
-// addresses and quantities, the first one stays, and names some members of the others. GroupByCause compares
-// text, because the status of every release has its reasons and advice only as text.
+// GroupByCause shortens the lines about the members of a large cluster. Lines that differ only in members, addresses and
+// quantities are merged into the first such line, which then names some of the other members. GroupByCause compares text,
+// because the status of every release has its reasons and advice only as text.
 //
 // The page does the same in api/page/groups.js.
 func GroupByCause(lines []string, members []status.Member) []string {
@@ -34,7 +34,7 @@ func GroupByCause(lines []string, members []status.Member) []string {
 	}
 	var kept []string
 	var subjects [][]string       // subjects has the members that each kept line stands for.
-	index := make(map[string]int) // index leads from a cause to its kept line.
+	index := make(map[string]int) // index maps a cause to the position of its kept line.
 	for _, line := range lines {
 		subject, cause := splitCause(line, nodes, addrs)
 		if i, ok := index[cause]; ok && !slices.Contains(subjects[i], subject) {

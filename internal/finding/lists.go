@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// lossRisks adds the ways in which entries or deletes get lost although the agent works as configured. None has a severity.
+// lossRisks adds the findings about entries or deletes that can get lost although the agent works as configured. These findings
+// have no severity.
 func (c *collector) lossRisks() {
 	for _, m := range c.Maps {
 		if m.Purged > 0 {

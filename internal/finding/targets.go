@@ -12,7 +12,7 @@ import (
 // StaleRemedy says what to do if a program uses another kernel map than the replicated one.
 const StaleRemedy = "pin the program's new map in place of the old one, or let the loader reuse the pinned map"
 
-// StaleRemedyFor is StaleRemedy for the map of a target, which may have no pin.
+// StaleRemedyFor is like StaleRemedy, but also covers a target that names a map without a pin.
 func StaleRemedyFor(target string) string {
 	if strings.HasPrefix(target, "name:") {
 		return "unload the outdated program, or pin each program's map and give that path as the target"
@@ -20,18 +20,18 @@ func StaleRemedyFor(target string) string {
 	return StaleRemedy
 }
 
-// RolloutRemedy says how to go on after status.Status.RolloutHold.
+// RolloutRemedy says how to continue a roll-out that is held; see status.Status.RolloutHold.
 const RolloutRemedy = "correct the target, or roll back. If the change is meant, pin the new map on this host, or add the new map in one roll-out and remove the old one in the next"
 
-// rolloutHold adds a configuration that must not reach further hosts.
+// rolloutHold adds a finding if this host's configuration must not be rolled out to further hosts.
 func (c *collector) rolloutHold() {
 	if c.RolloutHold != "" {
 		c.add(Finding{Kind: HeldRollout, Severity: BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
 	}
 }
 
-// patterns adds the patterns that match no replicated map. Beside other maps, such a pattern may be meant for
-// a later program. Readiness stays in any case, because agents often start before loaders.
+// patterns adds a finding for each pattern that matches no replicated map. If other maps are replicated, the pattern may be
+// meant for a program that is loaded later. It never affects readiness, because agents often start before loaders.
 func (c *collector) patterns() {
 	for _, pattern := range c.Unmatched {
 		f := UnmatchedPattern(pattern)
@@ -48,8 +48,8 @@ func UnmatchedPattern(pattern string) Finding {
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
 }
 
-// staleMaps adds the maps that a member replicates and that its programs have replaced. Readiness stays: a roll-out
-// of the program can do that on all hosts, and they still carry traffic.
+// staleMaps adds a finding for each map that a member replicates although its programs have replaced the map. Readiness is not
+// affected, because a roll-out of the program can cause this on all hosts while they still carry traffic.
 func (c *collector) staleMaps() {
 	for _, member := range c.Members {
 		for _, u := range member.Unbacked {
