@@ -1,4 +1,4 @@
-// Package garbage tunes Go's garbage collector for a heap that consists mostly of stores.
+// Package garbage tunes Go's garbage collector for a heap that consists mostly of pointer-free stores of map entries.
 package garbage
 
 import (
@@ -10,20 +10,19 @@ import (
 )
 
 const (
-	// A collection takes time for the memory that has pointers. Between two collections, Limit allows
-	// garbagePerScanned times as much garbage, from minGarbageBytes to garbageBytes.
+	// The cost of a collection depends on the memory that contains pointers. Between two collections, Limit allows
+	// garbagePerScanned times that much garbage, clamped between minGarbageBytes and garbageBytes.
 	garbagePerScanned             = 4
 	minGarbageBytes, garbageBytes = 8 << 20, 32 << 20
-	// A small heap may double, as usual in Go; no heap is collected each time it has grown
-	// by less than minGarbagePercent.
+	// These constants bound GOGC. A small heap may double, as is usual in Go, and a large heap may grow by at least 5%.
 	maxGarbagePercent, minGarbagePercent = 100, 5
 )
 
-// Limit bounds the garbage until ctx ends. By default, Go lets garbage grow to the size of all that is in use. But the
-// stores of a Node have no pointers, so a collection costs the same for any number of entries.
-// Less garbage takes less memory, and the same pages are used again sooner.
+// Limit adjusts GOGC to bound the amount of garbage, until ctx is done. By default, Go lets garbage grow to the size of the
+// live heap. But the stores of a Node have no pointers, so a collection costs the same for any number of entries. Collecting
+// more often saves memory, and reuses the same pages sooner.
 //
-// It changes nothing if the environment has GOGC.
+// Limit does nothing if the environment sets GOGC.
 func Limit(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -33,25 +32,25 @@ func Limit(ctx context.Context) {
 		collected := nextCollection()
 		metrics.Read(heap)
 		percent := garbagePercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
-		if change := percent - set; change*8 > set || -change*8 > set { // each call stops all goroutines for a moment
+		if change := percent - set; change*8 > set || -change*8 > set { // SetGCPercent stops the world, so small changes are skipped.
 			debug.SetGCPercent(percent)
 			set = percent
 		}
 		select {
-		case <-collected: // only then is it known what is in use
+		case <-collected: // The size of the live heap is known only after a collection.
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// garbagePercent returns the value of GOGC for a heap, of which a collection reads scannedBytes.
+// garbagePercent returns the value of GOGC for a live heap of liveBytes, of which a collection scans scannedBytes.
 func garbagePercent(liveBytes, scannedBytes uint64) int {
 	allowed := max(minGarbageBytes, min(garbageBytes, garbagePerScanned*scannedBytes))
 	return int(max(minGarbagePercent, min(maxGarbagePercent, 100*allowed/max(1, liveBytes))))
 }
 
-// nextCollection returns a channel that ends when the garbage has been collected.
+// nextCollection returns a channel that is closed after the next garbage collection.
 func nextCollection() <-chan struct{} {
 	collected := make(chan struct{})
 	runtime.AddCleanup(new([64]byte), func(c chan struct{}) { close(c) }, collected)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestLimitFollows: what is in use grows while Limit runs.
+// TestLimitFollows checks that Limit lowers GOGC if the live heap grows while it runs.
 func TestLimitFollows(t *testing.T) {
 	t.Setenv("GOGC", "")
 	before := debug.SetGCPercent(maxGarbagePercent)
@@ -20,7 +20,7 @@ func TestLimitFollows(t *testing.T) {
 	defer limiting.Wait()
 	defer cancel()
 	limiting.Go(func() { Limit(ctx) })
-	entries := make([]byte, 8*garbageBytes) // never touched, so it takes no memory
+	entries := make([]byte, 8*garbageBytes) // The pages are never touched, so they take no memory.
 	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		runtime.GC()
@@ -34,7 +34,7 @@ func TestLimitFollows(t *testing.T) {
 	runtime.KeepAlive(entries)
 }
 
-// TestLimit: the share of garbage falls as the heap grows.
+// TestLimit checks that GOGC is lower for a large heap than for a small heap, and is left alone if the environment sets it.
 func TestLimit(t *testing.T) {
 	t.Setenv("GOGC", "")
 	before := debug.SetGCPercent(maxGarbagePercent)
@@ -44,7 +44,7 @@ func TestLimit(t *testing.T) {
 	runtime.GC()
 	Limit(once)
 	small := debug.SetGCPercent(maxGarbagePercent)
-	entries := make([]byte, 8*garbageBytes) // never touched, so it takes no memory
+	entries := make([]byte, 8*garbageBytes) // The pages are never touched, so they take no memory.
 	runtime.GC()
 	Limit(once)
 	large := debug.SetGCPercent(maxGarbagePercent)
