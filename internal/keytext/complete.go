@@ -19,7 +19,7 @@ var ErrFamily = errors.New("the map's keys are of the other address family: name
 // lengthBytes is the size of the prefix length with which the key of an LPM trie begins.
 const lengthBytes = 4
 
-// appendTyped appends the one key that a text names, for all texts but IP addresses.
+// appendTyped parses a text that must name exactly one key, and appends that key to dst. The caller handles IP addresses.
 func appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {
@@ -71,8 +71,8 @@ func explainAddress(text string) error {
 	return errors.New("this is no IPv4 address: want four numbers up to 255, such as 192.0.2.1")
 }
 
-// ParsePrefix reads an address with or without a length. The result for any other text is not valid. The length of an IPv4
-// prefix that was given ::ffff: in front counts from the IPv4 address on.
+// ParsePrefix parses an IP address with or without a prefix length, and returns an invalid Prefix for any other text. In an
+// IPv4-mapped address (::ffff:a.b.c.d), a length of up to 32 counts from the start of the IPv4 part.
 func ParsePrefix(text string) (prefix netip.Prefix) {
 	if !strings.Contains(text, "/") {
 		if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
@@ -100,7 +100,7 @@ func CheckRange(key []byte, shape *mapwatch.Shape) error {
 	return nil
 }
 
-// Value reads a value of that size, in any form that Parse takes. Fields that the text omits are zero.
+// Value parses a value of the given size, in any form that Parse accepts. Fields that the text omits are zero.
 func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	values, err := Parse(text, mapwatch.Shape{KeyBytes: size}, by)
 	switch {
@@ -114,7 +114,7 @@ func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	return onlyReading(values)
 }
 
-// onlyReading returns the bytes of k, or an error that lists its readings.
+// onlyReading returns the bytes of k if its text was unambiguous, or else an error that lists the possible readings.
 func onlyReading(k Keys) ([]byte, error) {
 	if len(k.readings) == 1 {
 		return First(k), nil

@@ -25,11 +25,11 @@ const (
 	MAC           = "mac"
 )
 
-// Declaration says what the keys of a map are. The zero Declaration says nothing.
+// Declaration says what the keys of a map are, such as IPv4 addresses or ports. The zero value declares nothing.
 type Declaration struct {
 	Kind string
-	// Implied means that the kind comes from a built-in profile, and not from the user. It then corrects the byte
-	// order, and refuses no text that a map without a declaration takes.
+	// Implied means that the kind comes from a built-in profile, and not from the user. An implied kind corrects the byte
+	// order, but still accepts every text that a map without a declaration accepts.
 	Implied bool
 }
 
@@ -38,7 +38,7 @@ func Declare(option, profile string) Declaration {
 	return Declaration{Kind: cmp.Or(option, profile), Implied: option == ""}
 }
 
-// Fits returns an error if a map of that shape cannot have such keys.
+// Fits returns an error if a map of that shape cannot have keys of the declared kind.
 func (d Declaration) Fits(shape *mapwatch.Shape) error {
 	trie, size := shape.Type == mapwatch.TypeLPMTrie, shape.KeyBytes
 	fits := map[string]bool{"": true, Prefix: trie && addressBytes(shape) > 0, MAC: !trie && size == 6, IPv6: !trie && size == 16,
@@ -71,7 +71,7 @@ func (d Declaration) swapPort(port uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, port))
 }
 
-// Format prints a key of a map that d fits, as Append reads it. It returns "" without a declaration.
+// Format prints a key in the form that Append parses. d must fit the map. Format returns "" if nothing is declared.
 func (d Declaration) Format(key []byte) string {
 	switch {
 	case d.Kind == "":
@@ -129,8 +129,8 @@ func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwat
 	return append(dst, address[16-size:]...)
 }
 
-// ReadPrefix reads an IP address or prefix, with its host bits. The result is not valid for other texts, and for maps whose
-// keys are no addresses. The error is ErrFamily.
+// ReadPrefix parses an IP address or prefix, and keeps its host bits. It returns an invalid Prefix for other texts, and for
+// maps whose keys are not addresses. The only possible error is ErrFamily.
 func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefix, error) {
 	if !d.TakesAddresses(shape) {
 		return netip.Prefix{}, nil
@@ -145,18 +145,19 @@ func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefi
 	return netip.Prefix{}, ErrFamily
 }
 
-// Doubt says why a text may not mean what it was taken for. It names no input, so that repeated cases can be counted.
+// Doubt is a warning that a text may have been misinterpreted. It does not quote the input, so that repeated cases can be
+// counted.
 type Doubt string
 
 const (
-	// DoubtOrder is for an address in a key whose type is a plain integer.
+	// DoubtOrder warns about the byte order of an address in a key whose type is a plain integer.
 	DoubtOrder Doubt = "the address is stored in network byte order, but the key is a plain integer, which programs often keep in host order: " +
 		"give the map the option key=ipv4 or key=ipv4-host-order"
 	doubtDigits Doubt = "these digits are read as hex bytes, and not as a decimal number: write 0x before hex, or declare a port by the map's option key"
 	doubtForm   Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
 )
 
-// OfAddress returns the doubt about each address that is written into a key of that type, or "".
+// OfAddress returns the warning that applies to any address in a key of that type, or "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
 		return DoubtOrder
@@ -164,8 +165,8 @@ func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	return ""
 }
 
-// OfDigits returns the doubt about a text that was read as those bytes, or "". Digits with a leading zero are
-// taken for hex without a doubt.
+// OfDigits returns a warning if a text of decimal digits was read as hex bytes, or else "". read has the parsed bytes. Digits
+// with a leading zero are taken for hex without a warning.
 func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	text = strings.TrimSpace(text)
 	n, err := strconv.ParseUint(text, 10, 8*min(len(read), 8))
@@ -207,7 +208,7 @@ func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *
 	return longer, doubtForm, nil
 }
 
-// read reads a port or a hardware address.
+// read parses a port or a MAC address, according to the declared kind.
 func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bool) {
 	text = strings.Trim(text, `", `)
 	if d.Kind == MAC {
@@ -221,7 +222,7 @@ func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bo
 	return appendNative(nil, d.swapPort(uint16(port)), shape.KeyBytes), true
 }
 
-// isHex reports whether a text spells out all bytes of a key. For a port, plain digits never do.
+// isHex reports whether a text spells out all bytes of a key. If the key is a port, plain digits never count as hex.
 func (d Declaration) isHex(text string, shape *mapwatch.Shape) bool {
 	if _, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64); err == nil && d.isPort() {
 		return false
@@ -253,7 +254,7 @@ func (d Declaration) Parse(text string, shape mapwatch.Shape, by layout.Layout) 
 	return Parse(plain, shape, by)
 }
 
-// undeclared rewrites a text in a form that needs no declaration, such as a port in hex.
+// undeclared rewrites a text into a form that parses without the declaration. For example, a port becomes hex bytes.
 func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, error) {
 	text = strings.TrimSpace(text)
 	if d.Kind == "" {
@@ -280,7 +281,7 @@ func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) 
 	case shape.Type == mapwatch.TypeLPMTrie && addressBytes(shape) > 0:
 		d.Kind = Prefix
 	case addressBytes(shape) > 0 && (!by.Known() || by.Reversed):
-		d.Kind = IPv4 // Format tells the families by their size.
+		d.Kind = IPv4 // Format distinguishes IPv4 from IPv6 by the size of the key.
 	default:
 		text := Format(*by, key)
 		if back, _, err := d.Append(nil, text, shape, by); err == nil && slices.Equal(back, key) && !strings.ContainsAny(text, "#;") {

@@ -39,7 +39,7 @@ func TestDecimalAddressIsDoubtful(t *testing.T) {
 	}
 }
 
-// A profile's declaration takes what a map without one takes, and warns.
+// A key kind that comes from a profile accepts the same texts as a map without one, but adds a warning.
 func TestImpliedKeyOnlyWarns(t *testing.T) {
 	shape := declaredShapes[IPv4]
 	key, doubt, err := Declaration{Kind: IPv4, Implied: true}.Append(nil, "404", &shape, &layout.Layout{Kind: layout.Int, Bytes: 4})
@@ -48,7 +48,7 @@ func TestImpliedKeyOnlyWarns(t *testing.T) {
 	}
 }
 
-// FuzzDeclared: each accepted key is printed so that both writes and lookups read it back.
+// FuzzDeclared checks that each accepted key is printed in a form that both writes and lookups parse back.
 func FuzzDeclared(f *testing.F) {
 	for _, text := range []string{"203.0.113.5", "::ffff:192.0.2.1", "192.0.2.0/24", "22", "0x0010", "0x16000001", "2:0:0:0:0:1", "02:00:00:00:00:01"} {
 		f.Add(text, false)

@@ -14,36 +14,33 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// ErrKey means that a text is no key of the map, or is ambiguous.
+// ErrKey means that a text is not a valid key of the map, or is ambiguous.
 var ErrKey = errors.New("malformed key")
 
-// Keys are the keys of a map that a text stands for. Parse makes them. Mostly that is one
-// key. A text that leaves out fields stands for all keys that have the others, and a few texts
-// can be read in two ways. The zero Keys stand for none.
+// Keys is the set of map keys that a text matches, as returned by Parse. Usually that is one key. A text that leaves out fields
+// matches all keys that agree in the other fields, and a few texts can be read in two ways. The zero value matches no key.
 type Keys struct {
 	readings []reading
 	by       layout.Layout
 }
 
-// reading is one way to read a text: keys that are equal to key in the bits of mask.
+// reading is one interpretation of a text. It matches the keys that equal key in the bits of mask.
 type reading struct{ key, mask []byte }
 
-// Parse reads what people type for a key, and everything that is printed of one: its hex
-// and its Format. by is the key's type; it may be unknown. These forms need no type:
+// Parse reads a key as people type it, or as any command prints it: in hex or by Format. by is the key's type, which may be
+// unknown. These forms need no type:
 //
 //   - all bytes in hex, in memory order: 0a000001, 0x0a000001, 0a 00 00 01, 0a:00:00:01, and what
 //     bpftool takes: hex 0a 0 0 1, or key 10 0 0 1
-//   - for a key of 4, 16 or 6 bytes an IPv4, IPv6 or MAC address; also an IPv4 address for 16 bytes
-//   - an address and a prefix length: of an LPM trie, the key with that prefix; of another map, all
-//     keys within it
-//   - two times all bytes in hex, KEY/MASK: all keys with these bits
+//   - an IPv4, IPv6 or MAC address, for a key of 4, 16 or 6 bytes; an IPv4 address also fits a key of 16 bytes
+//   - an address and a prefix length, which is one key in an LPM trie, and all keys within the prefix in another map
+//   - KEY/MASK, both in full hex, which matches all keys that agree in the masked bits
 //
-// All other texts are read by the type (layout.Layout.Parse). If they leave out fields of a
-// struct, they stand for all keys that have the others.
+// All other texts are parsed according to the type (layout.Layout.Parse). A text that leaves out fields of a struct matches all
+// keys that agree in the other fields.
 //
-// 8080 is all bytes of a port in hex, and port 8080 is printed so. It has both readings, and so
-// has every text that is the hex of one key and the printed text of another. With 0x before it,
-// a text is hex only.
+// The text 8080 is both the two bytes of a port in hex and the way that port 8080 is printed. So it has two readings, as has
+// every text that is the hex of one key and the printed form of another. With the prefix 0x, a text is always hex.
 //
 // In the key of an LPM trie, the bits after the prefix become 0. Errors wrap ErrKey.
 func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
@@ -66,7 +63,7 @@ func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 
 // keyParser collects the readings of a text.
 type keyParser struct {
-	bytes int // of a key
+	bytes int // bytes is the size of a key.
 	trie  bool
 	found []reading
 }
@@ -95,12 +92,12 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	case err == nil:
 		err = fmt.Errorf("it makes %d bytes", len(typed))
 	default:
-		err = errors.Unwrap(err) // the caller quotes the text
+		err = errors.Unwrap(err) // The caller quotes the text, so the wrapper that quotes it is dropped.
 	}
 	return fmt.Errorf("%w: %w; %d bytes in hex will do, too", ErrKey, err, p.bytes)
 }
 
-// add adds a reading, unless it is there.
+// add adds a reading, unless it is a duplicate.
 func (p *keyParser) add(key, mask []byte) {
 	if !slices.ContainsFunc(p.found, func(r reading) bool { return bytes.Equal(r.key, key) && bytes.Equal(r.mask, mask) }) {
 		p.found = append(p.found, reading{key, mask})
@@ -126,8 +123,8 @@ func (p *keyParser) masked(text string) {
 	}
 }
 
-// octets reads bytes one by one. "0a 0 0 1" is hex, and "key 10 0 0 1" decimal, as in bpftool.
-// Without such a word, digits that can be both have both readings.
+// octets parses a list of single bytes. As in bpftool, "0a 0 0 1" is hex, and "key 10 0 0 1" is decimal. Without the word key
+// or hex, digits that are valid in both bases have both readings.
 func (p *keyParser) octets(text string) {
 	word, rest, _ := strings.Cut(text, " ")
 	isKey := word == "key" || word == "key:"
@@ -135,7 +132,7 @@ func (p *keyParser) octets(text string) {
 		text = strings.TrimSpace(rest)
 	}
 	after, isHex := strings.CutPrefix(text, "hex ")
-	isHex = isHex || word == "key:" // bpftool prints it so
+	isHex = isHex || word == "key:" // bpftool prints hex bytes after "key:".
 	if isHex {
 		text = strings.TrimSpace(after)
 	}
@@ -153,7 +150,7 @@ func (p *keyParser) octets(text string) {
 	}
 }
 
-// decimals reads that many numbers with blanks between them. 0x begins a hexadecimal one.
+// decimals parses exactly count space-separated bytes. A byte is decimal unless it has a prefix such as 0x.
 func decimals(text string, count int) ([]byte, bool) {
 	words := strings.Fields(text)
 	if len(words) != count || count < 2 {
@@ -212,7 +209,7 @@ func (p *keyParser) prefix(b []byte, bits int) {
 	p.add(b, mask)
 }
 
-// Match reports whether the text stands for that key.
+// Match reports whether key is one of the keys in k.
 func (k Keys) Match(key []byte) bool {
 	return slices.ContainsFunc(k.readings, func(r reading) bool {
 		if len(key) != len(r.key) {
@@ -227,8 +224,8 @@ func (k Keys) Match(key []byte) bool {
 	})
 }
 
-// Exact returns the keys themselves: mostly one, more if the text can be read in several ways. It
-// returns nil if the text leaves bits open.
+// Exact returns the keys in k: usually one, or more if the text has several readings. It returns nil if the text leaves some
+// bits unspecified.
 func (k Keys) Exact() (keys [][]byte) {
 	for _, r := range k.readings {
 		if !isWhole(r.mask) {
@@ -239,8 +236,7 @@ func (k Keys) Exact() (keys [][]byte) {
 	return keys
 }
 
-// Texts returns texts, one for each reading, that Parse reads without types: 0x0a000001, or
-// 0x0a000000/0xff000000.
+// Texts returns each reading as a text that Parse accepts without a type, such as 0x0a000001 or 0x0a000000/0xff000000.
 func (k Keys) Texts() (texts []string) {
 	for _, r := range k.readings {
 		text := "0x" + hex.EncodeToString(r.key)
@@ -252,8 +248,8 @@ func (k Keys) Texts() (texts []string) {
 	return texts
 }
 
-// OneKey returns the key that a text stands for in a map. If there are several, it returns the one
-// that the map has; has reports that. ErrKey names them if the map has more than one of them.
+// OneKey returns the one key that k stands for in a map. If k has several readings, OneKey returns the reading that exists in
+// the map, according to has. If more than one exists, the error wraps ErrKey and lists them.
 func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	exact := k.Exact()
 	if len(exact) == 1 {
@@ -277,12 +273,12 @@ func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	return one, nil
 }
 
-// First returns the key of the first reading, with 0 in the bits that the text leaves open. k must come from Parse.
+// First returns the key of the first reading, with 0 in the bits that the text leaves unspecified. k must come from Parse.
 func First(k Keys) []byte { return k.readings[0].key }
 
-// Resolve returns the one key of a map that k stands for, see Keys.OneKey. If the text leaves bits open, that
-// is First if the map has it or nothing matches, or else the only match. has reports whether the map has a key.
-// each calls visit with all keys of the map, and returns the first error.
+// Resolve returns the one key of a map that k stands for; see Keys.OneKey. If the text leaves bits unspecified, the result is
+// First(k) if the map has that key or no key matches, and otherwise the only match. has reports whether the map has a key. each
+// calls visit with all keys of the map, and returns the first error.
 func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(key []byte) error) error) ([]byte, error) {
 	if k.Exact() != nil {
 		return k.OneKey(has)
@@ -291,7 +287,7 @@ func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(ke
 	if known, err := has(key); known || err != nil {
 		return key, err
 	}
-	const most = 3 // named in the error
+	const most = 3 // The error lists at most this many matches.
 	var found []string
 	err := each(func(match []byte) error {
 		if k.Match(match) {

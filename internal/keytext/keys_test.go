@@ -58,8 +58,8 @@ func drawKeyType(t *rapid.T, depth int) layout.Layout {
 	return rapid.SampledFrom(types).Draw(t, "type")
 }
 
-// TestKeysAsPrinted: every form in which a key is printed stands for that key, whether or not its
-// type is known. It stands for another one only if that is printed in the same way.
+// TestKeysAsPrinted checks that every printed form of a key parses back to that key, with or without its type. It may match
+// another key only if that key prints the same.
 func TestKeysAsPrinted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		by := drawKeyType(t, 2)
@@ -84,7 +84,7 @@ func TestKeysAsPrinted(t *testing.T) {
 					t.Fatalf("%s of %x is also %x", printed, key, other)
 				}
 			}
-			for i, text := range keys.Texts() { // without types, they say the same
+			for i, text := range keys.Texts() { // These texts parse to the same keys without a type.
 				same, err := Parse(text, shape, layout.Layout{})
 				if err != nil || len(same.Exact()) != 1 || string(same.Exact()[0]) != string(exact[i]) {
 					t.Fatalf("%s, for %s, is %x: %v", text, printed, same.Exact(), err)
@@ -104,7 +104,7 @@ func TestParseKeys(t *testing.T) {
 		shape mapwatch.Shape
 		by    layout.Layout
 		text  string
-		want  string // Texts
+		want  string // want is the result of Keys.Texts.
 	}{
 		{hash(4), intType("__u32", 4), "10.0.0.5", "0x0a000005"},
 		{hash(4), layout.Layout{Kind: layout.Int, Bytes: 4, Signed: true}, "10.0.0.5", "0x0a000005"},
