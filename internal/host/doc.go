@@ -4,11 +4,11 @@
 // Read measures the facts. A View keeps them as an immutable schema.Host, which any goroutine gets
 // without a lock. Start reading at View.
 //
-// A change that gives the bytes in kernel maps another meaning takes effect only when the event loop asks for it:
-// View.FollowClocks for clocks that have moved, View.TakeMoved for an interface with a new index. The loop
+// A change that alters the meaning of bytes in kernel maps takes effect only when the event loop requests it:
+// View.FollowClocks for a clock jump, View.TakeMoved for an interface with a new index. The loop
 // corrects the maps in the same iteration. View.Save and View.Resume carry the facts over a restart
 // of the agent, so that the elements that it wrote keep their meaning.
 //
-// HAZARD: the clocks move more than MaxEarlier times before all elements are corrected, and the agent
+// HAZARD: the clocks jump more than MaxEarlier times before all elements are corrected, and the agent
 // restarts. Elements with the oldest times then count as changed by a program.
 package host

@@ -11,14 +11,14 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Facts is what programs on a host see of it. Fields of maps are translated by it.
+// Facts describes a host as its BPF programs see it. Host-specific fields of maps are translated with these values.
 type Facts struct {
 	Monotonic         time.Duration     // CLOCK_MONOTONIC now: bpf_ktime_get_ns
 	Interfaces        map[string]int    // the index of each network interface, by name
-	HardwareAddresses map[string][]byte // likewise its hardware address
-	SecondNames       map[string]int    // likewise by second name (altname)
-	Hz                int               // jiffies a second; 0: not known
-	Jiffies           uint64            // now: bpf_jiffies64
+	HardwareAddresses map[string][]byte // the hardware address of each interface, by name
+	SecondNames       map[string]int    // the index of each interface, by alternative name (altname)
+	Hz                int               // jiffies per second, or 0 if unknown
+	Jiffies           uint64            // the current value of bpf_jiffies64
 }
 
 // Read returns the facts of this host. It reads jiffies only on request, because that takes a fifth
@@ -47,7 +47,7 @@ func Read(jiffies bool) (f Facts, err error) {
 	return f, err
 }
 
-// ethernet returns schema.Host.HardwareAddresses.
+// ethernet maps each Ethernet address to the name of its interface, as schema.Host.HardwareAddresses requires.
 func (f Facts) ethernet() map[string]string {
 	names := make(map[string]string)
 	for name, address := range f.HardwareAddresses {

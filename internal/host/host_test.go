@@ -13,8 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestJiffiesInContainer: container runtimes hide /proc/timer_list, as they do other files of the
-// kernel. Programs count jiffies there all the same.
+// Container runtimes hide /proc/timer_list, so Read must obtain the jiffies without that file.
 func TestJiffiesInContainer(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
@@ -24,7 +23,7 @@ func TestJiffiesInContainer(t *testing.T) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked, so that the thread ends with the goroutine
+		runtime.LockOSThread() // The thread stays locked, so that it exits with the goroutine.
 		var r result
 		for _, step := range []func() error{
 			func() error { return unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS) },
@@ -42,13 +41,13 @@ func TestJiffiesInContainer(t *testing.T) {
 	if r.err != nil {
 		t.Fatal(r.err)
 	}
-	// Linux begins to count five minutes before the counter's lower half wraps.
+	// At boot, Linux sets jiffies to five minutes before the lower 32 bits wrap (INITIAL_JIFFIES).
 	if began := int64(r.Jiffies) - 1<<32 + 300*int64(r.Hz); r.Hz == 0 || began < 0 || float64(began) > r.Monotonic.Seconds()*float64(r.Hz)+1 {
 		t.Errorf("%+v, so the host had counted %d jiffies", r.Facts, began)
 	}
 }
 
-// TestSecondNames: an interface has two names, in a network namespace of its own.
+// TestSecondNames gives an interface two alternative names in a private network namespace, and reads them back.
 func TestSecondNames(t *testing.T) {
 	need.Root(t)
 	need.Programs(t, "ip")
@@ -59,7 +58,7 @@ func TestSecondNames(t *testing.T) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked, so that the thread ends with the goroutine
+		runtime.LockOSThread() // The thread stays locked, so that it exits with the goroutine.
 		var r result
 		if r.err = unix.Unshare(unix.CLONE_NEWNET); r.err == nil {
 			if r.said, r.err = exec.Command("ip", "link", "property", "add", "dev", "lo", "altname", "wan0", "altname", "a-name-of-22-characters").CombinedOutput(); r.err == nil {
@@ -80,8 +79,7 @@ func TestSecondNames(t *testing.T) {
 	}
 }
 
-// TestSlowClockReading: the process stands still between any two readings of clocks. That does not look
-// like a clock that has moved.
+// A process that stalls between two clock readings must not mistake the stall for a clock jump.
 func TestSlowClockReading(t *testing.T) {
 	var uptime time.Duration
 	booted := time.Unix(1_700_000_000, 0)

@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// The process can stall between two readings of clocks. So the quickest of clockReadings counts,
-	// or the first that took no more than clockReading.
+	// The process can stall between two clock readings. So the offset between the clocks is measured up to clockReadings times,
+	// until a measurement takes at most clockReading, and the quickest measurement is used.
 	clockReadings = 5
 	clockReading  = 10 * time.Microsecond
-	// The clocks count as moved if their offset changed by more than clocksApart. Each move makes work
-	// for all members, so smaller ones are ignored. NTP changes the rate of both clocks alike.
+	// A change of more than clocksApart in the offset between wall clock and monotonic clock is a clock jump. Each jump causes
+	// work for all members, so smaller changes are ignored. NTP changes the rate of both clocks alike.
 	clocksApart = time.Second
-	// MaxEarlier is how many moves of the clocks a View remembers.
+	// MaxEarlier is how many clock jumps a View remembers.
 	MaxEarlier = 50
-	// ReadAgain is the least time between a reading of names and one for a number that has none.
-	// Until then, the number stays unknown; the next scan corrects that.
+	// ReadAgain limits how often an unknown number, such as an interface index, makes the agent reload the names. In between, the
+	// number stays unknown; the next scan corrects that.
 	ReadAgain = 100 * time.Millisecond
 )
 
-// View has the facts that are in force. It is safe for concurrent use, except that only the event loop may
+// View holds the host facts that translation currently uses. It is safe for concurrent use, except that only the event loop may
 // call FollowClocks, Earlier, ForgetEarlier, Save and Resume.
 type View struct {
 	read      func(jiffies bool) (Facts, error)
@@ -49,7 +49,7 @@ func NewView(read func(jiffies bool) (Facts, error), now func() time.Time) *View
 	}}
 }
 
-// Host returns the facts that are in force, or nil before Begin. The caller must not change them.
+// Host returns the current facts, or nil before Begin. The caller must not change them.
 func (v *View) Host() *schema.Host { return v.host.Load() }
 
 // Now returns the host's wall clock.
@@ -58,17 +58,16 @@ func (v *View) Now() time.Time { return v.now() }
 // Monotonic returns the host's monotonic clock.
 func (v *View) Monotonic() (time.Duration, error) { return v.monotonic() }
 
-// Moved reports whether an interface has a new index that waits for TakeMoved.
+// Moved reports whether an interface has a new index that TakeMoved has not yet adopted.
 func (v *View) Moved() bool { return v.moved.Load() }
 
-// Earlier returns the facts that were in force before each move of the clocks, oldest first.
+// Earlier returns the facts that applied before each clock jump, oldest first.
 func (v *View) Earlier() []*schema.Host { return v.earlier }
 
-// ForgetEarlier empties Earlier. Call it when no element has a time from before a move.
+// ForgetEarlier empties Earlier. Call it once no element holds a time from before a clock jump.
 func (v *View) ForgetEarlier() { v.earlier = nil }
 
-// booted returns the wall time at which the monotonic clock was 0. It may have been earlier, by took at
-// most.
+// booted returns the wall time at which the monotonic clock was 0. The result is too late by at most took.
 func (v *View) booted() (booted int64, took time.Duration, err error) {
 	took = math.MaxInt64
 	for range clockReadings {
@@ -91,10 +90,10 @@ func (v *View) booted() (booted int64, took time.Duration, err error) {
 	return booted, took, nil
 }
 
-// FollowClocks compares wall clock and monotonic clock. They move against each other when the host was
-// suspended, when a virtual machine was paused or restored, and when the clock was set. Then FollowClocks
-// puts the new offset in force, and returns the previous facts; else nil. The caller must call
-// reconcile.Map.ClocksMoved for all maps with times, in the same iteration of the event loop.
+// FollowClocks detects a jump between wall clock and monotonic clock, which happens when the host was suspended, a virtual
+// machine was paused or restored, or the clock was set. After a jump, it adopts the new offset and returns the previous facts;
+// otherwise it returns nil. The caller must then call reconcile.Map.ClocksMoved for all maps with time fields, in the same
+// iteration of the event loop.
 func (v *View) FollowClocks() (was *schema.Host) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -142,8 +141,8 @@ func (v *View) Begin(jiffies bool) error {
 	return nil
 }
 
-// ReadInterfaces reads the interfaces again, after Begin. The known ones stay in force if that fails, and until
-// TakeMoved if an interface has a new index.
+// ReadInterfaces reloads the network interfaces. Call it only after Begin. The View keeps the old list if the read fails. If an
+// interface has a new index, the View keeps the old list until TakeMoved.
 func (v *View) ReadInterfaces() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -178,7 +177,7 @@ func (v *View) ReadUnknown() {
 	}
 }
 
-// TakeMoved puts new indexes of interfaces in force, and reports whether there were any. The caller must then
+// TakeMoved adopts changed interface indexes, and reports whether there were any. The caller must then
 // call hostmap.Move for all maps with interface fields, in the same iteration of the event loop.
 func (v *View) TakeMoved() bool {
 	v.mu.Lock()
@@ -188,7 +187,7 @@ func (v *View) TakeMoved() bool {
 	}
 	f, err := v.read(false)
 	if err != nil {
-		return false // the next tick tries again
+		return false // The next tick tries again.
 	}
 	next := *v.host.Load()
 	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
@@ -197,18 +196,18 @@ func (v *View) TakeMoved() bool {
 	return true
 }
 
-// Saved is what the state directory has of the host. It is valid until the host reboots.
+// Saved holds the host facts that are stored in the state directory. They are valid until the host reboots.
 type Saved struct {
 	Boot       string         `json:"boot"`
 	Booted     int64          `json:"booted"`            // schema.Host.Booted
-	Interfaces map[string]int `json:"interfaces"`        // also those that are gone
-	Second     map[string]int `json:"second,omitempty"`  // their second names, likewise
-	Earlier    []int64        `json:"earlier,omitempty"` // Booted of View.Earlier
+	Interfaces map[string]int `json:"interfaces"`        // indexes by name, including removed interfaces
+	Second     map[string]int `json:"second,omitempty"`  // indexes by alternative name (altname)
+	Earlier    []int64        `json:"earlier,omitempty"` // the Booted field of each item of View.Earlier
 	Hz         int            `json:"hz,omitempty"`
 	Jiffies    uint64         `json:"jiffies,omitempty"` // schema.Host.Jiffies
 }
 
-// Save returns what the next run of the agent must know, or nil before Begin. boot is the kernel's boot ID.
+// Save returns the facts to restore after a restart of the agent, or nil before Begin. boot is the kernel's boot ID.
 func (v *View) Save(boot string) *Saved {
 	host := v.host.Load()
 	if host == nil {
@@ -222,8 +221,8 @@ func (v *View) Save(boot string) *Saved {
 	return saved
 }
 
-// Resume puts the facts of an earlier run in force, after Begin. If an interface has got a new index since,
-// that waits for TakeMoved.
+// Resume restores the facts that a previous agent process saved. Call it after Begin. If an interface has a new index by now, the
+// old index applies until TakeMoved.
 func (v *View) Resume(saved Saved) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -235,7 +234,7 @@ func (v *View) Resume(saved Saved) {
 		known = present
 	}
 	next.Booted, next.Interfaces = saved.Booted, known
-	if next.Hz == saved.Hz { // another measurement can differ by one
+	if next.Hz == saved.Hz { // A new measurement can differ by one jiffy, so keep the saved one.
 		next.Jiffies = saved.Jiffies
 	}
 	v.host.Store(&next)

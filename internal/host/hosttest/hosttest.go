@@ -1,5 +1,5 @@
-// Package hosttest is the host of a fake kernel. The advisor compares numbers with the host's uptime and interface
-// indexes, so a test that used the real host would pass on some machines only.
+// Package hosttest provides fake host facts for tests with a fake kernel. The advisor compares numbers with the host's uptime and
+// interface indexes, so a test that used the real host would pass on some machines only.
 package hosttest
 
 import (
@@ -8,14 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 )
 
-// Uptime is the monotonic clock of a new host.
+// Uptime is the initial value of a fake host's monotonic clock.
 const Uptime = time.Hour
 
-// Facts returns the reader of a new host without network interfaces.
+// Facts returns a replacement for host.Read that describes a fake host without network interfaces.
 func Facts() func(jiffies bool) (host.Facts, error) {
 	booted := time.Now().Add(-Uptime)
 	return func(bool) (host.Facts, error) { return host.Facts{Monotonic: time.Since(booted)}, nil }
 }
 
-// View returns the view of a new host.
+// View returns a host.View of a new fake host.
 func View() *host.View { return host.NewView(Facts(), time.Now) }
