@@ -26,7 +26,8 @@ func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 	return all
 }
 
-// lookupAll is mapwatch.BulkReader for keys in shared form. The values are in host form.
+// lookupAll reads n keys, given in shared form, in one batch. It returns values in host form, or nil if the map does not support
+// batch reads.
 func (m *Translated) lookupAll(n int, key func(i int) []byte) [][]byte {
 	if m.schema.Key.Has() {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// bulkKernel gives its maps a mapwatch.BulkReader.
+// bulkKernel is a fake kernel whose maps implement mapwatch.BulkReader.
 type bulkKernel struct{ *fake.Kernel }
 
 func (k bulkKernel) Open(target string) (mapwatch.Map, error) {

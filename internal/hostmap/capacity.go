@@ -9,9 +9,9 @@ import (
 // Capacity is how many elements a map can hold on this host. That is less than max_entries if each CPU has its
 // own LRU list (mapwatch.Shape.ListEntries), and some CPUs are offline or closed to the agent.
 type Capacity struct {
-	Elements int    // that programs can insert
-	Writable int    // that the agent can insert, at most Elements
-	Reason   string // why Writable is less than max_entries, and the remedy; empty: it is not
+	Elements int    // how many elements programs can insert
+	Writable int    // how many elements the agent can insert; at most Elements
+	Reason   string // why Writable is below max_entries, and the remedy; otherwise empty
 }
 
 // CapacityOf returns the present capacity of a map. It makes system calls only for maps with per-CPU lists.
@@ -25,7 +25,7 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	if cpus.Reachable >= cpus.Possible {
 		return c
 	}
-	if s.ListEntries*cpus.Possible == s.MaxEntries { // else the shape stands for maps of several sizes
+	if s.ListEntries*cpus.Possible == s.MaxEntries { // Otherwise the shape combines maps of different sizes.
 		c.Elements = s.ListEntries * cpus.Online
 	}
 	c.Writable = min(s.ListEntries*cpus.Reachable, c.Elements)
@@ -43,8 +43,8 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	return c
 }
 
-// Within limits c to the fallback maps of m, if it has any. Each of them gets every entry, so the smallest one
-// decides how many entries of other hosts programs can find. m may be nil.
+// Within limits c to the size of m's smallest fallback map, if m has any. Every entry is written to each fallback map, so the
+// smallest one limits how many remote entries programs can find. m may be nil.
 func (c Capacity) Within(m Map) Capacity {
 	copies, several := m.(*Copies)
 	if !several || copies.fallback == 0 || c.Writable < copies.fallback {

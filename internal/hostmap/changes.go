@@ -9,13 +9,13 @@ import (
 
 // Changes finds the elements that programs have changed in place, from one read of a kernel map to the next.
 type Changes struct {
-	of     *Translated // nil: the host form is the shared form
+	of     *Translated // nil if the map needs no translation
 	last   contents
 	shared sharedChunk
 }
 
-// NewChanges returns the Changes of one of the watched maps, in which times and local fields do not count. In its first read,
-// every element has changed.
+// NewChanges returns a change detector for one watched kernel map that ignores time and local fields. Its first read reports
+// every element as changed.
 func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	var state []byte
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte {
@@ -27,12 +27,13 @@ func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	}}}
 }
 
-// NewUses returns Changes in which every byte counts. A changed element is reported again in the next repeats reads.
+// NewUses returns a change detector that compares every byte. A changed element is reported again in the next repeats reads.
 func (m *Translated) NewUses(repeats uint8) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
 
-// NewInserts returns Changes for each of m.Watched that ignore values, and so find new keys. They can return some old keys, too.
+// NewInserts returns a detector of new keys for each map of m.Watched. The detectors ignore values, and may also report some old
+// keys.
 func NewInserts(m Map) (inserts []*Changes) {
 	for range m.Watched() {
 		inserts = append(inserts, &Changes{of: m.Fields(), last: contents{seed: maphash.MakeSeed()}})
@@ -40,7 +41,7 @@ func NewInserts(m Map) (inserts []*Changes) {
 	return inserts
 }
 
-// Begin starts the next read.
+// Begin starts a new pass over the map.
 func (c *Changes) Begin() { c.last.begin() }
 
 // In returns the changed elements of the next chunk, in shared form. They are valid until the next call.
@@ -59,17 +60,17 @@ func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 	return s.keys, s.values, n
 }
 
-// contents remembers what each element held when the map was last read, in 32 bytes an
-// element. If two hashes are equal by chance, the next scan finds the change.
+// contents remembers hashes of the elements from the previous read of a map, in 32 bytes per element. If a hash collision hides a
+// change, the next scan finds it.
 //
-// A map is read in the same order each time, but for the few elements of a bucket. So the
-// memory is read in order, too, which is several times as fast as a Go map.
+// The kernel returns elements in the same order each time, except within a bucket. So the hashes are kept in a slice and searched
+// in order, which is several times as fast as a Go map.
 type contents struct {
 	seed        maphash.Seed
 	counted     func(value []byte) []byte // counted returns the bytes of a value to compare. If it is nil, only keys are compared.
 	repeats     uint8                     // repeats is the number of further reads that report a change.
-	before, now []content                 // the last time, and this time
-	next        int                       // where in before the next element should be
+	before, now []content                 // the elements of the previous read and of the current read
+	next        int                       // the index in before at which the next element is expected
 }
 
 // content has hashes of an element and of its key, and the number of reads that still report the element.
@@ -79,8 +80,8 @@ type content struct {
 	repeats uint8
 }
 
-// contentsNear is how far from its place an element is searched for. One that is not found
-// is compared with the store. That happens to many once many others were deleted.
+// contentsNear is how far from its expected position an element is searched for. An element that is not found counts as changed
+// and is compared with the store. That happens to many elements after a mass deletion.
 const contentsNear = 32
 
 // begin starts to read the map again.
@@ -88,8 +89,7 @@ func (c *contents) begin() {
 	c.before, c.now, c.next = c.now, c.before[:0], 0
 }
 
-// changed reports whether the next element, in host form, holds something else than the last
-// time.
+// changed reports whether the next element, given in host form, differs from the previous read.
 func (c *contents) changed(key, value []byte) bool {
 	hash := maphash.Bytes(c.seed, key)
 	now, changed := content{key: uint32(hash), element: hash, repeats: c.repeats}, true
@@ -103,7 +103,7 @@ func (c *contents) changed(key, value []byte) bool {
 	return changed
 }
 
-// find returns what the last read had for the next element, or nil.
+// find returns the previous read's record for a key hash, or nil if there is none near the expected position.
 func (c *contents) find(key uint32) *content {
 	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
 		if c.before[i].key == key {

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// TestContents: whatever is inserted, deleted and moved between two readings of a map, each
-// element that changed is found. If nothing happens, none is.
+// TestContents inserts, deletes and reorders elements between two reads of a map. Each changed element must be reported, and none
+// if the map is unchanged.
 func TestContents(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed.Base(), 0))
 	s, err := schema.Compile([]schema.Field{{Name: "value[8:16]", Kind: schema.Local}}, schema.Type{Bytes: 8}, schema.Type{Bytes: 16})
@@ -21,7 +21,7 @@ func TestContents(t *testing.T) {
 	}
 	type element struct{ key, state uint64 }
 	var elements []element
-	known := make(map[uint64]uint64) // what was read last
+	known := make(map[uint64]uint64) // the state of each key at the previous read
 	c := contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return s.Value.State(nil, value) }}
 	next := uint64(0)
 	for round := range 300 {
@@ -32,13 +32,13 @@ func TestContents(t *testing.T) {
 				elements = slices.Insert(elements, at, element{next, 0})
 				next++
 			}
-			if len(elements) > 0 && random.IntN(10) == 0 { // most of a region is deleted
+			if len(elements) > 0 && random.IntN(10) == 0 { // Delete a range of elements.
 				from := random.IntN(len(elements))
 				elements = slices.Delete(elements, from, from+random.IntN(len(elements)-from))
 			}
 			for range random.IntN(len(elements) + 1) {
 				i := random.IntN(len(elements))
-				if near := i + random.IntN(4); near < len(elements) { // in one bucket
+				if near := i + random.IntN(4); near < len(elements) { // Reorder elements as if within one bucket.
 					elements[i], elements[near] = elements[near], elements[i]
 				}
 				if random.IntN(10) == 0 {

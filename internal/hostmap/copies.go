@@ -15,29 +15,28 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Copies is several kernel maps that are one for their user: the maps in an outer map,
-// or one map and those that MapOptions.Into names, or both. A key can have a copy in each. Which
-// one counts, package reconcile decides: see its copies.go.
+// Copies presents several kernel maps as one: the inner maps of an outer map, a map and its fallback maps (MapOptions.Into), or
+// both. A key can have a copy in each map. Package reconcile decides which copy wins: see its copies.go.
 //
-// With Into, every entry is written to the other maps, where programs look for what they do not
-// find in their own. The watched maps get only newer entries of keys that they have, so that no
-// program uses an older one. Without Into, every entry is written to all watched maps.
+// With Into, every entry is written to the fallback maps, which programs consult after a miss in their own map. A watched map is
+// updated only if it already has the key, so that no program uses an older value. Without Into, every entry is written to all
+// watched maps.
 //
 // Only the event loop calls Lookup and Apply.
 type Copies struct {
-	from, into group      // as the kernel opened them; into may be empty
-	shared     []Map      // those of from
-	indexes    []int      // all those of shared
+	from, into group      // the watched maps and the fallback maps, in host form; into may be empty
+	shared     []Map      // the maps of from, in shared form
+	indexes    []int      // every index of shared
 	sightings  *sightings // may be nil
-	others     []Map      // those of into, for Apply only
+	others     []Map      // the maps of into, in shared form; only for writes
 	allOthers  Map        // writes all of into, and translates only once; nil without into
 	shape      mapwatch.Shape
-	fallback   int // max_entries of the smallest map of into
+	fallback   int // max_entries of the smallest fallback map
 	kernel     mapwatch.Kernel
 	rules      *reconcile.Map // set when the maps are bound
 }
 
-// group is the maps that one target stands for.
+// group holds the kernel maps that one configured target refers to.
 type group struct {
 	target string
 	maps   []mapwatch.Map
@@ -146,12 +145,12 @@ func (g group) current(kernel mapwatch.Kernel) error {
 	return nil
 }
 
-// fit returns an error if the maps cannot be one. Otherwise it sets m.shape, in host form.
+// fit returns an error if the kernel maps cannot be combined into one. Otherwise it sets m.shape, in host form.
 func (m *Copies) fit() error {
 	id := fnv.New32a()
 	m.shape = m.from.maps[0].Shape()
 	m.shape.MaxEntries = 0
-	least := 0 // that each map of from has
+	least := 0 // the smallest max_entries among the watched maps
 	for _, one := range m.from.maps {
 		s, is := one.Shape(), m.shape
 		if s.Type != mapwatch.TypeHash && s.Type != mapwatch.TypeLRUHash {
@@ -191,13 +190,14 @@ func (m *Copies) fit() error {
 	m.shape.Target = m.from.target
 	m.shape.MaxEntries += m.fallback
 	if len(m.into.maps) > 0 {
-		m.shape.EvictsFrom = 0 // after a restart of the program, entries are only in the other maps
+		m.shape.EvictsFrom = 0 // After the program restarts, entries are only in the fallback maps.
 	}
-	m.shape.ID = id.Sum32() | 1<<31 // the kernel does not give out such IDs
+	m.shape.ID = id.Sum32() | 1<<31 // The kernel never assigns IDs with the top bit set.
 	return nil
 }
 
-// shortestList returns the least Shape.ListEntries of the maps that get every entry; 0: none has per-CPU lists.
+// shortestList returns the smallest Shape.ListEntries among the maps that receive every entry, or 0 if none of them has per-CPU
+// LRU lists.
 func (m *Copies) shortestList() (least int) {
 	written := m.into.maps
 	if len(written) == 0 {
@@ -211,15 +211,15 @@ func (m *Copies) shortestList() (least int) {
 	return least
 }
 
-// Shape implements mapwatch.Map. The ID stands for all maps. Without Into, MaxEntries is that of the smallest
-// map. With Into, it is that of all watched maps and one fallback map together, which bounds the store: see Capacity.Within.
+// Shape implements mapwatch.Map. The ID is a hash of the IDs of all maps. Without Into, MaxEntries is the size of the smallest
+// map. With Into, it is the total size of all watched maps and one fallback map, which bounds the store: see Capacity.Within.
 func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 
 // Layouts implements mapwatch.Map.
 func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
-// Lookup implements mapwatch.Map: it returns the copy that counts. If the key has an entry, Lookup can miss a copy that no
-// record or scan has shown yet.
+// Lookup implements mapwatch.Map: it returns the winning copy. If the store has an entry for the key, Lookup can miss a copy that
+// no change record or scan has reported yet.
 func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	likely := m.sightings.narrow(m.indexes, key)
 	found, err := m.lookupIn(likely, key)
@@ -252,7 +252,7 @@ func (m *Copies) lookupIn(indexes []int, key []byte) (found []reconcile.Content,
 	return found, nil
 }
 
-// Scan implements mapwatch.Map. It passes each copy of a key.
+// Scan implements mapwatch.Map. A key that is in several watched maps is passed once for each map.
 func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) (err error) {
 	if m.sightings.beginRenewal() {
 		defer func() { m.sightings.endRenewal(err == nil) }()
@@ -268,8 +268,8 @@ func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) e
 	return nil
 }
 
-// Apply implements mapwatch.Map. The other maps come first: a program that no longer finds its
-// own copy finds the new one there.
+// Apply implements mapwatch.Map. It writes the fallback maps first, so that a program that misses in its own map finds the new
+// value in the fallback map.
 func (m *Copies) Apply(ops []mapwatch.Op) {
 	for i := range ops {
 		ops[i].Err = nil
@@ -304,7 +304,7 @@ func (m *Copies) needs(index int, op *mapwatch.Op) bool {
 	return err != nil || !bytes.Equal(found[0].Value, op.Value)
 }
 
-// applySome applies those of ops with these indexes, and keeps the first error of each.
+// applySome applies the ops at the given indexes to m. An op that has already failed keeps its earlier error.
 func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
 	if len(some) == 0 {
 		return
@@ -323,8 +323,8 @@ func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
 
 func (m *Copies) Contents(key []byte) ([]reconcile.Content, error) { return plain{m}.Contents(key) }
 
-// Unlisted implements Map: with Into, an entry need not be in the watched maps. It returns one that
-// programs find in all others.
+// Unlisted implements Map. With Into, an entry need not be in any watched map: Unlisted reports it as present if every fallback
+// map holds it.
 func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
 	if len(entry) == 0 || len(m.into.maps) == 0 {
 		return reconcile.Content{}
@@ -337,7 +337,7 @@ func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
 	return reconcile.Content{Present: true, Value: entry}
 }
 
-// hasCopy reports whether a map of into holds what the agent writes there for a key and a value in shared form.
+// hasCopy reports whether a fallback map holds the given key and value, which are in shared form.
 func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	if t := m.Fields(); t != nil {
 		var err [2]error
@@ -352,7 +352,7 @@ func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	return err == nil && bytes.HasPrefix(value, found)
 }
 
-// Instruct implements Map. reconcile also says which copy counts.
+// Instruct implements Map. It also keeps r, which decides between the copies of a key.
 func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
 	m.shared[0].Instruct(r)
@@ -368,7 +368,7 @@ func (m *Copies) IDs() (ids []uint32) {
 	return ids
 }
 
-// InPlace implements mapwatch.Map. The translated maps of m do it for themselves.
+// InPlace implements mapwatch.Map. It is unsupported, because each underlying map enables in-place writes itself.
 func (m *Copies) InPlace(layout.Layout) error { return mapwatch.ErrUnsupported }
 
 // Tally implements mapwatch.Map.
@@ -400,7 +400,7 @@ func (m *Copies) Current() error {
 // Close implements mapwatch.Map.
 func (m *Copies) Close() error { return errors.Join(m.from.close(), m.into.close()) }
 
-// describe names the layout of a map, for people.
+// describe returns a map's type, key size and value size for error messages.
 func describe(s mapwatch.Shape) string {
 	return fmt.Sprintf("%s, key %d bytes, value %d bytes", s.Type, s.KeyBytes, s.ValueBytes)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// checkCounters returns an error if a map cannot have so many count fields.
+// checkCounters returns an error if the number of count fields does not suit the map's type or options.
 func checkCounters(c option.MapConfig, counters int, shape mapwatch.Shape) error {
 	switch {
 	case counters == 0 && c.PerCPU == option.PerCPUSum:
@@ -25,9 +25,9 @@ func checkCounters(c option.MapConfig, counters int, shape mapwatch.Shape) error
 	return nil
 }
 
-// openTally returns what exchanges the counters of a map.
+// openTally returns the mapwatch.Tally that reads a map's counters and adds the counts of other hosts to them.
 func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, error) {
-	if t.noInPlace != nil { // then the agent would write the counters back
+	if t.noInPlace != nil { // Without in-place writes, the agent would overwrite the counters with stale values.
 		return nil, fmt.Errorf("count fields: %w", t.noInPlace)
 	}
 	places := make([]mapwatch.Counter, len(t.counters))
@@ -40,7 +40,7 @@ func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, 
 	return t.Map.Tally(places, value)
 }
 
-// Numbers returns how many numbers members exchange for an element.
+// Numbers returns how many counter values members exchange for each element.
 func (m *Translated) Numbers() int {
 	if m == nil {
 		return 0
@@ -51,7 +51,8 @@ func (m *Translated) Numbers() int {
 	return len(m.counters)
 }
 
-// HasSum reports whether the counters of an element, in host form, have this sum; nil: 0.
+// HasSum reports whether each counter of an element in host form, added over all CPUs, equals its value in sum. A nil sum stands
+// for zeros.
 func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	shape := m.Map.Shape()
 	for i, c := range m.counters {
@@ -74,7 +75,7 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
 	for i, op := range ops {
 		key, err := m.HostKey(op.Key)
-		if err != nil { // then there is no such element
+		if err != nil { // A key without a host form cannot be in the kernel map.
 			ops[i].Err = errors.Join(mapwatch.ErrNotFound, err)
 			continue
 		}
@@ -90,16 +91,16 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 // Forget is mapwatch.Tally.Forget for a key in shared form.
 func (m *Translated) Forget(key []byte) {
 	if key, err := m.HostKey(key); err == nil {
-		_ = m.tally.Forget(key) // the note goes when the kernel map does
+		_ = m.tally.Forget(key) // After a failure, the key's bookkeeping is freed with the kernel map.
 	}
 }
 
-// Author identifies what this host counts, see mapwatch.Tally.Author. The map must have count fields.
+// Author identifies this host's share of the counters, see mapwatch.Tally.Author. The map must have count fields.
 func (m *Translated) Author() uint64 { return m.tally.Author() }
 
-// StoreSum puts the sums of all hosts into the count fields of a value in shared form; nil: zeros.
+// StoreSum writes the cluster-wide sums into the count fields of a value in shared form. A nil sum writes zeros.
 func (m *Translated) StoreSum(value []byte, sum []uint64) {
-	if m.Windows() != nil { // each host has a window of its own
+	if m.Windows() != nil { // Each host has its own counting window, so there is no common sum.
 		sum = nil
 	}
 	for i, counter := range m.counters {

@@ -8,14 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestCheckCounters: an agent refuses count fields that a map cannot have, and says what to do.
+// Count fields that do not suit the map are refused, and the error names the remedy.
 func TestCheckCounters(t *testing.T) {
 	perCPU, plain := mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 2}, mapwatch.Shape{Type: mapwatch.TypeHash}
 	for _, test := range []struct {
 		shape    mapwatch.Shape
 		options  option.MapOptions
 		counters int
-		want     string // in the error
+		want     string // a substring of the error
 	}{
 		{plain, option.MapOptions{}, mapwatch.CountersLimit, ""},
 		{plain, option.MapOptions{}, mapwatch.CountersLimit + 1, "at most 16"},

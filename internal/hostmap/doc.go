@@ -6,7 +6,7 @@
 //   - A plain map has bytes that mean the same on all hosts.
 //   - Translated has fields, a Subset, or a value for each CPU. It also holds what its fields need in the
 //     kernel: counters, windows, timers and reference counts.
-//   - Copies makes several kernel maps one: those in an outer map, and those of the option Into.
+//   - Copies makes several kernel maps one: the inner maps of an outer map, and fallback maps (option Into).
 //
 // A Map promises what mapwatch.Map does, and its writes keep local fields. Scans may run on any
 // goroutine; everything that writes belongs to the caller's event loop. The package starts no

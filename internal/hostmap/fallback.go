@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// otherMap is a map that the agent writes, and whose values it never reads. It takes values of the watched map, and
-// keeps as many of their first bytes as it has room for.
+// otherMap is a fallback map: the agent writes it, but never reads its values. It accepts values of the watched map and truncates
+// them to its own value size.
 type otherMap struct {
 	mapwatch.Map
 	watched mapwatch.Map
@@ -19,12 +19,12 @@ type otherMap struct {
 
 func (m *otherMap) Shape() mapwatch.Shape               { return m.watched.Shape() }
 func (m *otherMap) Layouts() (key, value layout.Layout) { return m.watched.Layouts() }
-func (m *otherMap) InPlace(layout.Layout) error         { return nil } // programs write nothing there
+func (m *otherMap) InPlace(layout.Layout) error         { return nil } // Programs never write a fallback map.
 
-// Lookup finds nothing, so that an Apply keeps nothing of what is there.
+// Lookup always reports a missing key, so that a write preserves no part of the existing value.
 func (m *otherMap) Lookup([]byte) ([]byte, error) { return nil, mapwatch.ErrNotFound }
 
-// Scan passes the keys, and zeros as values.
+// Scan reports the real keys, but all-zero values.
 func (m *otherMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	return m.Map.Scan(ctx, func(keys, _ []byte, n int) error {
 		return fn(keys, make([]byte, n*m.Shape().ValueBytes), n)
@@ -47,7 +47,7 @@ type otherMaps struct {
 	all []*otherMap
 }
 
-// Apply keeps the first error of each op.
+// Apply writes ops to each fallback map, and reports the first error of each op.
 func (m *otherMaps) Apply(ops []mapwatch.Op) {
 	own := make([]mapwatch.Op, len(ops))
 	for _, one := range m.all {
@@ -61,12 +61,12 @@ func (m *otherMaps) Apply(ops []mapwatch.Op) {
 	}
 }
 
-// NeverEvictsInto reports whether a map of Into cannot evict.
+// NeverEvictsInto reports whether any fallback map is of a type that never evicts.
 func (m *Copies) NeverEvictsInto() bool {
 	return slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() })
 }
 
-// Evict frees capacity in those maps of Into that cannot evict: it deletes the agent's copies of dropped entries.
+// Evict frees capacity in fallback maps that never evict, by deleting the entries that the store has dropped.
 func (m *Copies) Evict(dropped []crdt.Entry) {
 	for i, one := range m.into.maps {
 		if one.Shape().Evicts() {
@@ -74,7 +74,7 @@ func (m *Copies) Evict(dropped []crdt.Entry) {
 		}
 		var deletes []mapwatch.Op
 		for _, e := range dropped {
-			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
+			if m.hasCopy(one, e.Key, e.Value) { // Otherwise a program has changed the element.
 				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
 			}
 		}
@@ -82,8 +82,7 @@ func (m *Copies) Evict(dropped []crdt.Entry) {
 	}
 }
 
-// Into returns the maps that only the agent writes, in shared form, and whether each one evicts. Their scans
-// pass zeros as values.
+// Into yields each fallback map, in shared form, and whether it evicts. Scans of these maps report all-zero values.
 func (m *Copies) Into() iter.Seq2[mapwatch.Map, bool] {
 	return func(yield func(mapwatch.Map, bool) bool) {
 		for i, one := range m.others {

@@ -8,19 +8,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Tables returns the IDs of the kernel maps that the number fields of a configuration read. Each host assigns its own numbers,
-// so another host's row would send this host's connections elsewhere.
+// Tables returns the IDs of the kernel maps that serve as lookup tables for number fields. These maps must not be replicated:
+// each host assigns its own numbers, so another host's row would redirect this host's connections.
 func (o *Opener) Tables(configured option.Set) map[uint32]bool {
 	ids := make(map[uint32]bool)
 	for _, target := range configured.Tables() {
-		if d, err := o.Kernel.Describe(target); err == nil { // else it is no map that could be replicated
+		if d, err := o.Kernel.Describe(target); err == nil { // A target that cannot be described cannot be replicated either.
 			ids[d.ID] = true
 		}
 	}
 	return ids
 }
 
-// Fits returns an error if c, an item of a configuration, does not suit the kernel map that it leads to.
+// Fits returns an error if the configuration c does not suit the kernel map with the given shape.
 func (o *Opener) Fits(c option.Parsed, shape mapwatch.Shape, configured option.Set) error {
 	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c.MapConfig) && wrong != "" {
 		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", option.ErrConfig, wrong, c.Target)

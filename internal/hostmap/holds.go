@@ -7,44 +7,45 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Holder says which elements of a Subset are shared although they do not match. It derives that from the entries of
-// one map, so nothing is saved. There are two kinds:
+// Holder decides which elements of a Subset are shared although they do not match its condition. Such an element is called a
+// partner: it is shared because an entry refers to it, and a "hold" on its key records that. Holds are derived from the entries
+// of one map, so nothing is saved. There are two kinds of Holder:
 //
-//   - With a Link, an entry of this member holds the key of its partner. An entry of another member does not, because
+//   - With a Link, each entry of this member holds the key of its partner. An entry of another member does not, because
 //     that member shares its own partners.
-//   - Without, From is To. An entry that does not match was shared as a partner by some member. It holds its own key, from
-//     when the kernel map has it until the element is deleted or evicted. The hold outlasts a drop of the entry, or the
-//     agent would take its own copy for a private element.
+//   - Without a Link, From is To. An entry that does not match was shared as a partner by some member. It holds its own
+//     key from when it is in the kernel map until the element is deleted or evicted. The hold remains if the store drops
+//     the entry, or the agent would mistake its own copy for a private element.
 //
 // Only the event loop may use a Holder.
 type Holder struct {
 	From, To Bound
 	Link     *schema.Reference
-	// Back means that the Link closes a circle. Then a mere partner holds nothing, or the element that keeps it could
-	// stop matching and still be shared.
+	// Back is set if the Link closes a cycle. An entry that is shared only as a partner then takes no hold. Otherwise two
+	// elements could keep each other shared after both have stopped matching.
 	Back   bool
-	Member string // this one
+	Member string // this member's node ID
 
-	subset   *Subset            // of To
-	holds    []hold             // by slot; 0: none
-	ending   map[crdt.Slot]bool // entries that hold their own key only until the kernel has taken their write
-	partners []crdt.Entry       // keys that have got their first hold, with the versions of the holding entries
+	subset   *Subset            // the Subset of To
+	holds    []hold             // the hold of each entry, by store slot; 0 means none
+	ending   map[crdt.Slot]bool // entries whose hold ends once their pending write is applied
+	partners []crdt.Entry       // newly held keys, each with the version of the entry that holds it
 }
 
-// Bound is a Map with its entries.
+// Bound pairs a Map with its replication state.
 type Bound struct {
 	Map
 	State *reconcile.Map
 }
 
-// Begin takes the holds of all entries. The next scan reads their partners.
+// Begin creates the holds for all existing entries. The next scan then reads the elements that they refer to.
 func (h *Holder) Begin() {
 	h.subset, h.ending = h.To.Fields().subset, make(map[crdt.Slot]bool)
 	for slot := range h.From.State.Store.Slots() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
 			h.follow(slot)
-		case known && h.isPartner(e) && !h.From.State.Found.HasNoCopy(slot): // else an element with its key is private
+		case known && h.isPartner(e) && !h.From.State.Found.HasNoCopy(slot): // Without a copy, an element with this key is private.
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
 		case known && e.Deleted && h.From.State.Found.MayHaveCopy(slot):
@@ -54,8 +55,8 @@ func (h *Holder) Begin() {
 	h.partners = nil
 }
 
-// holdEnded holds the key of a tombstone until its delete is written, unless a private element has replaced the copy.
-// The state does not have the value of a dropped entry, so any element with its key counts as the copy.
+// holdEnded keeps a tombstone's key shared until the delete is applied, unless a private element has replaced the replicated
+// copy. The value of a dropped entry is not saved, so any element with its key counts as the copy.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
 	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.Found.IsCopy(slot, value) {
@@ -73,14 +74,14 @@ func (h *Holder) End() {
 	}
 }
 
-// Saved takes the entries that have changed, before they are written.
+// Saved updates the holds of changed entries. Call it before the entries are written to the kernel map.
 func (h *Holder) Saved(slots []crdt.Slot) {
 	for _, slot := range slots {
 		h.follow(slot)
 	}
 }
 
-// Written takes the writes that the kernel has taken or refused.
+// Written updates the holds after the kernel has applied or refused ops.
 func (h *Holder) Written(ops []mapwatch.Op) {
 	for i := 0; h.Link == nil && i < len(ops); i++ {
 		if slot, known := h.From.State.Store.Find(ops[i].Key); known {
@@ -89,14 +90,15 @@ func (h *Holder) Written(ops []mapwatch.Op) {
 	}
 }
 
-// Maintain releases the holds of entries that have needed no write after all. Call it each second.
+// Maintain releases the holds of entries whose pending write turned out to be unnecessary. Call it each second.
 func (h *Holder) Maintain() {
 	for slot := range h.ending {
 		h.follow(slot)
 	}
 }
 
-// Reveal passes the new partners to their map, which has ignored their records. It reports whether any was private.
+// Reveal reports newly held elements to the replication state of To, which ignored them while they were private. It returns
+// whether any of them was private.
 func (h *Holder) Reveal(now func() int64) (some bool) {
 	for _, p := range h.partners {
 		if value, err := h.To.Lookup(p.Key); err == nil && !h.subset.Holds(p.Key, value) {
@@ -108,7 +110,7 @@ func (h *Holder) Reveal(now func() int64) (some bool) {
 	return some
 }
 
-// follow gives the entry in a slot the hold that it should have.
+// follow recomputes the hold of the entry in a slot.
 func (h *Holder) follow(slot crdt.Slot) {
 	var next hold
 	delete(h.ending, slot)
@@ -118,7 +120,7 @@ func (h *Holder) follow(slot crdt.Slot) {
 	case !known:
 	case h.Link != nil:
 		next = h.holdPartner(e)
-	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.Found.MayHaveCopy(slot): // the kernel map has what it had
+	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.Found.MayHaveCopy(slot): // The kernel map is unchanged.
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
 		}
@@ -129,7 +131,7 @@ func (h *Holder) follow(slot crdt.Slot) {
 	h.set(slot, next)
 }
 
-// holdPartner holds the key that an entry refers to, or returns 0.
+// holdPartner takes a hold on the key that e refers to. It returns 0 if e must not hold a key.
 func (h *Holder) holdPartner(e crdt.Entry) hold {
 	if e.Deleted || e.Version.Member != h.Member || h.Back && h.isPartner(e) {
 		return 0
@@ -145,7 +147,7 @@ func (h *Holder) holdPartner(e crdt.Entry) hold {
 	return next
 }
 
-// isPartner reports whether an entry of From has a value that does not match.
+// isPartner reports whether e is a live entry of From that does not match the Subset's condition.
 func (h *Holder) isPartner(e crdt.Entry) bool {
 	s := h.From.Fields().Subset()
 	return s != nil && !e.Deleted && !s.Holds(e.Key, e.Value)

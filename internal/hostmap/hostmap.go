@@ -12,23 +12,23 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Map is what a configured map is on this host. It reads and writes the shared form.
+// Map is one configured map on this host, backed by one or more kernel maps. It reads and writes the shared form.
 type Map interface {
 	mapwatch.Map // in shared form
 
-	// Contents returns what the kernel holds for a key: one content, or that of each CPU if these
-	// differ. Errors are those of Lookup, but for ErrNotFound.
+	// Contents returns what the kernel holds for a key: a single Content, or one per CPU if the CPUs differ. It fails like
+	// Lookup, except that a missing key is not an error.
 	Contents(key []byte) ([]reconcile.Content, error)
-	// Unlisted returns what programs find for a key that is absent by Contents. entry is the value
-	// that the store has for it; empty: none.
+	// Unlisted returns what programs still find for a key that Contents reports as absent, for example in a fallback map. entry
+	// is the store's value for the key, or empty if there is none.
 	Unlisted(key, entry []byte) reconcile.Content
-	// Instruct says to reconcile what of a value counts on this host.
+	// Instruct tells package reconcile how to compare this map's values on this host.
 	Instruct(*reconcile.Map)
-	// Fields returns how keys and values are translated; nil: they are the same on all hosts.
+	// Fields returns the translator of keys and values, or nil if their bytes are the same on all hosts.
 	Fields() *Translated
 	// Watched returns the kernel maps that programs write, in host form. All have the same fields.
 	Watched() []mapwatch.Map
-	// IDs returns the kernel's numbers of all kernel maps, also of those that only the agent writes.
+	// IDs returns the IDs of all underlying kernel maps, including the fallback maps.
 	IDs() []uint32
 }
 
@@ -39,7 +39,7 @@ type Opener struct {
 	Member string // the node ID
 }
 
-// Open opens what c describes.
+// Open opens the kernel maps that c describes.
 func (o *Opener) Open(c option.Parsed) (Map, error) {
 	m, err := o.OpenUntranslated(c)
 	if err != nil || option.HasCopies(c.MapConfig) { // openCopies has translated each copy
@@ -48,8 +48,8 @@ func (o *Opener) Open(c option.Parsed) (Map, error) {
 	return o.translate(c, m.(plain).Map, nil)
 }
 
-// OpenUntranslated is Open without the fields of c, for a pattern: which of its options a map takes
-// depends on its type.
+// OpenUntranslated is like Open, but does not compile the fields of c. It is for maps that match a pattern, because a map's type
+// decides which of the pattern's options apply.
 func (o *Opener) OpenUntranslated(c option.Parsed) (Map, error) {
 	if option.HasCopies(c.MapConfig) {
 		return o.openCopies(c)
@@ -61,7 +61,7 @@ func (o *Opener) OpenUntranslated(c option.Parsed) (Map, error) {
 	return plain{m}, nil
 }
 
-// openOne opens one kernel map. The error for an outer map says how to replicate what is in it.
+// openOne opens one kernel map. For a map of maps, the error says how to replicate the inner maps.
 func (o *Opener) openOne(target string) (mapwatch.Map, error) {
 	m, err := o.Kernel.Open(target)
 	if errors.Is(err, mapwatch.ErrType) {
@@ -72,8 +72,8 @@ func (o *Opener) openOne(target string) (mapwatch.Map, error) {
 	return m, err
 }
 
-// Successor opens the kernel map that replaced old, which c describes; nil if none did. The error says why the
-// target does not lead to old.
+// Successor opens the kernel map that has replaced old at the target of c, or returns nil if there is none. The error says why
+// the target does not lead to old.
 func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	gone := old.Current()
 	if !errors.Is(gone, mapwatch.ErrGone) {
@@ -100,8 +100,8 @@ func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	return m, gone
 }
 
-// prefers decides between two kernel maps of one name, each of which looks like the successor of the other. A map that
-// a program uses wins over an unused one. Otherwise the newer map wins, which has the higher ID.
+// prefers reports whether to keep the map own rather than switch to other, a kernel map of the same name. A map that a program
+// uses wins over an unused one. Otherwise the newer map wins, which has the higher ID.
 func (o *Opener) prefers(own, other uint32) bool {
 	programs, _ := o.Kernel.Programs() // Without the list, no map is known to be in use.
 	used := func(id uint32) bool {
@@ -135,7 +135,7 @@ func (plain) Fields() *Translated       { return nil }
 func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32           { return []uint32{m.Shape().ID} }
 
-// PinnedAt returns since when (boot) the kernel map has certainly been at its pin; 0: unknown. m may be nil.
+// PinnedAt returns the time (boot clock) since which the kernel map is known to be at its pin, or 0. m may be nil.
 func PinnedAt(m Map) int64 {
 	if m != nil && len(m.Watched()) == 1 {
 		if pinned, knows := m.Watched()[0].(interface{ PinnedAt() int64 }); knows {

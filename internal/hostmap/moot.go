@@ -8,13 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// An entry with a missing row is moot if no failover needs it: its owner lacks the row, too, or the row is a service whose
-// connections are not shared. Only verdicts ignore a moot entry: it is replicated, and is written once its row appears.
+// An entry that refers to a missing table row is "moot" (ignorable) if no failover needs it: either its owner lacks the row too,
+// or the row is a service whose connections are not shared. Only the health verdicts ignore a moot entry. It is still replicated,
+// and is written once its row appears.
 
-// profiled is what a map's profile says about its rows. The zero value is for a map without a profile.
+// profiled holds what a map's profile declares about its lookup tables. It is zero for a map without a profile.
 type profiled struct {
 	tables       []string
-	served       schema.Selection // of the contents of rows, see option.Parsed.Served; nil: all services count
+	served       schema.Selection // the services that are shared, see option.Parsed.Served; nil means all
 	addressBytes int
 }
 
@@ -28,7 +29,7 @@ func newProfiled(c option.Parsed) profiled {
 	for _, t := range m.Tables {
 		p.tables = append(p.tables, t.Name)
 	}
-	// After an error, all services count. The maps of connections report the faults of their conditions.
+	// After an error, all services count as shared. The connection maps report invalid conditions themselves.
 	if only, err := schema.ParseOnly(c.Served); err == nil {
 		address, _ := schema.Compile(nil, schema.Type{Bytes: p.addressBytes}, schema.Type{})
 		p.served, _ = schema.Select(address, only)
@@ -36,7 +37,8 @@ func newProfiled(c option.Parsed) profiled {
 	return p
 }
 
-// noteMootKey completes the error for a key whose row is missing. value is the entry's, in shared form.
+// noteMootKey records in keyErr, if it is a schema.MissingRow, whether the missing row can be ignored. value is the entry's value
+// in shared form.
 func (m *Translated) noteMootKey(keyErr error, value []byte) {
 	if row, p := missingRow(keyErr), &m.profiled; row != nil {
 		row.Removed = schema.IsAllMarked(m.schema, value)
@@ -44,8 +46,9 @@ func (m *Translated) noteMootKey(keyErr error, value []byte) {
 	}
 }
 
-// rowless is schema.Rowless. A number without a row suggests a wrong field, unless a profile names the table: then the
-// owner has removed the row before its agent could read it.
+// rowless calls schema.Rowless, and marks the row as removed if the profile names its table. A number without a row usually
+// suggests a wrongly declared field. With a profile, it means that the row was removed on the owner's host before the agent there
+// could read it.
 func (m *Translated) rowless(value []byte) error {
 	err := schema.Rowless(m.schema, value)
 	if err == nil {

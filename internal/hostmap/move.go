@@ -12,11 +12,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Move gives the numbers in m their present names, after an interface or a row has moved. was is what
-// Translated.Host returned before that. Move reads all of m, and passes each element whose meaning has changed to
-// state, which queues the entries to be written again. It deletes the elements that these writes would not replace.
+// Move repairs m after an interface index or the number of a table row has changed. was is the result of Translated.Host before
+// the change. Move reads all of m and passes each element whose meaning has changed to state, which queues the entry to be
+// rewritten. Move deletes the elements that these writes would not replace.
 //
-// No scan that began before may go on. since is as for reconcile.Numbers.Renumbered, and step is called after each chunk.
+// The caller must abort any running scan. since is as for reconcile.Numbers.Renumbered, and step is called after each chunk.
 func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func()) error {
 	m.Fields().tables.move()
 	copies, several := m.(*Copies)
@@ -72,7 +72,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 	return err
 }
 
-// renumbering compares an element with its entry.
+// renumbering translates an element under the old and the new numbering, and compares it with its entry in the store.
 func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
 	r.Key, _ = m.schema.Key.Shared(nil, key, was)
 	r.Value, _ = schema.SharedValue(m.schema, nil, key, value, was)

@@ -43,8 +43,8 @@ func (m *Translated) Translates() bool {
 	return m != nil && (m.HasNames() || m.schema.Key.HasKind(schema.Time) || m.schema.Value.HasKind(schema.Time))
 }
 
-// IsZero reports whether a value in shared form is zero but for its local fields. It is for arrays, where such an element
-// counts as absent. m may be nil.
+// IsZero reports whether a value in shared form is all zeros, ignoring local fields. In an array, such an element counts as
+// absent. m may be nil.
 func (m *Translated) IsZero(value []byte) bool {
 	if m == nil {
 		return !slices.ContainsFunc(value, func(b byte) bool { return b != 0 })
@@ -52,8 +52,8 @@ func (m *Translated) IsZero(value []byte) bool {
 	return m.absent(value)
 }
 
-// Fingerprint identifies the meaning of the shared form. It is empty for a map without fields and Subset. Dumps hold
-// it, so its computation must not change. m may be nil.
+// Fingerprint returns a hash of the map's fields and Subset, or "" if it has neither. Dump files contain the hash, so its
+// computation must not change. m may be nil.
 func (m *Translated) Fingerprint() string {
 	fields := m.String()
 	if fields == "" {

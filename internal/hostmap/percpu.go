@@ -12,8 +12,8 @@ import (
 
 // In a per-CPU map, each CPU of the host has a value of its own for a key. The store, the disk and
 // the other members have one value, so hosts with different numbers of CPUs can share the map. The
-// agent writes that value for all CPUs. Package reconcile decides what counts while the values
-// differ, in percpu.go.
+// agent writes that value for all CPUs. Package reconcile decides which value wins while the CPUs
+// differ: see its percpu.go.
 
 // CheckPerCPU returns an error if the option percpu does not suit the type of the map.
 func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
@@ -27,15 +27,14 @@ func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
 	return nil
 }
 
-// variants are the different values that the CPUs have in an element. Values that differ in times
-// and local fields only count as one, which has the latest times. For a map that is not per-CPU,
-// there is one.
+// variants holds the distinct per-CPU values of an element. Values that differ only in time and local fields are merged into one,
+// with the latest times. An element of a map that is not per-CPU has one variant.
 type variants struct {
 	values [][]byte // in host form
-	of     []int    // which one each CPU has
+	of     []int    // for each CPU, an index into values
 }
 
-// read takes an element in host form. It sets times in it.
+// read splits an element in host form into its variants. It may overwrite time fields in element.
 func (v *variants) read(m *Translated, element []byte) {
 	v.values, v.of = v.values[:0], v.of[:0]
 	shape := m.Map.Shape()
@@ -53,7 +52,7 @@ func (v *variants) read(m *Translated, element []byte) {
 
 func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	own, err := m.HostKey(key)
-	if err != nil { // the name has no number here, so the key is not there
+	if err != nil { // This host cannot resolve a name in the key, so the key is absent.
 		return []reconcile.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)
@@ -63,7 +62,7 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	return m.contents(own, element), nil
 }
 
-// contents translates what a lookup has read at a key, both in host form; nil: nothing.
+// contents translates the element that a lookup of the key own returned, both in host form. A nil element is absent.
 func (m *Translated) contents(own, element []byte) []reconcile.Content {
 	if element == nil || m.isPrivate(own, element, m.Host()) {
 		return []reconcile.Content{{}}

@@ -7,14 +7,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// With two bytes for each element, the filter of a full map matches about one in 200 other keys.
+// These values give the Bloom filter two bytes per element, and about 0.5% false positives when the map is full.
 const keysPerWord, bitsPerKey = 4, 5
 
-// sightings remembers in which watched maps records and scans have shown a key. A connection is usually in the map of one
-// core, and a lookup in each of the others would cost a system call. A BPF program could look faster, but the kernel would
-// then count the element as used. Each map has a Bloom filter, which a scan renews after many inserts.
+// sightings remembers in which watched maps a key has been seen, by a change record or a scan. A connection is usually in the map
+// of one core, and a lookup in each other map would cost a system call. A BPF program could search faster, but the kernel would
+// then mark the element as used. Each map has a Bloom filter, which a scan rebuilds after many inserts.
 //
-// HAZARD: an entry is not written over a copy that nothing has shown yet. The copy's record corrects that. Without a
+// HAZARD: an entry does not overwrite a copy that has not been seen yet. The copy's change record corrects that. Without a
 // record, the copy counts as written when a scan finds it, and wins.
 //
 // sightings is safe for concurrent use. A nil *sightings remembers nothing.
@@ -23,13 +23,14 @@ type sightings struct {
 	maps, rows int
 
 	mu      sync.Mutex
-	filters []uint64 // Each row has one word for each map. It is nil until a scan has read all maps.
-	next    []uint64 // A running scan fills these filters, or next is nil.
+	filters []uint64 // filters has one word per map in each row. It is nil until a scan has read all maps.
+	next    []uint64 // next holds the filters that a running scan is rebuilding, or nil.
 	added   int      // added counts the keys since the filters were renewed.
 }
 
-// newSightings returns nil where each lookup must visit all maps. Without Into, all maps have all keys. Fields can change
-// the meaning of a key. And before the agent ends an idle connection, it must find even the youngest copy.
+// newSightings returns nil if each lookup must visit all maps. That is so without Into, where all maps have all keys; with key
+// fields, which can change the meaning of a key; and with expiry, where the agent must find even the newest copy before it
+// deletes an idle connection.
 func newSightings(c option.Parsed, m *Copies) *sightings {
 	t, maps := m.Fields(), len(m.shared)
 	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {
@@ -38,15 +39,15 @@ func newSightings(c option.Parsed, m *Copies) *sightings {
 	return &sightings{seed: maphash.MakeSeed(), maps: maps, rows: (m.shape.MaxEntries-m.fallback)/maps/keysPerWord + 1}
 }
 
-// Sighted notes that a record or a read of m.Watched()[index] has shown n keys, which lie end to end. Call it before
-// reconcile gets the keys. Map.Scan does so by itself. m may be nil.
+// Sighted records that n concatenated keys were seen in m.Watched()[index]. Call it before passing the keys to package reconcile.
+// Map.Scan does so by itself. m may be nil.
 func Sighted(m Map, index int, keys []byte, n int) {
 	if copies, several := m.(*Copies); several {
 		copies.sightings.add(index, keys, n)
 	}
 }
 
-// place returns where the row of a key begins, and the key's bits in a word.
+// place returns the offset of a key's row in the filters, and the key's bit mask.
 func (s *sightings) place(key []byte) (row int, bits uint64) {
 	hash := maphash.Bytes(s.seed, key)
 	for i := range bitsPerKey {
@@ -56,7 +57,7 @@ func (s *sightings) place(key []byte) (row int, bits uint64) {
 }
 
 func (s *sightings) add(index int, keys []byte, n int) {
-	if s == nil || n == 0 || index >= s.maps { // A record may be of maps that were replaced.
+	if s == nil || n == 0 || index >= s.maps { // A change record can come from a map that has been replaced.
 		return
 	}
 	s.mu.Lock()
@@ -93,7 +94,7 @@ func (s *sightings) narrow(all []int, key []byte) (some []int) {
 	return some
 }
 
-// beginRenewal reports whether the scan that begins is to renew the filters. If so, the scan must call endRenewal.
+// beginRenewal reports whether the starting scan should rebuild the filters. If so, the scan must call endRenewal.
 func (s *sightings) beginRenewal() bool {
 	if s == nil {
 		return false

@@ -62,7 +62,7 @@ func (c *cores) insert(flow int) {
 	}
 }
 
-// scan calls meanwhile for each chunk, and ends at its error.
+// scan scans the map and calls meanwhile for each chunk. An error from meanwhile aborts the scan.
 func (c *cores) scan(meanwhile func() error) {
 	_ = c.m.Scan(c.t.Context(), func(_, _ []byte, _ int) error { return meanwhile() })
 }
@@ -76,7 +76,7 @@ func (c *cores) wantOverwritten(flow int) {
 	}
 }
 
-// TestWritesVisitFewMaps: however often the maps overflow, a write finds the older copy without a lookup in each map.
+// A write finds the older copy of its key without a lookup in every map, however often the maps overflow.
 func TestWritesVisitFewMaps(t *testing.T) {
 	const flows = coreMaps * coreEntries / 2
 	c := newCores(t)
@@ -95,7 +95,7 @@ func TestWritesVisitFewMaps(t *testing.T) {
 	}
 }
 
-// TestSightingsLoseNoCopy: neither an aborted scan nor one that has passed the map of a new copy hides that copy.
+// A copy must still be found after an aborted scan, and when it is inserted into a map that the scan has already read.
 func TestSightingsLoseNoCopy(t *testing.T) {
 	c := newCores(t)
 	c.insert(1)

@@ -11,16 +11,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// ErrPrivate is the error of a write whose key belongs to a private element.
+// ErrPrivate means that a write was refused because a private element (see Subset) has the same key.
 var ErrPrivate = errors.New("this host has its own element with the same key, which the option only leaves out: the entry waits until that element is deleted")
 
-// Subset is the elements of a map that the option only shares: those that match, and those whose key a Holder holds.
-// The other elements are private. To readers of the Translated they are absent, and it never writes them.
+// Subset is the part of a map that the option "only" shares: the elements that match its condition, and those whose key a Holder
+// holds. The other elements are private: Translated reports them as absent and never writes them.
 //
 // A Subset is safe for concurrent use.
 //
-// HAZARD: the kernel has no conditional write. If a program inserts a private element between the lookup and the
-// write of an entry with the same key, the entry replaces the element.
+// HAZARD: the kernel has no conditional write. If a program inserts a private element between the lookup and the write of an
+// entry with the same key, the entry replaces the element.
 type Subset struct {
 	schema.Selection
 	keptWith string // see option.Parsed
@@ -31,7 +31,7 @@ type Subset struct {
 	private [2]int // how many private elements the last two scans have read
 }
 
-// hold stands for a key whose element is shared even if it does not match. It is a hash, and never zero.
+// hold is the hash of a key whose element is shared even if it does not match the condition. It is never zero.
 type hold uint64
 
 // newSubset returns nil if c shares all elements.
@@ -56,7 +56,7 @@ func (m *Translated) Subset() *Subset {
 	return m.subset
 }
 
-// String is equal on members that can exchange the map.
+// String describes the Subset. Members can exchange the map only if their descriptions are equal.
 func (s *Subset) String() string {
 	if s.keptWith == "" {
 		return s.Selection.String()
@@ -66,7 +66,7 @@ func (s *Subset) String() string {
 
 func (s *Subset) holdOf(key []byte) hold { return hold(maphash.Bytes(s.seed, key) | 1) }
 
-// hold shares the element of a key, in shared form, until release. first means that the key had no other hold.
+// hold marks a key, given in shared form, as shared until release is called. first reports that it had no other hold.
 func (s *Subset) hold(key []byte) (h hold, first bool) {
 	h = s.holdOf(key)
 	s.mu.Lock()
@@ -75,7 +75,7 @@ func (s *Subset) hold(key []byte) (h hold, first bool) {
 	return h, s.holds[h] == 1
 }
 
-// release ends one hold.
+// release undoes one call of hold.
 func (s *Subset) release(h hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +84,7 @@ func (s *Subset) release(h hold) {
 	}
 }
 
-// Private returns how many private elements the kernel map had lately, at most. s may be nil.
+// Private returns the larger number of private elements that the last two scans found. s may be nil.
 func (s *Subset) Private() int {
 	if s == nil {
 		return 0
@@ -101,7 +101,7 @@ func (s *Subset) scanned(private int) {
 	s.private = [2]int{private, s.private[0]}
 }
 
-// Without returns the capacity that the private elements leave in a map that evicts nothing. s may be nil.
+// Without subtracts the private elements of s from the capacity of a map that never evicts. s may be nil.
 func (c Capacity) Without(s *Subset) Capacity {
 	if private := s.Private(); private > 0 {
 		c.Writable = max(c.Writable-private, 0)
@@ -115,7 +115,7 @@ func (m *Translated) isPrivate(key, value []byte, h *schema.Host) bool {
 	return m.subset != nil && !m.subset.Holds(key, value) && !m.isHeld(key, h)
 }
 
-// isHeld reports whether a key in host form has a hold.
+// isHeld reports whether a Holder has marked a key, given in host form, as shared.
 func (m *Translated) isHeld(key []byte, h *schema.Host) bool {
 	if m.schema.Key.Has() {
 		key, _ = m.schema.Key.Shared(nil, key, h)
@@ -126,7 +126,7 @@ func (m *Translated) isHeld(key []byte, h *schema.Host) bool {
 	return len(s.holds) > 0 && s.holds[s.holdOf(key)] > 0
 }
 
-// IsTaken reports whether a private element has a key, which is in shared form. m may be nil.
+// IsTaken reports whether a private element occupies the key, which is given in shared form. m may be nil.
 func (m *Translated) IsTaken(key []byte) bool {
 	if m.Subset() == nil {
 		return false
@@ -139,8 +139,8 @@ func (m *Translated) IsTaken(key []byte) bool {
 	return err == nil && m.isPrivate(own, value, m.Host())
 }
 
-// hide turns the record of a private element into that of a delete, because the element may have replaced a shared
-// one. It returns true if no shared element can have the key.
+// hide turns the change record of a private element into a delete, because the element may have replaced a shared one. It returns
+// true if no shared element can have the key, so that the record can be ignored.
 func (m *Translated) hide(c *mapwatch.Change) (stays bool) {
 	if m.subset == nil || m.isHeld(c.Key, m.Host()) {
 		return false

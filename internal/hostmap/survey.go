@@ -10,19 +10,19 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Connections outlive their server, so a missing row is not always a fault of the host. These times decide only
-// verdicts, and never what an element holds.
+// Connections outlive their backend server, so a missing table row is not always a fault of the host. These durations affect only
+// the health verdicts, never the content of an element.
 const (
-	reloadTime  = 10 * time.Second // a row that returns sooner was not removed: its table was loaded again
-	removalTime = 2 * reloadTime   // within it, all hosts remove a row, and the owners mark their entries
-	idleTime    = 2 * time.Minute  // an older entry does not show that its row is in use
+	reloadTime  = 10 * time.Second // A row that returns within this time was only reloaded, not removed.
+	removalTime = 2 * reloadTime   // All hosts should remove a row, and owners mark their entries, within this time.
+	idleTime    = 2 * time.Minute  // An entry that is idle for longer is no evidence that its row is in use.
 )
 
-const surveySlots = 8 << 10 // in one step, which takes some milliseconds
+const surveySlots = 8 << 10 // surveySlots is how many store slots one Step visits, in a few milliseconds.
 
-// Survey walks the entries of one map again and again. It counts those that cannot be written, also on standby,
-// where no refused write shows them. And it marks the entries of this member whose row it has removed, until the row
-// returns. A host that has the row ignores the mark.
+// Survey walks the entries of one map repeatedly and counts those that cannot be written to the kernel. This also works on
+// standby, where no failed write reveals them. Survey also marks this member's entries whose table row was removed on this host,
+// until the row returns. A host that has the row ignores the mark.
 //
 // Only the event loop may use a Survey. The zero value is ready.
 type Survey struct {
@@ -30,11 +30,11 @@ type Survey struct {
 	running, last Obstacles
 }
 
-// Obstacles is what a Survey has found. Entries that reconcile.Backlog.Refused counts are left out.
+// Obstacles counts the entries that cannot be written, by cause. It omits those that reconcile.Backlog.Refused counts.
 type Obstacles struct {
-	Blocked Count // a takeover could not write them: the host is not fit
-	Excused Count // their row is missing, and nothing shows that it is in use: the host is fit, but not in sync
-	Removed Count // their owner has removed the row, too
+	Blocked Count // A takeover could not write these entries, so the host is unfit.
+	Excused Count // These entries lack a row that seems unused, so the host is fit but not in sync.
+	Removed Count // These entries lack a row that their owner has removed too.
 }
 
 // Unresolved returns how many entries wait for a row without making the host unfit, and names one of the rows.
@@ -53,17 +53,18 @@ type Count struct {
 
 func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
 
-// Obstacles returns the result of the last whole walk. After a takeover, refused writes show what is blocked.
+// Obstacles returns the result of the last complete walk. Blocked is set only on standby, because on an active host failed writes
+// reveal the blocked entries.
 func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 	o := s.last
-	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-state.Backlog.Moot()) // a walk of a large map takes minutes
+	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-state.Backlog.Moot()) // The walk of a large map takes minutes.
 	if !state.Standby.On() {
 		o.Blocked = Count{}
 	}
 	return o
 }
 
-// Step takes the next entries. Call it each second. now is boot.
+// Step visits the next batch of entries. Call it each second. now is a time on the boot clock.
 func (s *Survey) Step(b Bound, now int64) {
 	t, slots := b.Fields(), b.State.Store.Slots()
 	if t == nil || t.tables == nil && t.subset == nil {
@@ -87,7 +88,8 @@ func (s *Survey) Step(b Bound, now int64) {
 	}
 }
 
-// count counts the next entry if it waits for a row or a key. A missing interface may still come with the address.
+// count classifies e if it waits for a table row, or if a private element occupies its key. A missing interface is not counted,
+// because it may appear when the address fails over.
 func (s *Survey) count(b Bound, e crdt.Entry) {
 	held := b.State.Standby.On() && b.State.Backlog.HoldsBack(s.next)
 	if pending, _ := b.State.Backlog.Lacks(s.next); !pending && !held {
@@ -110,7 +112,7 @@ func (s *Survey) count(b Bound, e crdt.Entry) {
 	}
 }
 
-// missingRow returns the row for which err says that an entry waits, or nil.
+// missingRow returns the table row that err reports as missing, or nil.
 func missingRow(err error) (row *schema.MissingRow) {
 	if err == nil || !errors.As(err, &row) || row.Content == nil {
 		return nil

@@ -20,8 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// tables has the rows that the fields of one map need. It opens a table's target for each read, so it follows a
-// table that is replaced. It is safe for concurrent use. A nil *tables has none.
+// tables caches the lookup tables that resolve the number fields of one map. It reopens a table for each read, so it follows a
+// table that is replaced. It is safe for concurrent use. A nil *tables has no tables.
 type tables struct {
 	kernel  mapwatch.Kernel
 	view    *host.View
@@ -30,24 +30,24 @@ type tables struct {
 
 	mu      sync.Mutex
 	inForce []schema.Table
-	rows    [][]byte             // of each source as they were last read, see appendRow
-	inVain  time.Time            // when a read for an unknown number last found the same rows
-	lost    map[string]time.Time // when rows were removed lately, by their content
+	rows    [][]byte             // the rows last read from each source, encoded by appendRow
+	inVain  time.Time            // when a reload for an unknown number last found no change
+	lost    map[string]time.Time // the removal time of recently removed rows, by row content
 	changes TableChanges
-	err     error // of the last read
+	err     error // the error of the last read
 }
 
-// joined is the facts of the host with the tables in force.
+// joined caches a combination of the host facts with the current tables.
 type joined struct{ facts, with *schema.Host }
 
-// TableChanges is what has happened to the tables of a map.
+// TableChanges reports how the lookup tables of a map have changed.
 type TableChanges struct {
-	Rows    bool // are others: entries may stop waiting, and the state directory is outdated
-	Unknown bool // an element had a number without a row; with Rows, the map must be scanned
-	Moved   bool // a number has lost its meaning: call Move
+	Rows    bool // The rows have changed: waiting entries may resolve, and the saved state is outdated.
+	Unknown bool // An element had a number without a row. If Rows is also set, the map must be scanned.
+	Moved   bool // A number has changed its meaning, so the caller must call Move.
 }
 
-// tableTypes returns the types of the tables for the map with this ID.
+// tableTypes returns a function that reads the key and value types of a table. id is the map that uses the table.
 func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
 	return func(target string) (key, value schema.Type, err error) {
 		m, err := o.Kernel.Open(target)
@@ -58,7 +58,7 @@ func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
 		if shape := m.Shape(); shape.ID == id || shape.IsPerCPU() {
 			return key, value, errors.New("a table is another map than this one, with one value for all CPUs")
 		}
-		if key, value, err = option.HostTypes(c.MapConfig, m); err != nil { // the file Types may lack the table
+		if key, value, err = option.HostTypes(c.MapConfig, m); err != nil { // The object file of the option Types may lack the table.
 			return option.HostTypes(option.MapConfig{}, m)
 		}
 		return key, value, nil
@@ -75,7 +75,7 @@ func (o *Opener) readTables(s *schema.Schema) (*tables, error) {
 	return t, t.err
 }
 
-// join returns facts with the tables in force.
+// join returns facts combined with the current tables.
 func (t *tables) join(facts *schema.Host) *schema.Host {
 	if t == nil {
 		return facts
@@ -97,7 +97,7 @@ func (t *tables) setLocked(i int, table schema.Table) {
 	t.joined.Store(nil)
 }
 
-// readLocked learns the present rows, and reports whether they are others. A table that cannot be read stays as it is.
+// readLocked reloads the tables and reports whether any row has changed. A table that cannot be read keeps its old rows.
 func (t *tables) readLocked() (changed bool) {
 	t.err = nil
 	for i := range t.sources {
@@ -106,7 +106,7 @@ func (t *tables) readLocked() (changed bool) {
 			t.err = fmt.Errorf("read table %s: %w", t.sources[i].Target, err)
 		} else if t.rows[i] == nil || !bytes.Equal(rows, t.rows[i]) {
 			learn := t.sources[i].Learn
-			if t.rows[i] == nil { // no element has been read
+			if t.rows[i] == nil { // This is the first read, so no element has been translated yet.
 				learn = schema.Table.Learn
 			}
 			table, moved := learn(t.inForce[i], parseRows(rows))
@@ -118,7 +118,7 @@ func (t *tables) readLocked() (changed bool) {
 	return changed
 }
 
-// noteLostLocked remembers which of the rows that were read before a table cannot resolve.
+// noteLostLocked records the removal time of each row in before that table does not resolve.
 func (t *tables) noteLostLocked(before []byte, table *schema.Table) {
 	now := t.view.Now()
 	maps.DeleteFunc(t.lost, func(_ string, at time.Time) bool { return now.Sub(at).Abs() >= removalTime })
@@ -163,8 +163,8 @@ func (t *tables) readSource(from *schema.Source, rows []byte) ([]byte, error) {
 	return rows, err
 }
 
-// appendRow appends a number, the length of its name and the name. Most reads find the same rows again, and
-// this form can be compared without a string for each.
+// appendRow appends a number, the length of its name and the name. Most reads find unchanged rows, and this encoding can be
+// compared without allocating a string per row.
 func appendRow(rows []byte, number uint64, name []byte) []byte {
 	if number == 0 {
 		return rows
@@ -181,14 +181,14 @@ func parseRows(rows []byte) (parsed []schema.Row) {
 	return parsed
 }
 
-// Prefetch loads rows ahead of time. Call it before value i of n is translated.
+// Prefetch loads the table rows of upcoming values into the CPU cache. Call it before translating value i of n.
 func (m *Translated) Prefetch(i, n int, value func(i int) []byte) {
 	if m.tables != nil && i%schema.PrefetchValues == 0 {
 		schema.Prefetch(m.schema, m.Host(), n-i, func(j int) []byte { return value(i + j) })
 	}
 }
 
-// readUnknown reads the names again for a number that has none, unless that was in vain a moment ago.
+// readUnknown reloads the interfaces and tables after an unknown number, unless a reload found nothing a moment ago.
 func (m *Translated) readUnknown() {
 	if m.HasInterfaces() {
 		m.view.ReadUnknown()
@@ -204,8 +204,8 @@ func (m *Translated) readUnknown() {
 	}
 }
 
-// ReadTables reads the tables again, and returns what has happened to them since the last call. Moved stays
-// true until Move. m may be nil.
+// ReadTables reloads the tables and returns their changes since the last call. Moved stays true until Move is called. m may be
+// nil.
 func (m *Translated) ReadTables() TableChanges {
 	if m == nil || m.tables == nil {
 		return TableChanges{}
@@ -229,7 +229,7 @@ func (m *Translated) TableError() error {
 	return m.tables.err
 }
 
-// move gives the numbers their present names.
+// move adopts the numbering of the rows that were last read.
 func (t *tables) move() {
 	if t == nil {
 		return
@@ -242,10 +242,10 @@ func (t *tables) move() {
 	t.changes = TableChanges{}
 }
 
-// SavedTable is what the state directory has of a table: the name of each number.
+// SavedTable is a table as stored in the state directory: the name of each number.
 type SavedTable map[uint64][]byte
 
-// SaveTables returns how numbers in the kernel map are read. m may be nil.
+// SaveTables returns the tables by which the numbers in the kernel map are currently translated. m may be nil.
 func (m *Translated) SaveTables() (saved []SavedTable) {
 	if m == nil || m.tables == nil {
 		return nil
@@ -258,8 +258,8 @@ func (m *Translated) SaveTables() (saved []SavedTable) {
 	return saved
 }
 
-// ResumeTables makes m read numbers as an earlier run did. ReadTables then says whether they have moved since.
-// m may be nil.
+// ResumeTables restores the tables that a previous agent process saved. ReadTables then reports whether the numbering has changed
+// since. m may be nil.
 func (m *Translated) ResumeTables(saved []SavedTable) {
 	if m == nil || m.tables == nil || len(saved) != len(m.tables.sources) {
 		return

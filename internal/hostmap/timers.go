@@ -14,20 +14,20 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Timers are the timers of the elements of one kernel map.
+// Timers manages the bpf_timer fields in the elements of one kernel map.
 type Timers struct {
 	mapwatch.Timers
-	Idle time.Duration   // after which a timer deletes an unchanged element
-	Due  map[string]bool // keys, in host form
-	Err  error           // why these have no timer yet
+	Idle time.Duration   // the time after which a timer deletes an unchanged element
+	Due  map[string]bool // the keys, in host form, whose timers have yet to be started
+	Err  error           // why the timers in Due could not be started
 
 	Unasked error // why the latest poll may have missed a use
 	Unread  error // why Armed failed for the latest scan
-	Scanned bool  // a whole scan has read the timers
+	Scanned bool  // whether a complete scan has read the timers
 }
 
-// Armed reads the whole map, and returns a function that is false for the keys, in host form, whose timers were
-// stopped. A scan asks only about the others, because Running marks the elements of an LRU map as used.
+// Armed reads the whole map, and returns a function that reports whether the timer of a key, in host form, may be running. A scan
+// calls Running only for those keys, because Running marks the elements of an LRU map as used.
 func (t *Timers) Armed() (func(key []byte) bool, error) {
 	if reader, can := t.Timers.(interface {
 		Armed() (func(key []byte) bool, error)
@@ -49,7 +49,8 @@ func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key 
 	return stopped
 }
 
-// ConfirmStopped reads the timers again after the scan, because the first read lacks the elements that programs have inserted since.
+// ConfirmStopped rechecks the stopped timers after the scan, because the first read of the timers missed the elements that
+// programs inserted during the scan.
 func (m *Translated) ConfirmStopped(r *reconcile.Map, stopped [][]byte) {
 	if len(stopped) == 0 || m.timers == nil {
 		return
@@ -62,7 +63,7 @@ func (m *Translated) ConfirmStopped(r *reconcile.Map, stopped [][]byte) {
 	}
 }
 
-// HostKeysOf returns the keys that some entries have in the kernel map.
+// HostKeysOf returns the keys, in host form, of the entries in the given slots.
 func (m *Translated) HostKeysOf(store *crdt.Store, slots []crdt.Slot) (keys [][]byte) {
 	for _, slot := range slots {
 		if e, known := store.At(slot); known {
@@ -74,7 +75,8 @@ func (m *Translated) HostKeysOf(store *crdt.Store, slots []crdt.Slot) (keys [][]
 	return keys
 }
 
-// impliedTimerValue returns the type of the values if idle-timeout may imply the option timer for a map, and else nil.
+// impliedTimerValue returns the layout of the values if the option idle-timeout may imply the option timer for the map, and
+// otherwise nil.
 func impliedTimerValue(c option.Parsed, m mapwatch.Map) *layout.Layout {
 	if c.ImpliedTimer() == 0 || !option.HasPlainKeys(m.Shape()) {
 		return nil
@@ -104,8 +106,8 @@ func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timer
 // MayImplyTimers reports whether the values have a bpf_timer that idle-timeout may make the agent manage. m may be nil.
 func (m *Translated) MayImplyTimers() bool { return m != nil && m.timedValue != nil }
 
-// ImplyTimers makes the agent manage the timers with this idle time; 0: no longer. MayImplyTimers must be true. After an
-// error, the timers are as before.
+// ImplyTimers makes the agent manage the timers with this idle time, or stop managing them if idle is 0. MayImplyTimers must be
+// true. After an error, the timers are unchanged.
 func (m *Translated) ImplyTimers(idle time.Duration) error {
 	t, err := openTimers(idle, m.Map, *m.timedValue)
 	if err != nil {
@@ -118,7 +120,7 @@ func (m *Translated) ImplyTimers(idle time.Duration) error {
 	if t != nil {
 		t.Due = old.Due
 	}
-	_ = old.Close() // timers that run keep their callback
+	_ = old.Close() // Running timers keep their callback.
 	return nil
 }
 
@@ -138,13 +140,13 @@ func (m *Translated) ManagedTimers() *Timers {
 	return m.timers
 }
 
-// References is the field in which the elements of one kernel map count their references.
+// References gives access to the reference count field in the elements of one kernel map.
 type References struct {
 	mapwatch.Window
 	Place mapwatch.Counter
 }
 
-// openReferences returns nil if the map counts none.
+// openReferences returns nil if the map has no reference count field.
 func openReferences(c option.MapConfig, m *Translated, value layout.Layout) (*References, error) {
 	place := mapwatch.Counter(m.schema.Value.References())
 	if place.Bytes == 0 {
@@ -160,7 +162,7 @@ func openReferences(c option.MapConfig, m *Translated, value layout.Layout) (*Re
 	return &References{Window: w, Place: place}, nil
 }
 
-// References returns nil if the elements count none. m may be nil.
+// References returns the map's reference count field, or nil if it has none. m may be nil.
 func (m *Translated) References() *References {
 	if m == nil {
 		return nil

@@ -19,28 +19,28 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Translated is a kernel map with fields (MapOptions.Fields) or a Subset, or a per-CPU map. Only Layouts
-// describes the host form.
+// Translated converts between the host form and the shared form of a kernel map that has fields (MapOptions.Fields), a Subset, or
+// per-CPU values. Of the methods of mapwatch.Map, only Layouts describes the host form.
 type Translated struct {
 	mapwatch.Map // in host form
 	schema       *schema.Schema
 	view         *host.View
-	tables       *tables // nil: no field needs one
+	tables       *tables // nil if no field needs a lookup table
 	subset       *Subset // nil: all elements are shared
 	profiled     profiled
-	keepsLater   bool  // Apply leaves later times as they are: they show that a program uses the element
-	noInPlace    error // see mapwatch.Map.InPlace; nil without local and count fields, too
+	keepsLater   bool  // Apply preserves later times, which show that a program uses the element.
+	noInPlace    error // the result of mapwatch.Map.InPlace; nil without local and count fields
 	counters     []schema.Counter
 	tally        mapwatch.Tally                    // nil: there are no counters
-	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
-	now          func() int64                      // boot
-	timers       *Timers                           // nil: the agent starts none
+	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites, which Apply calls; may be nil
+	now          func() int64                      // the boot clock
+	timers       *Timers                           // nil if the agent manages no timers
 	timedValue   *layout.Layout                    // see impliedTimerValue
-	references   *References                       // nil: the elements count none
+	references   *References                       // nil without a reference count field
 }
 
-// translate returns m with the fields of c. If it returns an error, m is closed. If first is not nil, it is another
-// kernel map behind c, whose tables m shares.
+// translate wraps m so that it translates the fields of c. If it returns an error, m is closed. If first is not nil, it is
+// another kernel map of the same configured map, and m shares its tables.
 func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (Map, error) {
 	shape := m.Shape()
 	if err := CheckPerCPU(c.MapOptions, shape); err != nil {
@@ -70,7 +70,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 			err = fmt.Errorf("%w; to replace a field of the profile, name it as 'mapgossip profiles %s' does", err, c.Profile)
 		}
 	}
-	if errors.Is(err, mapwatch.ErrNotFound) { // a table, which may come later
+	if errors.Is(err, mapwatch.ErrNotFound) { // A table is missing, and may appear later.
 		m.Close()
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (m *Translated) Close() error {
 	return errors.Join(err, m.Map.Close())
 }
 
-// String describes the fields and the Subset of a map; empty: it has neither.
+// String describes the fields and the Subset of a map. It is empty if the map has neither.
 func (m *Translated) String() string {
 	if m == nil {
 		return ""
@@ -186,11 +186,11 @@ func (m *Translated) Shape() mapwatch.Shape {
 	return s
 }
 
-// Host returns the facts and tables that are in force.
+// Host returns the current host facts, including the map's tables.
 func (m *Translated) Host() *schema.Host { return m.tables.join(m.view.Host()) }
 
-// AppendSharedKey appends the shared form of a key. If the key has a number without a name, the names are read again.
-// known is false if that does not help: the key means nothing on another host.
+// AppendSharedKey appends the shared form of a key. If the key contains an unknown number, the interfaces and tables are
+// reloaded. known is false if the number is still unknown, so that the key means nothing on another host.
 func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool) {
 	if shared, known = m.schema.Key.Shared(dst, key, m.Host()); !known {
 		m.readUnknown()
@@ -217,13 +217,13 @@ func (m *Translated) SharedKey(key []byte) []byte {
 	return shared
 }
 
-// HostKey returns the key of an entry in the kernel map, or why it can have none there.
+// HostKey translates a key from shared form to host form. It fails if this host cannot resolve a name in the key.
 func (m *Translated) HostKey(key []byte) ([]byte, error) {
 	return m.schema.Key.Host(nil, key, nil, m.Host())
 }
 
-// ShowKey returns the host form of a key for people: with the local fields of whoever wrote it, and
-// zero for a name that this host cannot resolve.
+// ShowKey returns the host form of a key for display. Local fields keep the writer's bytes, and a name that this host cannot
+// resolve becomes zero.
 func (m *Translated) ShowKey(key []byte) []byte {
 	if m == nil {
 		return key
@@ -241,8 +241,8 @@ func (m *Translated) ShowValue(value []byte) []byte {
 	return shown
 }
 
-// Alike reports whether two values, in shared form, differ in nothing but fields that may differ between
-// an entry and the kernel map.
+// Alike reports whether two values in shared form are equal, ignoring the fields that may differ between an entry and its kernel
+// element.
 func (m *Translated) Alike(a, b []byte) bool {
 	if m == nil {
 		return bytes.Equal(a, b)
@@ -250,8 +250,8 @@ func (m *Translated) Alike(a, b []byte) bool {
 	return m.schema.Value.Alike(m.ShowValue(a), m.ShowValue(b))
 }
 
-// absent reports whether an element with this value, in shared form, counts as absent: in an
-// array, one that is zero but for its local fields.
+// absent reports whether the map is an array and the value, in shared form, is all zeros apart from local fields. Such an element
+// counts as absent.
 func (m *Translated) absent(value []byte) bool {
 	if !m.Map.Shape().IsArray() {
 		return false
@@ -274,7 +274,7 @@ func (m *Translated) Lookup(key []byte) ([]byte, error) {
 	return nil, fmt.Errorf("look up key in map %s: %w", m.Map.Shape().Target, mapwatch.ErrNotFound)
 }
 
-// Unlisted implements Map: an element of an array that has counts only counts as absent.
+// Unlisted implements Map. It returns an array element that counts as absent because only its counters are nonzero.
 func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 	own, err := m.HostKey(key)
 	if err != nil || len(m.counters) == 0 {
@@ -288,9 +288,8 @@ func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 	return reconcile.Content{Present: true, Value: value}
 }
 
-// Scan implements mapwatch.Map. It leaves out elements whose key means nothing on another
-// host, because a number in it has no name. If CPUs have different values, it passes an
-// element once with each of these.
+// Scan implements mapwatch.Map. It skips elements whose key contains a number that this host cannot name. An element whose CPUs
+// have different values is passed once for each distinct value.
 func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	var shared sharedChunk
 	err := scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
@@ -303,15 +302,15 @@ func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n in
 	return err
 }
 
-// sharedChunk is elements in shared form.
+// sharedChunk is a reusable buffer of elements in shared form.
 type sharedChunk struct {
 	keys, values []byte
 	count        int
 	variants     variants
-	private      int // elements that all calls of translate have left out as private
+	private      int // how many private elements all calls of translate have skipped
 }
 
-// translate replaces the elements by those of c for which takes returns true. It gets them in host form.
+// translate refills s with the elements of c that takes accepts. takes receives each element in host form.
 func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, value []byte) bool) {
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
@@ -341,19 +340,17 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, val
 	}
 }
 
-// Apply implements mapwatch.Map. An element that is there keeps its local fields (see
-// mapwatch.Op.Keep), and with MapOptions.Refresh those times that are later. If it keeps a
-// time, Op.Value becomes what the element has now.
+// Apply implements mapwatch.Map. An existing element keeps its local fields (see mapwatch.Op.Keep) and, with MapOptions.Refresh,
+// any time that is later than the entry's. If a time is kept, Op.Value is set to the resulting value.
 //
-// HAZARD: which fields are local can depend on the rest of the value (schema.Field.When). Then
-// Apply reads the element first. If a program makes another kind of value of it in between, the
-// element keeps the wrong bytes.
+// HAZARD: which fields are local can depend on the rest of the value (schema.Field.When), so Apply reads the element first. If a
+// program changes the deciding bytes between the read and the write, the element keeps the wrong bytes.
 func (m *Translated) Apply(ops []mapwatch.Op) {
 	host, shape := m.Host(), m.Map.Shape()
 	keepsLocal, depends := m.schema.Value.Keeps(), m.schema.Value.LocalDepends()
 	own, of := make([]mapwatch.Op, 0, len(ops)), make([]*mapwatch.Op, 0, len(ops))
 	memory := make([]byte, 0, len(ops)*(shape.KeyBytes+2*shape.ElementBytes()))
-	take := func(bytes int) []byte { // it stays where it is if memory grows
+	take := func(bytes int) []byte { // The result stays valid when memory is reallocated.
 		at := len(memory)
 		memory = append(memory, make([]byte, bytes)...)
 		return memory[at:len(memory):len(memory)]
@@ -364,7 +361,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		now = m.now()
 	}
 	reads := func(op mapwatch.Op) bool { return m.subset != nil || !op.Delete && (depends || m.keepsLater) }
-	var elements [][]byte // of the ops from first on: the deletes of connections come before
+	var elements [][]byte // the existing elements for ops[first:]; earlier ops, such as leading deletes, need no read
 	first := slices.IndexFunc(ops, reads)
 	if first >= 0 {
 		elements = m.lookupAll(len(ops)-first, func(i int) []byte { return ops[first+i].Key })
@@ -374,7 +371,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		op := &ops[i]
 		at := len(memory)
 		if memory, op.Err = m.schema.Key.Host(memory, op.Key, nil, host); op.Err != nil {
-			if op.Delete { // it cannot be there
+			if op.Delete { // A key without a host form cannot be in the map.
 				op.Err = nil
 			}
 			m.noteMootKey(op.Err, op.Value)
@@ -382,7 +379,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		}
 		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent}
 		entry := op.Value
-		if op.Delete && keepsLocal && shape.IsArray() { // a delete would write zeros
+		if op.Delete && keepsLocal && shape.IsArray() { // A delete would also zero the local fields.
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
 		}
 		var element []byte
@@ -448,9 +445,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	}
 }
 
-// Change translates a record. stays means that the element is private, that its key means nothing on
-// another host, or that an interface has moved: then the map will be read again as a whole.
-// The new key and value lie in memory, which change returns.
+// Change translates a change record to shared form in place. The new key and value are appended to memory, which is returned.
+// stays reports that the record must not be replicated: the element is private, its key means nothing on another host, or an
+// interface index has changed, after which the whole map is read again.
 func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
 	if m.hide(c) {
 		return memory, true
@@ -476,7 +473,7 @@ func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 // Schema returns the compiled fields.
 func (m *Translated) Schema() *schema.Schema { return m.schema }
 
-// InPlaceError says why a program can lose changes of local fields while the agent writes; nil: it cannot. m may be nil.
+// InPlaceError returns why the agent's writes can undo a program's changes to local fields, or nil if they cannot. m may be nil.
 func (m *Translated) InPlaceError() error {
 	if m == nil {
 		return nil
@@ -489,7 +486,7 @@ func (m *Translated) HasInterfaces() bool {
 	return m != nil && (m.schema.Key.HasKind(schema.Interface) || m.schema.Value.HasKind(schema.Interface))
 }
 
-// HasNames reports whether names travel in place of some fields. m may be nil.
+// HasNames reports whether the shared form replaces any field with a name, such as an interface name. m may be nil.
 func (m *Translated) HasNames() bool { return m != nil && schema.HasNames(m.schema) }
 
 // Untranslatable returns why a key and a value in shared form have no host form here. m may be nil.
@@ -508,7 +505,7 @@ func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) 
 // HasTimes reports whether values have time fields. m may be nil.
 func (m *Translated) HasTimes() bool { return m != nil && m.schema.Value.HasKind(schema.Time) }
 
-// Now returns the wall time by which m translates.
+// Now returns the wall time that m uses for translation.
 func (m *Translated) Now() time.Time { return m.view.Now() }
 
 // LatestTime returns the latest time in a value in shared form, or the zero Time, and whether the value has a
@@ -525,8 +522,8 @@ func (m *Translated) LatestTime(value []byte) (latest time.Time, hasDeadline boo
 	return latest, schema.Deadline(&m.schema.Value, value) != 0
 }
 
-// HasTimeWithin reports whether a value in shared form has a time within the last d. It goes by the clock of this
-// host, also if others disagree. m may be nil.
+// HasTimeWithin reports whether a value in shared form has a time within the last d. It uses this host's clock, even if other
+// members' clocks disagree. m may be nil.
 func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
 	if !m.HasTimes() {
 		return false
@@ -535,8 +532,8 @@ func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
 	return m.schema.Value.HasTime(value, now-int64(d), now)
 }
 
-// WrittenEarlier returns what has become of values in the kernel map that were written before the
-// clocks moved, for each time that they did, see reconcile.Map.BeginRestore. m may be nil.
+// WrittenEarlier returns one function for each clock jump. The function computes how a value that was written to the kernel map
+// before that jump reads now. See reconcile.Map.BeginRestore. m may be nil.
 func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
 	if !m.HasTimes() {
 		return nil

@@ -12,12 +12,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Windows is the mapwatch.Tally of a map whose programs begin to count again and again. Two hosts
-// never have the same sums then, so it gives each element what its own window needs. For each
-// counter it exchanges two numbers, see reconcile.Window.Exchange.
+// Windows is the mapwatch.Tally of a map whose programs reset their counters periodically, as a fixed-window rate limiter does.
+// Hosts then never have the same sums, so each element receives only the counts that fall into its own window. Members exchange
+// two numbers per counter, see reconcile.Window.Exchange.
 //
-// It needs no notes in the kernel. What the agent does not know after a restart goes with the window
-// that is running.
+// Windows keeps no state in the kernel. What a restart of the agent loses affects only the current window.
 type Windows struct {
 	kernel   mapwatch.Window
 	shape    mapwatch.Shape
@@ -28,7 +27,7 @@ type Windows struct {
 
 	mu       sync.Mutex
 	elements map[string]*reconcile.Window // by key, in host form
-	shared   map[string]*reconcile.Window // of these, the ones in which other hosts may be counting too
+	shared   map[string]*reconcile.Window // the elements in which other hosts may be counting too
 }
 
 func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string, now func() int64) (*Windows, error) {
@@ -42,7 +41,7 @@ func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Coun
 		elements: make(map[string]*reconcile.Window), shared: make(map[string]*reconcile.Window)}, nil
 }
 
-// Windows returns the Tally of a map whose programs begin to count again and again; nil: they do not.
+// Windows returns the Tally of a map whose programs reset their counters periodically, or nil for any other map.
 func (m *Translated) Windows() *Windows {
 	w, _ := m.tally.(*Windows)
 	return w
@@ -83,7 +82,7 @@ func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals [
 	w.elementLocked(key).Report(author, at, totals)
 }
 
-// Exchange implements mapwatch.Tally. It ignores Others, which does not say when the hosts counted: see Report.
+// Exchange implements mapwatch.Tally. It ignores TallyOp.Others, which does not say when the hosts counted: see Report.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -106,7 +105,8 @@ func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	}
 }
 
-// readLocked reads elements, adds what was due, and sets each Err. It returns the elements for which more has become due.
+// readLocked reads the elements, adds the pending remote counts to them, and sets each Err. It returns the elements that need
+// another addition.
 func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.TallyOp) {
 	cpus, n := max(w.shape.CPUs, 1), len(w.counters)
 	ops := make([]mapwatch.WindowOp, cpus*len(elements))
@@ -134,8 +134,8 @@ func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.Tall
 	return due
 }
 
-// Urgent returns the keys, in host form, of the elements to read and publish next: at most limit of those in which
-// several hosts count.
+// Urgent returns up to limit keys, in host form, whose elements should be read and published next. It considers only elements in
+// which several hosts count.
 func (w *Windows) Urgent(limit int) (keys []string) {
 	type candidate struct {
 		key     string
@@ -159,8 +159,8 @@ func (w *Windows) Urgent(limit int) (keys []string) {
 	return keys
 }
 
-// Has reports whether all that programs have counted in an element, in host form, is published. If not, the
-// caller must have the element read and published.
+// Has reports whether all local counts in an element, given in host form, have been published. If not, the caller must have the
+// element read and published.
 func (w *Windows) Has(key, element []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
