@@ -16,16 +16,16 @@ var ErrStopped = errors.New("node has stopped")
 const (
 	// QueuedCalls is how many calls may wait for an iteration. Further ones block.
 	QueuedCalls  = 16
-	pollInterval = 2 * time.Millisecond // of WaitUntil
+	pollInterval = 2 * time.Millisecond // how often WaitUntil polls
 )
 
 // Loop is an event loop. Its methods are safe for concurrent use.
 type Loop struct {
 	calls      chan func()
-	lock       chan struct{} // holds a token between two iterations of a loop that runs
+	lock       chan struct{} // holds a token while Run is running and no iteration is in progress
 	done       chan struct{}
 	finish     func()        // see Run
-	visited    bool          // the event of this iteration came from Visit
+	visited    bool          // whether the current iteration was started by Visit
 	steps      atomic.Uint64 // see Step
 	background sync.WaitGroup
 }
@@ -45,7 +45,7 @@ func (l *Loop) Run(next func() (event func()), finish func()) {
 	l.lock <- struct{}{}
 	for {
 		event := next()
-		<-l.lock // not in a defer: an iteration that panics holds the lock
+		<-l.lock // A defer would be wrong here, because an iteration that panics still holds the lock.
 		if event == nil {
 			return
 		}
@@ -91,7 +91,7 @@ func (l *Loop) Done() <-chan struct{} { return l.done }
 // never will: ErrStopped, or the cause of the end of ctx.
 func (l *Loop) Call(ctx context.Context, f func()) error {
 	ran := make(chan struct{})
-	var taken atomic.Bool // the event loop takes f to run it, or Call takes it back
+	var taken atomic.Bool // set by whichever comes first: the event loop runs f, or Call withdraws f
 	select {
 	case l.calls <- func() {
 		if taken.CompareAndSwap(false, true) {
@@ -116,12 +116,12 @@ func (l *Loop) Call(ctx context.Context, f func()) error {
 	if taken.CompareAndSwap(false, true) {
 		return err
 	}
-	<-ran // f is running, and the caller must not read what it writes
+	<-ran // f is running, so wait: the caller would otherwise race with its writes.
 	return nil
 }
 
-// CallSoon is Call, but runs f on the caller's goroutine if the event loop is between two iterations. If it is not,
-// waited runs before f, in the same iteration.
+// CallSoon is like Call, but runs f on the caller's goroutine if the event loop is idle. Otherwise it queues f, and the event
+// loop calls waited just before f, in the same iteration.
 func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
 	if ctx.Err() == nil && l.TryIterate(f) {
 		return nil
@@ -132,7 +132,7 @@ func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
 	})
 }
 
-// Visit is CallSoon for a function that leaves nothing to finish, such as a read. It costs no more than f.
+// Visit is like CallSoon, but skips the finish function of Run. Use it for functions that only read.
 func (l *Loop) Visit(ctx context.Context, f func()) error {
 	return l.CallSoon(ctx, func() {}, func() {
 		f()
@@ -166,7 +166,7 @@ func (l *Loop) Wait() {
 // WithTimeout returns a context for background work, which also ends with the event loop.
 func (l *Loop) WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
-	go func() { // Any goroutine may call WithTimeout, and Go would panic just as Run stops waiting.
+	go func() { // Loop.Go is not usable here: any goroutine may call WithTimeout, and Go can panic just as Run stops waiting.
 		select {
 		case <-l.done:
 			cancel()

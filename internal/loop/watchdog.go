@@ -13,7 +13,7 @@ import (
 var ErrStuck = errors.New("node is stuck")
 
 const (
-	// After stuckTicks ticks of stuckTick without a step, Guard returns ErrStuck.
+	// Guard returns ErrStuck if Step is not called for stuckTicks intervals of stuckTick.
 	stuckTicks = 3
 	stuckTick  = 10 * time.Second
 	// If run has not returned stopLimit after the end of its context, Guard returns ErrStuck.
@@ -22,16 +22,15 @@ const (
 	stackBytes = 8 << 20
 )
 
-// Step tells the watchdog of progress. Each iteration is a step. An iteration can be long, and on
-// an overloaded host its work takes a thousand times longer than usual. So it should report each
-// batch and each system call.
+// Step reports progress to the watchdog. Each iteration counts as a step. A long iteration should also call Step for each batch
+// and each system call, because on an overloaded host its work can take a thousand times longer than usual.
 func (l *Loop) Step() { l.steps.Add(1) }
 
 // Guard calls run on another goroutine and returns its result. run must keep the event loop iterating
 // until ctx ends, and then return. If it fails at either, Guard returns ErrStuck and leaves it running.
 //
-// Guard counts its own ticks and not time: while the process or the machine is stalled, it does not
-// tick either. align may move a tick, so that the CPU wakes up once for several timers.
+// Guard counts its own ticks instead of elapsed time, so a stall of the whole process or machine
+// does not trigger it. align may move a tick, so that the CPU wakes up once for several timers.
 func (l *Loop) Guard(ctx context.Context, run func(context.Context) error, align func(time.Duration) time.Duration) error {
 	ended := make(chan error, 1)
 	go l.guarded(ctx, run, ended)
@@ -64,8 +63,8 @@ func (l *Loop) guarded(ctx context.Context, run func(context.Context) error, end
 	ended <- run(ctx)
 }
 
-// callPaths names the functions that the event loop and the guarded goroutine are in, the outermost
-// first, and what they wait for. It also names those of other Loops in the process.
+// callPaths returns the call chains of the event loop and the guarded goroutine, outermost function first, and what each
+// goroutine waits for. It includes the goroutines of other Loops in the process.
 func callPaths() string {
 	const module, self = "github.com/mapgossip/mapgossip/", "internal/loop."
 	stacks := make([]byte, stackBytes)
@@ -83,7 +82,7 @@ func callPaths() string {
 		for line := range strings.Lines(calls) {
 			call, ours := strings.CutPrefix(line, module)
 			if !ours || strings.Contains(call, ".func") || strings.Contains(call, "-range") {
-				continue // a library, or a closure of a function that is named anyway
+				continue // Skip library frames, and closures, whose enclosing function is listed anyway.
 			}
 			path = shorten.Replace(call[:strings.LastIndexByte(call, '(')]) + " > " + path
 		}
