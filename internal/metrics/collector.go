@@ -27,32 +27,32 @@ const (
 type family struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	// report passes the value of each series to one, with label values in the order of desc.
+	// report calls the function one for each series, with label values in the order of desc.
 	report func(o *observed, one series)
-	// needsLoop: report needs the answer of the event loop, and is left out without it.
+	// needsLoop omits the family from a scrape that the event loop did not answer.
 	needsLoop bool
 }
 
 // series receives the value of one series.
 type series func(value float64, labels ...string)
 
-// Observation is what a member knows of itself at one moment, in numbers.
+// Observation is the snapshot of a member's status from which one scrape derives its metrics.
 type Observation struct {
 	// Status has only Version, Started, Encrypted, Members and Network if the event loop
 	// did not answer.
 	status.Status
 	Answered bool
-	Lags     map[string]reconcile.Lags // by map name; how late entries of other members were
+	Lags     map[string]reconcile.Lags // the replication lag of remote entries, by map name
 	Now      time.Time
 	// ClusterID is the same for all members of one cluster, and differs between clusters of the same name.
 	ClusterID string
 }
 
-// observed is what one scrape found.
+// observed is an Observation with the values that several families derive from it.
 type observed struct {
 	Observation
-	others []status.Member // that did not leave, each node ID once
-	states map[string]int  // members by state, this one included
+	others []status.Member // the other members that have not left, one per node ID
+	states map[string]int  // the number of members in each state, including this member
 }
 
 // NewCollector returns a collector that calls observe once in each scrape. It is safe for concurrent
@@ -105,7 +105,7 @@ func others(members []status.Member) (remaining []status.Member, states map[stri
 		if m.Self || m.State == "left" {
 			continue
 		}
-		if at, twice := places[m.Node]; twice { // two runs of one member, one of which will go
+		if at, twice := places[m.Node]; twice { // Two processes have this node ID, and one will disappear. Prefer the live one.
 			if remaining[at].State != "alive" && m.State == "alive" {
 				remaining[at] = m
 			}

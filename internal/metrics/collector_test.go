@@ -7,8 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// TestMetricsOfTwins: two runs of one node ID are one series, because a registry refuses
-// duplicates.
+// Two processes with the same node ID must yield one series, because a Prometheus registry refuses duplicates.
 func TestMetricsOfTwins(t *testing.T) {
 	dead, alive := "dead", "alive"
 	got, states := others([]status.Member{

@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// stateFamilies are about this member as a whole.
+// stateFamilies returns the metrics about this member as a whole.
 func stateFamilies() []family {
 	return []family{
 		newFamily(prometheus.GaugeValue, "build_info", "1; the version of the agent and of the Go that built it are in the labels.", []string{"version", "go"},
@@ -42,7 +42,7 @@ func stateFamilies() []family {
 	}
 }
 
-// memberFamilies are about the other members. Those that left are only counted by state.
+// memberFamilies returns the metrics about the other members. Members that have left appear only in the count by state.
 func memberFamilies() []family {
 	ofMember := func(name, help string, value func(o *observed, m status.Member) float64) family {
 		return newFamily(prometheus.GaugeValue, name, help, []string{labelMember}, func(o *observed, one series) {
@@ -86,12 +86,12 @@ func mapFamily(kind prometheus.ValueType, name, help string, value func(o *obser
 	}))
 }
 
-// mapCounter returns a family of one of the Counters.
+// mapCounter returns a family that exports one field of status.Counters for each map.
 func mapCounter(name, help string, count func(c status.Counters) uint64) family {
 	return mapFamily(prometheus.CounterValue, name, help, func(_ *observed, m status.MapStatus) float64 { return float64(count(m.Counters)) })
 }
 
-// mapFamilies are about what the maps hold.
+// mapFamilies returns the metrics about the contents of the maps.
 func mapFamilies() []family {
 	ofMap := func(name, help string, value func(m status.MapStatus) float64) family {
 		return mapFamily(prometheus.GaugeValue, name, help, func(_ *observed, m status.MapStatus) float64 { return value(m) })
@@ -164,7 +164,7 @@ func mapFamilies() []family {
 	}
 }
 
-// captureFamilies are about what came from the kernel.
+// captureFamilies returns the metrics about changes captured from the kernel.
 func captureFamilies() []family {
 	return []family{
 		mapCounter("captured_total", "Records of local changes.",
@@ -202,7 +202,7 @@ func captureFamilies() []family {
 	}
 }
 
-// applyFamilies are about entries of other members.
+// applyFamilies returns the metrics about entries received from other members.
 func applyFamilies() []family {
 	return []family{
 		mapCounter("remote_changes_total", "Entries of other members that were newer than what this one had.",
@@ -222,13 +222,13 @@ func applyFamilies() []family {
 	}
 }
 
-// networkFamilies are about what went between this member and the others. They need no
-// answer of the event loop.
+// networkFamilies returns the metrics about traffic with other members. They are available even if the event loop does not
+// answer.
 func networkFamilies() []family {
 	counter := func(name, help string, count func(o *observed) uint64) family {
 		return newFamily(prometheus.CounterValue, name, help, nil, func(o *observed, one series) { one(float64(count(o))) })
 	}
-	// by is a family with one label; counts returns a count for each of its values.
+	// by returns a family with one label. counts must return one count for each label value.
 	by := func(kind prometheus.ValueType, name, help, label string, values []string, counts func(o *observed) []uint64) family {
 		return newFamily(kind, name, help, []string{label}, func(o *observed, one series) {
 			for i, count := range counts(o) {
@@ -289,7 +289,7 @@ func networkFamilies() []family {
 	}
 }
 
-// isUnbacked returns a gauge that is 1 if this member's map is unbacked because too many members have that role.
+// isUnbacked returns a gauge function that is 1 if this member's map has no backup because too many members have the given role.
 func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
 	return func(o *observed, m status.MapStatus) float64 {
 		return truth(slices.ContainsFunc(o.Members, func(member status.Member) bool {
@@ -298,8 +298,8 @@ func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
 	}
 }
 
-// counts reports whether MapStatus.HeldBackBy names a seed or a listed member. Tombstones also wait for a crashed host
-// that a pool has replaced, but nobody has to act on that.
+// counts reports whether MapStatus.HeldBackBy names a seed or a listed member. Tombstones also wait for a crashed host that has
+// been replaced, but that needs no operator action.
 func (o *observed) counts(heldBackBy string) bool {
 	return strings.HasPrefix(heldBackBy, "seed ") || slices.ContainsFunc(o.Members, func(m status.Member) bool { return m.Node == heldBackBy })
 }
