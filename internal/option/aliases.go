@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/option"
 )
 
-// These aliases let the product import one package for all that concerns options.
+// These aliases let internal code import a single package for everything about options.
 type (
 	MapConfig  = option.MapConfig
 	Direction  = option.Direction

@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// ErrConfig means that the configuration is wrong, by itself or for this cluster.
+// ErrConfig means that the configuration is invalid, either in itself or for this cluster.
 var ErrConfig = errors.New("configuration")
 
 // MaxNameBytes limits the names of maps, groups and profiles.
@@ -40,7 +40,7 @@ func ValidName(what, name string, limit int) error {
 	return nil
 }
 
-// checkMembers returns an error if Members has what cannot be a node ID.
+// checkMembers returns an error if a line of Members is neither a node ID nor a valid pattern.
 func checkMembers(o MapConfig) error {
 	for _, line := range values(o.Members) {
 		if _, err := path.Match(line, ""); err != nil {
@@ -59,13 +59,12 @@ func checkMembers(o MapConfig) error {
 }
 
 const (
-	MinRefresh      = 2 * time.Second // scans run twice as often
+	MinRefresh      = 2 * time.Second // Scans run twice per refresh interval.
 	minExpire       = 10 * time.Second
 	expireRefreshes = 3 // Expire is at least this many times Refresh
 )
 
-// Faults returns what is wrong with the target, the options and the fields. Only Option and Err are
-// set.
+// Faults validates the target, the options and the fields of m. Each Fault has only Option and Err set.
 func Faults(m MapConfig) (faults []Fault) {
 	fault := func(name string, err error) {
 		if err != nil {
@@ -91,7 +90,7 @@ func Faults(m MapConfig) (faults []Fault) {
 	return faults
 }
 
-// Contradictions returns what is wrong with the options, each by itself and beside the others.
+// Contradictions returns a Fault for each option that is invalid or conflicts with another option.
 func Contradictions(m MapConfig) (faults []Fault) {
 	for _, o := range Options() {
 		if err := checkOption(m, o); err != nil {
@@ -101,7 +100,7 @@ func Contradictions(m MapConfig) (faults []Fault) {
 	return faults
 }
 
-// checkOption returns what is wrong with the value that m has for o. A default is always valid.
+// checkOption validates the value of option o in m. A default is always valid.
 func checkOption(m MapConfig, o Option) error {
 	value := m.Get(o.Name)
 	if value == "" {
@@ -223,7 +222,7 @@ func checkOnly(m MapConfig) error {
 	return err
 }
 
-// checkInto cannot know whether there is such a map: it does not use the kernel.
+// checkInto validates the option into. It does not query the kernel, so it cannot tell whether the fallback map exists.
 func checkInto(m MapConfig) error {
 	t, err := mapwatch.ParseTarget(m.Into)
 	if err != nil {
@@ -238,12 +237,12 @@ func checkInto(m MapConfig) error {
 	return nil
 }
 
-// NotWithCopies returns an option that several kernel maps cannot have as one, or "".
+// NotWithCopies returns the name of an option in o that cannot be used with inner maps or fallback maps, or "".
 func NotWithCopies(o MapOptions) string {
 	switch {
-	case o.Direction == DirectionSend: // then old copies would stay
+	case o.Direction == DirectionSend: // Outdated copies would never be overwritten.
 		return "direction=send"
-	case o.Evict == EvictDelete: // a program may use another copy
+	case o.Evict == EvictDelete: // A program may still use another copy of an evicted element.
 		return "evict=delete"
 	case o.Apply == ApplyTakeover:
 		return "apply=takeover"
@@ -264,7 +263,7 @@ func checkExclude(c MapConfig) error {
 	}
 	target, err := mapwatch.ParseTarget(c.Target)
 	if err != nil {
-		return nil // Validate has another fault for it
+		return nil // Faults reports an invalid target separately.
 	}
 	dir := path.Dir(target.Path)
 	for _, line := range values(c.Exclude) {
@@ -281,7 +280,7 @@ func checkExclude(c MapConfig) error {
 	return nil
 }
 
-// LinkFaults returns what is wrong with the links between maps, by their index in maps.
+// LinkFaults validates the links between maps. Each Fault identifies its map by the index in maps.
 func LinkFaults(maps []MapConfig) (faults []Fault) {
 	s := ParseAll(maps)
 	faults = s.profileLinkFaults()

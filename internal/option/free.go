@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// CheckFree returns what is wrong with Free beside other options.
+// CheckFree validates the option free, and its combination with the other options of m.
 func CheckFree(m MapConfig) error {
 	all, err := ParseFree(m.Free)
 	for _, p := range all {

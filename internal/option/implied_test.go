@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// mapsOf parses one map from each text. "; " and what follows are its fields.
+// mapsOf parses each text as the value of --map, optionally followed by "; " and the map's fields.
 func mapsOf(t *testing.T, texts ...string) (maps []MapConfig) {
 	t.Helper()
 	for _, text := range texts {
@@ -26,7 +26,7 @@ func TestIdleTimeoutImplies(t *testing.T) {
 	const seen = "; value[0:8]: time"
 	for _, tt := range []struct {
 		maps []string
-		want string // of the first map: idle-timeout, deletes, refresh
+		want string // the first map's idle-timeout, deletes and refresh
 	}{
 		{[]string{"/a,idle-timeout=2h"}, "2h0m0s newest 0s"},
 		{[]string{"/a,idle-timeout=2h" + seen}, "2h0m0s newest 7s"},

@@ -13,11 +13,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Four options say when an idle element ends: IdleTimeout, Refresh, Expire and Timer. This file has how they
-// must relate, and what follows from them.
+// Four options decide when an idle element is deleted: IdleTimeout, Refresh, Expire and Timer. This file validates their
+// combinations, and derives the values that they imply.
 
-// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is the longest timeout of
-// a program, and the interval must suit the shortest: this is under a quarter of the 30 s that are usual for UDP.
+// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is a program's longest timeout, but the
+// interval must also suit its shortest one. The cap is under a quarter of 30 s, the usual timeout for UDP.
 const maxImpliedRefresh = 7 * time.Second
 
 // RefreshFor returns the refresh interval for a program that has this timeout.
@@ -25,14 +25,15 @@ func RefreshFor(timeout time.Duration) time.Duration {
 	return min(maxImpliedRefresh, max(MinRefresh, (timeout/4).Truncate(time.Second)))
 }
 
-// imply sets the options that follow from IdleTimeout, unless they are set. A pattern stays as it is: each map
-// that it matches has its own type and profile.
+// imply derives Deletes and Refresh from IdleTimeout, unless they are set. It leaves a pattern unchanged, because each matching
+// map has its own type and profile. kept is whether another map refers to this one.
 func (p *Parsed) imply(kept bool) {
 	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
 		return
 	}
 	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
-	// In a map that is only kept, a local number can be a reference count, which cleanups change on any host.
+	// In a map that is only the target of links, a local number can be a reference count. Cleanups change such a count on any
+	// host, so it is no sign of traffic.
 	counters := !kept || len(p.Links) > 0
 	showsUse := func(f schema.Field) bool {
 		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
@@ -45,8 +46,8 @@ func (p *Parsed) imply(kept bool) {
 // AdoptsTimers reports whether the option Timer is set.
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
-// ImpliedTimer returns the option Timer that IdleTimeout implies if a bpf_timer deletes each element and no map keeps these. It
-// returns 0 if Timer is set, or would contradict another option.
+// ImpliedTimer returns the value of Timer that IdleTimeout implies for a map whose elements a bpf_timer deletes and no other map
+// refers to. It returns 0 if Timer is set, or would conflict with another option.
 func (p *Parsed) ImpliedTimer() time.Duration {
 	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
 		return 0
@@ -59,7 +60,7 @@ func (p *Parsed) sameTimers(o *Parsed) bool {
 }
 
 // ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
-// Only a scan finds what a program changes in place, and what has become idle.
+// Only a scan detects in-place changes and idle elements.
 func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	limit = p.ExpiryScanLimit()
 	if p.Refresh > 0 {
@@ -74,7 +75,7 @@ func (p *Parsed) ExpiryScanLimit() time.Duration {
 	if p.Expire > 0 {
 		limit = min(limit, p.Expire/4)
 	}
-	if p.IdleTimeout > 0 { // it may imply Timer
+	if p.IdleTimeout > 0 { // IdleTimeout may imply Timer.
 		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
 	}
 	if p.Timer > 0 {
@@ -83,7 +84,7 @@ func (p *Parsed) ExpiryScanLimit() time.Duration {
 	return limit
 }
 
-// DeclaresActivity reports whether the options say how an element shows that it is in use.
+// DeclaresActivity reports whether the options give the agent a way to tell that an element is in use.
 func (p *Parsed) DeclaresActivity() bool {
 	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
 }
@@ -94,8 +95,8 @@ func ActivityOptions(c MapConfig) string {
 	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
 }
 
-// Rules returns the options of p in the form that reconcile.Map takes. Keepers without Refresh report a use
-// once in scanInterval. hasTimer is that of ConnectionEvidence.
+// Rules converts the options of p to the form that reconcile.Map takes. scanInterval is how often a referring map without Refresh
+// reports that an element is in use. hasTimer is as for ConnectionEvidence.
 func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
 	o := reconcile.Options{
 		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
@@ -130,7 +131,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 	return o
 }
 
-// policies returns what becomes of the changes that programs of this host make.
+// policies returns whether local updates and local deletes are replicated, kept local, or undone.
 func policies(o MapOptions) (updates, deletes reconcile.Fate) {
 	switch {
 	case o.Direction == DirectionReceive:
@@ -141,7 +142,7 @@ func policies(o MapOptions) (updates, deletes reconcile.Fate) {
 		return reconcile.FateSpread, reconcile.FateStay
 	case o.Deletes == DeletesNone:
 		return reconcile.FateSpread, reconcile.FateUndo
-	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // else the active host ends what the other one wrote
+	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // With takeover, the active host may delete its peer's elements.
 		return reconcile.FateSpread, reconcile.FateOwn
 	}
 	return reconcile.FateSpread, reconcile.FateSpread
@@ -167,7 +168,7 @@ func checkIdleTimeout(m MapConfig) error {
 	return nil
 }
 
-// checkTimer returns what is wrong with Timer beside other options.
+// checkTimer validates the option timer against the other options.
 func checkTimer(o MapConfig) error {
 	switch {
 	case o.Timer == 0:
@@ -183,13 +184,13 @@ func checkTimer(o MapConfig) error {
 	return nil
 }
 
-// Warning is something that the options of a map do and may not be meant to do.
+// Warning describes an effect of a map's options that the user may not intend.
 type Warning struct {
 	Map, Text string
-	Harmful   bool // it ends connections that the program would keep
+	Harmful   bool // The options delete connections that the program would keep.
 }
 
-// Warnings returns what valid maps do and may not be meant to do.
+// Warnings returns the effects of a valid configuration that the user may not intend.
 func Warnings(maps []MapConfig) (warnings []Warning) {
 	s := ParseAll(maps).withProfiles().Inherit()
 	warnings = s.profileWarnings()
@@ -216,8 +217,8 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 	return warnings
 }
 
-// risksSplitBrain reports whether m has roles and seems to hold connections, and no option protects them from the
-// cleanup of a second active host. If another map is protected, a map without a time field probably holds settings.
+// risksSplitBrain reports whether m uses apply=takeover and seems to hold connections that no option protects from the cleanup of
+// a second active host. If another map is protected, a map without a time field probably holds settings.
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
 	updates, deletes := policies(m.MapOptions)
@@ -228,8 +229,8 @@ func (s Set) risksSplitBrain(m Parsed) bool {
 	return m.DeclaresActivity() || m.Profile == "" && !slices.ContainsFunc(s, protected)
 }
 
-// ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
-// what suggests that its elements are connections.
+// ExpireRefused returns the message that explains why the agent does not expire old entries of p, with the remedy. evidence is
+// the reason to believe that its elements are connections, see ConnectionEvidence.
 func ExpireRefused(p *Parsed, evidence string) string {
 	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or write idle-timeout in place of expire"
 	if p.DeclaresActivity() {
@@ -239,7 +240,8 @@ func ExpireRefused(p *Parsed, evidence string) string {
 		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
 }
 
-// Unsent says why a standby gets no connections of a map with roles, in words that follow the map's name; "" if it gets them.
+// Unsent returns why the standby receives no connections of a map with apply=takeover, or "" if it does receive them. The text is
+// worded to follow the map's name.
 func (m *Parsed) Unsent() string {
 	if m.Apply == ApplyTakeover && (m.Direction == DirectionReceive || m.Events == EventsDelete) {
 		return "sends no updates to the standby: remove its options direction and events"

@@ -10,14 +10,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Local is the maps of which each host needs only its own elements. Each item is the path of a pin, or name:NAME for
-// all maps that the kernel knows by that name. Both can be patterns.
+// Local lists the maps that the user declares host-local, so that they need no replication. Each item is the path of a pin, or
+// name:NAME for all kernel maps of that name. Both forms can be glob patterns.
 type Local []string
 
-// Confirmed after an item says that the map is local although programs insert elements, as they do for sessions.
+// Confirmed is the suffix of a Local item which confirms that the map is local even though programs insert elements into it, as
+// they would into a session table.
 const Confirmed = "=confirmed"
 
-// CheckLocal returns why a text is no item of Local.
+// CheckLocal returns an error if item is not a valid item of Local.
 func CheckLocal(item string) error {
 	item = strings.TrimSuffix(item, Confirmed)
 	name, byName := strings.CutPrefix(item, "name:")
@@ -27,9 +28,9 @@ func CheckLocal(item string) error {
 			return errors.New("a [ needs a ]")
 		}
 		return nil
-	case item == "name:": // maps without a name
+	case item == "name:": // This item matches the maps without a name.
 		return nil
-	case !byName && !path.IsAbs(item): // an ID means another map after each load
+	case !byName && !path.IsAbs(item): // A map ID is not accepted, because it changes with each load.
 		return errors.New("want the path of a pin, such as /sys/fs/bpf/lb/cache, or name:NAME")
 	}
 	if _, err := mapwatch.ParseTarget(item); err != nil {

@@ -9,39 +9,39 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Parsed is a MapConfig whose text options have been parsed. The product reads the typed fields. The text
-// remains to be shown, compared and saved. Copies share the slices, which nothing changes.
+// Parsed is a MapConfig whose text options have been parsed. Code should read the typed fields; the text is kept only for
+// display, comparison and storage. Copies share the slices, which must not be modified.
 type Parsed struct {
 	MapConfig
 
-	Links          []Link         // Keeps
-	Allocators     []Allocator    // Free
-	FieldList      []schema.Field // Fields
-	Selected       schema.Only    // Only
-	MemberPatterns []string       // Members
-	excluded       []string       // Exclude
-	ProfileKey     string         // the option key of a built-in profile, which does not count as set by the user
+	Links          []Link         // parsed from Keeps
+	Allocators     []Allocator    // parsed from Free
+	FieldList      []schema.Field // parsed from Fields
+	Selected       schema.Only    // parsed from Only
+	MemberPatterns []string       // parsed from Members
+	excluded       []string       // parsed from Exclude
+	ProfileKey     string         // the value that a built-in profile gives the option "key"; not set by the user
 
-	effectiveFields string // Fields, see schema.Effective
+	effectiveFields string // Fields as normalized by schema.Effective
 
-	// KeptWith has the conditions of the other maps whose elements keep those of a map with Only, also through a third map.
-	// They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
+	// KeptWith holds, for a map with the option Only, the Only conditions of all maps that refer to it, directly or through other
+	// maps. They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
 	KeptWith string
 
-	// Served has the conditions that the maps of connections set on a service's address, see profile.Services. It is
-	// empty if all services count. Members need not agree on it. Set.Inherit sets it.
+	// Served holds the conditions on a service's address that select the services whose connections are shared, see
+	// profile.Services. It is empty if all are shared. Members need not agree on it. Set.Inherit sets it.
 	Served string
 
-	Err error // why Free, Only or Fields cannot be parsed; nil if Faults has found nothing
+	Err error // the parse error of Free, Only or Fields; nil for a configuration that passes Faults
 }
 
 // Link is one line of MapOptions.Keeps: each element refers to an element of another map, or of the same map.
 type Link struct {
-	Line string // as the user wrote it
+	Line string // the line as the user wrote it
 	Map  string // the name of the map that is referred to
-	Key  string // what makes up a key of that map, for schema.CompileReference
+	Key  string // the expression that builds a key of that map, see schema.CompileReference
 
-	malformed bool // the line has no =
+	malformed bool // whether the line lacks "="
 }
 
 // Parse parses the text options of c. It accepts any text: Faults and LinkFaults validate.
@@ -85,7 +85,7 @@ func (p Parsed) SameMap(o Parsed) bool {
 		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only && p.KeptWith == o.KeptWith && p.Served == o.Served
 }
 
-// KeepsMap reports whether elements of p keep elements of the named map.
+// KeepsMap reports whether p links to the named map with the option keeps.
 func (p *Parsed) KeepsMap(name string) bool {
 	return slices.ContainsFunc(p.Links, func(l Link) bool { return l.Map == name })
 }
@@ -93,16 +93,16 @@ func (p *Parsed) KeepsMap(name string) bool {
 // HasFields reports whether the option Fields is set.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
-// HasLocalFields reports whether the fields leave some bytes of the map to each host.
+// HasLocalFields reports whether the map has a local field, whose bytes are not replicated.
 func (p *Parsed) HasLocalFields() bool { return schema.HasLocal(p.FieldList) }
 
 // IsPartial reports whether the option Only is set.
 func (p *Parsed) IsPartial() bool { return p.Only != "" }
 
-// TranslatesRecords reports whether the record of a change is not yet a change of an entry.
+// TranslatesRecords reports whether the map's change records must be translated or filtered before they become entries.
 func (p *Parsed) TranslatesRecords() bool { return p.HasFields() || p.IsPartial() }
 
-// TranslatesAs reports whether another text of the option Fields gives the entries the same meaning.
+// TranslatesAs reports whether fields, a value of the option Fields, yields the same shared form as the fields of p.
 func (p *Parsed) TranslatesAs(fields string) bool {
 	return p.effectiveFields == schema.Effective(fields)
 }
@@ -110,11 +110,11 @@ func (p *Parsed) TranslatesAs(fields string) bool {
 // NeedsSchema reports whether the agent must know what is inside the elements.
 func (p *Parsed) NeedsSchema() bool { return p.TranslatesRecords() || p.AdoptsTimers() }
 
-// Set is the maps of one member, in the order of the configuration. Its methods say what follows for
-// one map from the options of the others.
+// Set holds the maps of one member, in the order of the configuration. Its methods answer questions about one map that depend on
+// the options of other maps.
 type Set []Parsed
 
-// ParseAll parses each of maps as it is.
+// ParseAll parses each map, without applying profiles or inherited options.
 func ParseAll(maps []MapConfig) (s Set) {
 	for _, c := range maps {
 		s = append(s, Parse(c))
@@ -122,8 +122,8 @@ func ParseAll(maps []MapConfig) (s Set) {
 	return s
 }
 
-// InForce returns the maps that the member with this node ID is to have, with the options that profiles and
-// links give them. elsewhere are the maps that only other members are to have.
+// InForce splits maps by the option members: here holds those for the member with this node ID, and elsewhere the rest. The maps
+// in here have their profiles and inherited options applied.
 func InForce(maps []MapConfig, node string) (here, elsewhere Set) {
 	for _, p := range ParseAll(maps) {
 		if p.isFor(node) {
@@ -143,7 +143,7 @@ func (s Set) Configs() (maps []MapConfig) {
 	return maps
 }
 
-// IsKept reports whether elements of some map keep elements of the named map.
+// IsKept reports whether any map links to the named map with the option keeps.
 func (s Set) IsKept(name string) bool {
 	for i := range s {
 		if s[i].KeepsMap(name) {
@@ -153,17 +153,17 @@ func (s Set) IsKept(name string) bool {
 	return false
 }
 
-// IsLinked reports whether p keeps elements, or has elements that are kept.
+// IsLinked reports whether p is the source or the target of a link (option keeps).
 func (s Set) IsLinked(p *Parsed) bool { return len(p.Links) > 0 || s.IsKept(p.Name) }
 
-// NeedsEntries reports whether an entry of p does more than hold a value: it holds a port, keeps other
-// elements, or gets refreshes. To drop the entry from a cache would end that.
+// NeedsEntries reports whether the entries of p must not be dropped from the store like those of a cache, because they reserve
+// ports, are linked to other entries, are refreshed, or have timers.
 func (s Set) NeedsEntries(p *Parsed) bool {
 	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.AdoptsTimers()
 }
 
-// AreBeside reports whether elements of two maps may be parts of one connection, and one part expires by itself.
-// A named group says that maps belong together. Without a name, only Expire in both maps suggests that.
+// AreBeside reports whether two maps may hold parts of the same connection, one of which expires independently. A common group
+// name says that the maps belong together. Without a group, only Expire in both maps suggests so.
 func (s Set) AreBeside(a, b *Parsed) bool {
 	alone := func(p *Parsed) bool { return p.Expire > 0 && !s.IsKept(p.Name) }
 	if a.Name == b.Name || a.Group != b.Group {
@@ -172,7 +172,7 @@ func (s Set) AreBeside(a, b *Parsed) bool {
 	return alone(a) && alone(b) || a.Group != "" && (alone(a) || alone(b))
 }
 
-// HasBeside reports whether some map is beside p, see AreBeside.
+// HasBeside reports whether AreBeside is true for p and any map of s.
 func (s Set) HasBeside(p *Parsed) bool {
 	for i := range s {
 		if s.AreBeside(p, &s[i]) {
@@ -182,7 +182,7 @@ func (s Set) HasBeside(p *Parsed) bool {
 	return false
 }
 
-// ConnectionEvidence returns what suggests that the elements of p are connections, or "" if nothing does.
+// ConnectionEvidence returns a reason to believe that the elements of p are connections, or "".
 // hasTimer reports whether the values of the named map are known to have a bpf_timer.
 func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	if evidence := s.ownEvidence(p, hasTimer); evidence != "" {
@@ -198,7 +198,7 @@ func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) stri
 	return ""
 }
 
-// ownEvidence is ConnectionEvidence without the maps beside p.
+// ownEvidence is like ConnectionEvidence, but ignores the evidence of related maps (see AreBeside).
 func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	switch {
 	case p.AdoptsTimers() || hasTimer(p.Name):
@@ -217,20 +217,20 @@ func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	return ""
 }
 
-// showsActivity reports whether p or one of its keepers declares activity.
+// showsActivity reports whether DeclaresActivity is true for p or for any map that refers to p.
 func (s Set) showsActivity(p Parsed) bool { return s.anyKeeper(p, (*Parsed).DeclaresActivity) }
 
-// sharesSome reports whether elements of p or of one of its keepers can be shared by themselves.
+// sharesSome reports whether p, or any map that refers to p, shares elements for a reason other than being referred to.
 func (s Set) sharesSome(p Parsed) bool {
 	return s.anyKeeper(p, func(p *Parsed) bool { return !p.IsPartial() || len(p.Selected) > 0 })
 }
 
-// Reaches reports whether the named map is p or one of its keepers.
+// Reaches reports whether the named map is p, or refers to p through a chain of links.
 func (s Set) Reaches(name string, p Parsed) bool {
 	return s.anyKeeper(p, func(keeper *Parsed) bool { return keeper.Name == name })
 }
 
-// keptWith returns Parsed.KeptWith.
+// keptWith computes Parsed.KeptWith for p.
 func (s Set) keptWith(p Parsed) string {
 	if !p.IsPartial() {
 		return ""
@@ -245,7 +245,7 @@ func (s Set) keptWith(p Parsed) string {
 	return strings.Join(slices.Compact(all), " or ")
 }
 
-// anyKeeper reports whether test is true of p or of a map that keeps it, also through other maps.
+// anyKeeper reports whether test is true for p or for any map that refers to p, directly or through other maps.
 func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	reached := []Parsed{p}
 	for i := 0; i < len(reached); i++ {
@@ -261,7 +261,8 @@ func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	return false
 }
 
-// IsVouchedFor reports whether the fields say what all bytes of the values are.
+// IsVouchedFor reports whether the fields include "value: same", by which the user declares that all other bytes of the value
+// mean the same on every host.
 func IsVouchedFor(c Parsed) bool {
 	return slices.ContainsFunc(c.FieldList, func(f schema.Field) bool { return f.Name == "value" && f.Kind == schema.Same })
 }

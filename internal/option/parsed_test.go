@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// mapOf returns a map with a pin of its name.
+// mapOf returns the configuration of a map that is pinned under its own name.
 func mapOf(name string, o MapOptions) MapConfig {
 	return MapConfig{Name: name, Target: "/sys/fs/bpf/" + name, MapOptions: o}
 }
@@ -31,8 +31,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestInForce: Deletes and Expire pass along a chain of links, whatever the order of the maps, and not to a map
-// that they would contradict.
+// Deletes and Expire are inherited along a chain of links, whatever the order of the maps, but not by a map whose own options
+// conflict with them.
 func TestInForce(t *testing.T) {
 	here, elsewhere := InForce([]MapConfig{
 		mapOf("users", MapOptions{}),
@@ -70,7 +70,7 @@ func TestScanLimit(t *testing.T) {
 	}
 }
 
-// FuzzParse: no text causes a panic, and a map without faults parses without an error and loses no link.
+// FuzzParse checks that no text causes a panic, and that a valid map parses without an error and with all its links.
 func FuzzParse(f *testing.F) {
 	f.Add("flows=/sys/fs/bpf/flows,keeps=flows=key,free=/sys/fs/bpf/ports=key.port from 1 to 9,members=a*", "value[0:8]: time")
 	f.Add("/sys/fs/bpf/lb/*,exclude=*_stats,[,keeps=,timer=1s", "value.n: local references\n:")

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// Known returns what a profile knows of a map, by its name in the cluster or at its target. The result
-// names its tables by their targets.
+// Known returns the profile's description of a map, which it looks up by the map's cluster name and then by the last element of
+// its target. The table names in the result are full targets.
 func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	if outer, inner := target.Outer(); inner {
@@ -31,8 +31,9 @@ func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 	return m.In(dir)
 }
 
-// WithDefaults returns c with the fields and options that p has for the map. Those of c win, also those
-// that its IdleTimeout implies. A field of c replaces the field with the same bytes, but see Profile.YieldsAllFields.
+// WithDefaults returns c with the fields and options that profile p has for the map. The options of c take precedence, including
+// those that its IdleTimeout implies. A field of c replaces the profile's field that covers the same bytes, but see
+// Profile.YieldsAllFields.
 func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	m, err := Known(c, p)
 	if err != nil {
@@ -68,7 +69,7 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	return c, nil
 }
 
-// builtInKey returns Parsed.ProfileKey.
+// builtInKey computes Parsed.ProfileKey.
 func (p *Parsed) builtInKey() string {
 	if !p.HasBuiltInProfile() {
 		return ""
@@ -86,7 +87,7 @@ func (p *Parsed) dropsFieldsOf(known profile.Profile) bool {
 	return known.YieldsAllFields() && p.effectiveFields != ""
 }
 
-// profileWarnings names the fields of profiles that the maps' own fields drop.
+// profileWarnings warns of each map whose own fields cause fields of its profile to be dropped.
 func (s Set) profileWarnings() (warnings []Warning) {
 	for _, c := range s {
 		p, err := ProfileOf(c.MapOptions)
@@ -102,8 +103,8 @@ func (s Set) profileWarnings() (warnings []Warning) {
 	return warnings
 }
 
-// WithProfile returns c with what its profile has for the map. A pattern stays as it is: each
-// map that it matches has its own.
+// WithProfile returns c with its profile applied. It leaves a pattern unchanged, because the profile is applied to each matching
+// map separately.
 func WithProfile(c MapConfig) (MapConfig, error) {
 	if c.Profile == "" {
 		return c, nil
@@ -126,7 +127,7 @@ func (s Set) withProfiles() Set {
 	return s
 }
 
-// profileLinkFaults returns a fault for each map that the links of a profile lead to, and that s lacks.
+// profileLinkFaults returns a fault for each link of a profile whose target map is missing from s.
 func (s Set) profileLinkFaults() (faults []Fault) {
 	for i, m := range s.withProfiles() {
 		for _, l := range m.Links {
@@ -139,7 +140,7 @@ func (s Set) profileLinkFaults() (faults []Fault) {
 	return faults
 }
 
-// served returns Parsed.Served.
+// served computes Parsed.Served for c.
 func (s Set) served(c Parsed) string {
 	inKey := func(f schema.Field) bool { return f.Kind == schema.Number && strings.HasPrefix(f.Name, "key") }
 	if c.Profile == "" || !slices.ContainsFunc(c.FieldList, inKey) {
@@ -161,7 +162,7 @@ func (s Set) served(c Parsed) string {
 	return strings.Join(slices.Compact(all), " or ")
 }
 
-// FitsProfile returns an error if c has fields from a profile that does not fit the map.
+// FitsProfile returns an error if c takes its fields from a profile whose types differ from those of the kernel map.
 func FitsProfile(c Parsed, key, value schema.Type, tables schema.TableTypes) error {
 	if c.Profile == "" {
 		return nil

@@ -33,7 +33,7 @@ func ProfileText(name string) (string, error) {
 // neither an edit nor a stalled disk affects it before the next reload. Faults reports the errors.
 func ReadProfiles(configs []MapConfig) []MapConfig {
 	configs = slices.Clone(configs)
-	texts := make(map[string]string) // All maps get the same version of a file.
+	texts := make(map[string]string) // Read each file once, so that all maps get the same version.
 	for i, c := range configs {
 		if HasProfileFile(c) && c.ProfileText == "" {
 			if texts[c.Profile] == "" {
@@ -48,8 +48,8 @@ func ReadProfiles(configs []MapConfig) []MapConfig {
 // HasProfileFile reports whether the profile of c is a file.
 func HasProfileFile(c MapConfig) bool { return profile.IsFile(c.Profile) }
 
-// HasBuiltInProfile reports whether the options of p were checked against its program's source. A profile's file
-// may be incomplete, so audits treat it like any configuration.
+// HasBuiltInProfile reports whether p uses a built-in profile, which was checked against the source of its program. A profile
+// from a file may be incomplete, so audits treat it like any other configuration.
 func (p *Parsed) HasBuiltInProfile() bool { return p.Profile != "" && !HasProfileFile(p.MapConfig) }
 
 // ProfileOf returns the profile that o names. It reads a file only if ReadProfiles has not.
@@ -71,11 +71,12 @@ func ProfileOf(o MapOptions) (p profile.Profile, err error) {
 	return p, nil
 }
 
-// checkProfileOptions checks each option by itself, because the user's options may complete them.
+// checkProfileOptions validates each option of a profile in isolation. Combinations are not checked, because the user's own
+// options may complete them.
 func checkProfileOptions(m profile.Map) error {
 	var allowed []string
 	for _, o := range Options() {
-		if slices.Contains([]string{"profile", "members", "exclude"}, o.Name) { // These apply before a profile does.
+		if slices.Contains([]string{"profile", "members", "exclude"}, o.Name) { // These options take effect before the profile is applied.
 			continue
 		}
 		allowed = append(allowed, o.Name)

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// manualProfile returns the example of the manual.
+// manualProfile returns the example profile from docs/authors.md.
 func manualProfile(t testing.TB) string {
 	page, err := os.ReadFile("../../docs/authors.md")
 	if err != nil {
@@ -28,7 +28,7 @@ func mapWithProfile(t *testing.T, pin, text string) MapConfig {
 	return c
 }
 
-// TestProfileFile: a file applies however it was saved, and stays in force when it is removed.
+// A profile file is accepted in any common text encoding, and still applies after the file is removed.
 func TestProfileFile(t *testing.T) {
 	text := manualProfile(t)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
@@ -48,7 +48,7 @@ func TestProfileFile(t *testing.T) {
 	}
 }
 
-// TestProfileFileFaults: no mistake is ignored, neither for a pin nor for a pattern.
+// Each mistake in a profile file is reported, whether the map's target is a pin or a pattern.
 func TestProfileFileFaults(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                               "it is empty",
@@ -86,7 +86,7 @@ func TestProfileFileFaults(t *testing.T) {
 	}
 }
 
-// FuzzProfile: a profile that is accepted can be applied to a map.
+// FuzzProfile checks that any accepted profile can be applied to a map.
 func FuzzProfile(f *testing.F) {
 	f.Add(manualProfile(f))
 	f.Add("maps: [{name: a, fields: {value: same}, options: {only: 'key[0:1]=6'}}]")

@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// TestProfileOptions: each option of each profile exists, takes effect, and fits the others.
+// Each option of each built-in profile must exist, take effect, and not conflict with the others.
 func TestProfileOptions(t *testing.T) {
 	for _, p := range profile.All() {
 		for _, m := range p.Maps {
@@ -45,7 +45,7 @@ func TestProfileTables(t *testing.T) {
 
 func anyTable(string) (key, value schema.Type, err error) { return key, value, nil }
 
-// TestOwnField: a field replaces only the profile's field with the same bytes, and the layout is still checked.
+// A user's field replaces only the profile's field that covers the same bytes, and the layout is still checked.
 func TestOwnField(t *testing.T) {
 	for _, test := range []struct{ profile, name, own, replaced string }{
 		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: time jiffies/256\n", "value[32:36]: time s deadline\n"},
@@ -69,7 +69,8 @@ func TestOwnField(t *testing.T) {
 	}
 }
 
-// TestOwnFieldReleased: beside a released profile, fields mean what they meant in the release. A warning names what they drop.
+// With an already released profile, the user's fields replace all fields of the profile, as they did in that release. A warning
+// names the dropped fields.
 func TestOwnFieldReleased(t *testing.T) {
 	for own, warnings := range map[string]int{"value[4:8]: local\n": 1, "value[8:16]: local\n": 0, "value.atime: local\n": 0} {
 		c := MapConfig{Name: "lru_mapping", Target: "id:7", MapOptions: MapOptions{Profile: "katran", Fields: own}}

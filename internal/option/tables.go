@@ -7,7 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Tables returns the targets of the tables that number fields name, also those of the maps that a pattern with a profile may find.
+// Tables returns the targets of all lookup tables that number fields use. For a pattern with a profile, it includes the tables of
+// every map that the pattern may match.
 func (s Set) Tables() (targets []string) {
 	for _, c := range s {
 		for _, f := range c.FieldList {
@@ -20,7 +21,7 @@ func (s Set) Tables() (targets []string) {
 		}
 		p, _ := ProfileOf(c.MapOptions) // Faults reports the error
 		m, err := Known(c.MapConfig, p)
-		if err == nil { // the pattern stands for the maps in that outer map
+		if err == nil { // The pattern refers to the inner maps of an outer map that the profile knows.
 			for _, t := range m.Tables {
 				targets = append(targets, t.Name)
 			}

@@ -8,36 +8,36 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// HasCopies reports whether c describes several kernel maps.
+// HasCopies reports whether c combines several kernel maps: fallback maps (Into), or the inner maps of an outer map.
 func HasCopies(c MapConfig) bool { return c.Into != "" || HasInner(c) }
 
-// HasInner reports whether the target of c stands for the maps in an outer map. Without a name,
-// PIN/* is a pattern; if an outer map is pinned at PIN, the Node gives it the name.
+// HasInner reports whether the target of c refers to the inner maps of an outer map. PIN/* without a map name is a pattern
+// instead, until the Node finds an outer map at PIN and assigns the name.
 func HasInner(c MapConfig) bool { return IsInner(c.Target) && !IsPattern(c) }
 
-// IsInner reports whether a target stands for the maps in an outer map.
+// IsInner reports whether a target has the form OUTER/*, which can refer to the inner maps of an outer map.
 func IsInner(target string) bool {
 	t, _ := mapwatch.ParseTarget(target)
 	_, inner := t.Outer()
 	return inner
 }
 
-// isFor reports whether the member with this node ID is to have the map.
+// isFor reports whether the option members assigns the map to the member with this node ID.
 func (p Parsed) isFor(node string) bool {
 	return len(p.MemberPatterns) == 0 || slices.ContainsFunc(p.MemberPatterns, func(pattern string) bool {
-		matches, _ := path.Match(pattern, node) // checkMembers has checked it
+		matches, _ := path.Match(pattern, node) // checkMembers has validated the pattern.
 		return matches
 	})
 }
 
-// MapAt returns the map that a pattern stands for at one target.
+// MapAt returns the configuration of one map that a pattern has matched at target.
 func MapAt(pattern Parsed, name, target string) Parsed {
 	m := pattern
 	m.Name, m.Target, m.Exclude, m.excluded = name, target, "", nil
 	return m
 }
 
-// IsPattern reports whether c stands for several maps, each with a name of its own.
+// IsPattern reports whether the target of c is a glob, each match of which is replicated under its own name.
 func IsPattern(c MapConfig) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	named := c.Name != "" && c.Name != path.Base(c.Target)
@@ -58,7 +58,7 @@ func Excludes(c Parsed, pin string) string {
 		if strings.HasPrefix(line, "/") {
 			of = pin
 		}
-		if matches, _ := path.Match(line, of); matches { // checkExclude has checked it
+		if matches, _ := path.Match(line, of); matches { // checkExclude has validated the pattern.
 			return line
 		}
 	}

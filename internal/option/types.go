@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// HostTypes returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
+// HostTypes returns the key and value types of a kernel map, from the object file m.Types if set, or else from the kernel.
 func HostTypes(m MapConfig, of mapwatch.Map) (key, value schema.Type, err error) {
 	shape := of.Shape()
 	key.Bytes, value.Bytes = shape.KeyBytes, shape.ValueBytes
@@ -33,7 +33,7 @@ func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err
 // HasPlainKeys reports whether the keys of a map are neither indexes nor prefixes.
 func HasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }
 
-// CanBeInner reports whether a target OUTER/* can have inner maps of a type.
+// CanBeInner reports whether inner maps of this type can be replicated with a target OUTER/*.
 func CanBeInner(mapType string) bool {
 	return mapType == mapwatch.TypeHash || mapType == mapwatch.TypeLRUHash
 }

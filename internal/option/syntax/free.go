@@ -18,18 +18,18 @@ import (
 // The first form is for a pool of free ports, the second for a port counter. Port, At and Of are references, and
 // When has conditions, as package schema compiles them once the types of the maps are known.
 type Allocator struct {
-	Target   string // of the pool, or of the map that has the counter
-	Port     string // the port of an element
-	From, To *Bound // the ports of a counter. From is nil for a pool; To is nil if the counter never wraps
-	At       string // where a value of Target has the counter or the port; "": the whole value
-	Of       string // in an element: the key of its counter; "": an array has the only counter at index 0
-	When     string // which elements have such a port; "": all
+	Target   string // the pool, or the map that holds the counter
+	Port     string // where an element stores its port
+	From, To *Bound // the counter's range; From is nil for a pool, and To is nil if the counter never wraps
+	At       string // where a value of Target stores the counter or the port; "" means the whole value
+	Of       string // where an element stores the key of its counter; "" means index 0 of an array
+	When     string // the condition for elements that use this allocator; "" means all
 }
 
 // Bound is the lowest or highest port of a counter.
 type Bound struct {
 	Port   uint64
-	Member string // if not empty, the port is in this member beside the counter
+	Member string // if not empty, the struct member next to the counter that holds the bound
 }
 
 func parseBound(text string) *Bound {
@@ -44,7 +44,7 @@ func parseBound(text string) *Bound {
 
 // ParseFree parses MapOptions.Free, which is not empty.
 func ParseFree(text string) (all []Allocator, err error) {
-	known := make(map[[3]string]bool) // pools and counters
+	known := make(map[[3]string]bool) // the pools and counters seen so far
 	for line := range strings.SplitSeq(text, "\n") {
 		p, err := parseAllocator(line)
 		if err != nil {
@@ -91,5 +91,5 @@ func parseAllocator(line string) (p Allocator, err error) {
 	return p, nil
 }
 
-// IsCounter reports whether p is a port counter, and no pool.
+// IsCounter reports whether p is a port counter rather than a pool.
 func (p Allocator) IsCounter() bool { return p.From != nil }
