@@ -51,7 +51,8 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
-		// The second element's offset gives the array's stride. An array of numbers has no parts: __u8[16] may become __u32[4].
+		// The second element's offset gives the array's stride. Arrays of numbers are skipped, so that __u8[16] may become
+		// __u32[4].
 		if l.Count > 1 && len(b.words) > before {
 			b.add(path+"[1]", offset+8*l.Element.Bytes)
 		}
@@ -67,9 +68,8 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	}
 }
 
-// Moved describes a member whose offset in the outline to differs from its offset in the outline from, such as
-// "value.deny at byte 2 instead of byte 0". The result is empty if no member has moved, and then it is also
-// empty for the opposite direction. Moved accepts any text.
+// Moved compares two outlines and describes a struct member whose offset has changed, such as "value.deny at byte 2 instead of
+// byte 0". It returns "" if no member has moved, whichever way round the arguments are. Moved accepts any text.
 func Moved(from, to string) string {
 	old, now := parse(from), parse(to)
 	for _, path := range now.paths {

@@ -69,7 +69,7 @@ func TestMoved(t *testing.T) {
 	}
 }
 
-// Other releases read this format from the network and from the disk.
+// The outline format must not change, because other releases read it from the network and from disk.
 func TestFormat(t *testing.T) {
 	key, value := packed("", number("ip", 4)), packed("", number("pad", 1), array(packed("legs", number("n", 2)), 2))
 	if got, want := Of(key.Layout, value.Layout), "key.ip@0 value.legs@8 value.legs[0].n@8 value.legs[1]@24"; got != want {
@@ -87,7 +87,7 @@ func TestHugeTypeFitsTheWire(t *testing.T) {
 	}
 }
 
-// Both hosts must come to the same verdict.
+// Two hosts that compare their outlines in opposite directions must agree on whether a member has moved.
 func FuzzMoved(f *testing.F) {
 	f.Add("value.s@0 value.s.a@0 value.s.b@16", "value.b@0 value.a@16")
 	f.Add("@ .@1 [@2 a@-1 a@1 a@2", "a@2")
