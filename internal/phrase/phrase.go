@@ -22,8 +22,7 @@ func Some(names []string) string {
 	}
 }
 
-// Similar returns the candidate that text was probably meant to be, or "". It differs by at
-// most two letters, by fewer in a short word.
+// Similar returns the candidate of which text is probably a misspelling, or "". It allows two edits, or fewer in a short word.
 func Similar(text string, candidates []string) string {
 	best, found := min(2, (len(text)+1)/3), ""
 	for _, c := range candidates {
@@ -96,7 +95,7 @@ func trimZero(text, suffix string) string {
 	return text
 }
 
-// round10 returns the unit that leaves one digit after the point of milliseconds.
+// round10 returns the unit to which Rounded rounds a duration below 10 ms.
 func round10(d time.Duration) time.Duration {
 	if d < time.Millisecond {
 		return time.Microsecond
