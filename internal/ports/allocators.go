@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	tick     = time.Second // between two calls of Maintain
-	cpuShare = 20          // background work gets one part in cpuShare of the time
+	tick     = time.Second // the interval between calls of Maintain
+	cpuShare = 20          // Background work may use 1/cpuShare of the time.
 )
 
-// Replica is the replicated side of the map that Allocators wraps.
+// Replica gives Allocators access to the replication state of the map that it wraps.
 type Replica interface {
-	// Snapshot is cheap. Its result is valid until the event loop continues.
+	// Snapshot returns the current State, which is valid until the event loop continues. It is cheap.
 	Snapshot() State
-	// Filled reports whether the store has received all that the cluster knows.
+	// Filled reports whether the initial sync with the cluster is done.
 	Filled() bool
 	// Watermark returns the boot time before which the store has every change that programs made.
 	Watermark() int64
-	// Waiting reports why the kernel map lacks an entry: the entry is held until a takeover, or its write is queued.
+	// Waiting reports why an entry is not in the kernel map: it is held back on standby until a takeover, or its write is queued.
 	Waiting(crdt.Slot) (held, queued bool)
 	// HostKey and HostValue translate an entry into host form.
 	HostKey(key []byte) []byte
 	HostValue(value []byte) []byte
-	// Replicates returns the name of the configured map that replicates these bytes of a kernel map's values.
+	// Replicates returns the name of the configured map, if any, that replicates the given bytes of a kernel map's values.
 	Replicates(mapID uint32, bytes schema.Counter) (name string, ok bool)
 	// Call runs f on the event loop, unless the Allocators are no longer in use. Any goroutine may call it.
 	Call(f func())
@@ -42,14 +42,14 @@ type Replica interface {
 type State struct {
 	Self         string      // the ID of this member
 	Store        *crdt.Store // read-only
-	Live         bool        // the first scan is over
-	Standby      bool        // remote entries are held until a takeover
-	Held         int         // how many entries are held
+	Live         bool        // whether the first scan has completed
+	Standby      bool        // whether remote entries are held back until a takeover
+	Held         int         // how many entries are held back
 	LocalChanges uint64      // how many changes programs of this host have made
 	WallOffset   int64       // wall time minus boot time
 }
 
-// view is a Replica during one call of Allocators.
+// view combines a Replica with its Snapshot, for the duration of one method call on Allocators.
 type view struct {
 	Replica
 	State
@@ -66,10 +66,10 @@ func (v view) entries() iter.Seq[crdt.Entry] {
 	}
 }
 
-// Allocators is a kernel map, in host form, whose elements use the ports of pools and port counters.
-// Apply and Close also update the pools. Only the event loop may call Apply and the methods declared here.
+// Allocators wraps a kernel map, in host form, whose elements use ports from pools and port counters. Apply and Close also update
+// the pools. Only the event loop may call Apply and the methods declared here.
 type Allocators struct {
-	mapwatch.Map // the first of pools, or else inner
+	mapwatch.Map // the outermost pool, or inner if there is no pool
 	inner        mapwatch.Map
 	pools        []*pool // each wraps the next one
 	counters     []*counterMap
@@ -78,9 +78,9 @@ type Allocators struct {
 // Config has the options of a map that concern its allocators.
 type Config struct {
 	Allocators []option.Allocator
-	Types      string // the object file that has the types of the maps; "": the kernel has them
-	Timers     bool   // timers that the agent has started can delete elements
-	Takeover   bool   // the map can be on standby
+	Types      string // the object file with the maps' types; "" uses the kernel's BTF
+	Timers     bool   // whether timers that the agent has started can delete elements
+	Takeover   bool   // whether the map can be on standby
 }
 
 // Open wraps m with its allocators. An allocator whose kernel map does not exist yet is no error.
@@ -119,7 +119,7 @@ func (a *Allocators) open(kernel mapwatch.Kernel, c Config) error {
 	return nil
 }
 
-// Unwrap returns the map that Open got, if m is an Allocators, or else m.
+// Unwrap returns the underlying kernel map if m is an Allocators, and otherwise m.
 func Unwrap(m mapwatch.Map) mapwatch.Map {
 	if a, ok := m.(*Allocators); ok {
 		return a.inner
@@ -146,7 +146,7 @@ func (a *Allocators) Close() (err error) {
 }
 
 // Follow updates the allocators for the entries that have just changed. Call it after their writes to the kernel.
-// received means that another member has sent them.
+// received is whether the entries came from another member.
 func (a *Allocators) Follow(r Replica, changed []crdt.Slot, received bool) {
 	v := view{r, r.Snapshot()}
 	for _, p := range a.pools {
@@ -166,7 +166,7 @@ func (a *Allocators) Maintain(r Replica) {
 	}
 	for _, p := range a.pools {
 		p.maintain(tick / cpuShare / time.Duration(len(a.pools)))
-		p.idle.pending = min(p.idle.pending, len(p.pending)) // or the next pending ports would not look like more
+		p.idle.pending = min(p.idle.pending, len(p.pending)) // Otherwise sweepWhenIdle would miss the next increase.
 	}
 	for _, p := range a.pools {
 		p.endInheritance(v)
@@ -178,7 +178,7 @@ func (a *Allocators) Maintain(r Replica) {
 	}
 }
 
-// Sweep begins to remove the ports in use from the pools without a budget, as a takeover needs it. A large queue takes
+// Sweep starts to remove all ports in use from the pools, without a CPU budget, as a takeover requires. A large queue takes
 // several iterations of the event loop, see Sweeping.
 func (a *Allocators) Sweep(r Replica) {
 	for _, p := range a.pools {
@@ -191,7 +191,7 @@ func (a *Allocators) Sweeping() bool {
 	return slices.ContainsFunc(a.pools, func(p *pool) bool { return p.list != nil && p.rotation.sweep.left > 0 })
 }
 
-// Settled reports whether all pools are up to date.
+// Settled reports whether every pool has been initialized and has no pending port.
 func (a *Allocators) Settled() bool {
 	return !slices.ContainsFunc(a.pools, func(p *pool) bool { return !p.started || len(p.pending) > 0 })
 }
@@ -216,7 +216,7 @@ func (a *Allocators) Problem() error {
 // mapTypes are the types of a kernel map, in host form.
 type mapTypes struct{ key, value schema.Type }
 
-// typesOf returns the types of m: those in an object file, or the kernel's if file is empty.
+// typesOf returns the types of m from an object file, or from the kernel if file is empty.
 func typesOf(m mapwatch.Map, file string) (mapTypes, error) {
 	key, value, err := option.HostTypes(option.MapConfig{MapOptions: option.MapOptions{Types: file}}, m)
 	return mapTypes{key, value}, err
@@ -235,7 +235,7 @@ func (t mapTypes) port(text, when string) (port portField, err error) {
 	return port, err
 }
 
-// swapped compiles the expression of a port in the other byte order. Its Reference is nil if there is no such order.
+// swapped compiles a port expression with the opposite byte order. The result has a nil Reference if that fails.
 func (t mapTypes) swapped(text string) portField {
 	parts := strings.Split(text, "+")
 	for i, part := range parts {

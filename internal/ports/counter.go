@@ -19,40 +19,39 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// counterMap is a kernel map with one port counter, or with many, such as one for each subscriber.
+// counterMap manages a kernel map with one port counter, or with many, such as one for each subscriber.
 //
-// Each host has its own counter, which knows nothing of the ports that connections of other hosts use. If the next
-// ports are in use, the agent moves the counter to the middle of the longest run of free ports. That leaves other
-// hosts, which count up behind it, space to continue. The position follows from the entries and the counter alone, so
-// it does not matter how the counter got there: by another host's connections, by a daemon that resets it at its
-// start, or by wrapping around.
+// Each host has its own counter, which knows nothing of the ports that connections of other hosts use. If the next ports are in
+// use, the agent moves the counter to the middle of the longest run of free ports. That leaves the first half of the run to the
+// other hosts' counters. The position depends only on the entries and the counter, so it does not matter why the counter is near
+// a port in use: another host's connections, a daemon that resets the counter when it starts, or a wraparound.
 //
 // A counter that never wraps allocates each port once. It only moves up, past all ports in use.
 //
-// While all connections are of this host, its program knows their ports, and the agent moves no counter. So a wrong
-// option cannot harm a host that has carried all traffic.
+// While all connections are local, the program knows their ports, and the agent moves no counter. So a wrong option cannot harm a
+// host that has carried all traffic.
 type counterMap struct {
 	kernel    mapwatch.Kernel
 	elements  mapwatch.Map // the map whose elements use the ports
 	spec      option.Allocator
 	typesFile string
 	port      portField
-	holder    *schema.Reference // in such an element: the key of its counter; nil: an array has the only one at index 0
+	holder    *schema.Reference // extracts the key of an element's counter; nil for a single counter at index 0
 
-	counters   mapwatch.Map       // nil: it does not exist at present
+	counters   mapwatch.Map       // nil while the kernel map does not exist
 	field      schema.Counter     // where the counter is in a value
-	adder      mapwatch.Window    // moves a counter that never wraps; nil: the counter is overwritten instead
+	adder      mapwatch.Window    // adds atomically to a counter that never wraps; if nil, counters are overwritten
 	bounds     [2]portBound       // the lowest and the highest port
-	runs       map[string]freeRun // by key in counters
+	runs       map[string]freeRun // the free ports ahead of each counter, by its key
 	due        map[string]bool    // keys of the counters that may have to move
-	started    bool               // all entries were read since counters was opened
-	adopted    bool               // the agent has written an element, or has had an entry of another host
-	notBefore  int64              // boot: see throttle
+	started    bool               // whether all entries were read since counters was opened
+	adopted    bool               // whether the agent has written an element or seen a remote entry
+	notBefore  int64              // the boot time before which no new pass starts, see throttle
 	validation counterValidation
-	err        error // why counters may lead to ports in use
+	err        error // why the counters may allocate ports that are in use
 }
 
-// portBound is the lowest or highest port of a counter: a constant, or a member beside the counter.
+// portBound is the lowest or highest port of a counter: a constant, or a struct member next to the counter.
 type portBound struct {
 	port   uint64
 	member *schema.Reference
@@ -72,7 +71,7 @@ func nativeUint(b []byte) uint64 {
 	return binary.LittleEndian.Uint64(all[:])
 }
 
-// addCounter opens c. types are those of the map whose elements use the ports.
+// addCounter opens c and adds it to a. types describes the map whose elements use the ports.
 func (a *Allocators) addCounter(c *counterMap, types mapTypes) (err error) {
 	if size := c.port.Bytes(); size > 8 {
 		return fmt.Errorf("%w: a port of %d bytes is no number: name only its own bytes", option.ErrConfig, size)
@@ -82,7 +81,7 @@ func (a *Allocators) addCounter(c *counterMap, types mapTypes) (err error) {
 			return fmt.Errorf("%w: %w", option.ErrConfig, err)
 		}
 	}
-	if c.err = c.open(); c.err != nil && !errors.Is(c.err, mapwatch.ErrNotFound) { // else the map may appear later
+	if c.err = c.open(); c.err != nil && !errors.Is(c.err, mapwatch.ErrNotFound) { // A missing map may appear later.
 		return c.err
 	}
 	a.counters = slices.Insert(a.counters, 0, c)
@@ -95,7 +94,7 @@ func (c *counterMap) open() error {
 		return err
 	}
 	types, err := typesOf(m, c.typesFile)
-	if err != nil { // the file may lack this map
+	if err != nil { // The object file may lack this map.
 		types, _ = typesOf(m, "")
 	}
 	if err := c.compile(m.Shape(), types); err != nil {
@@ -103,7 +102,7 @@ func (c *counterMap) open() error {
 		return fmt.Errorf("%w: %s: %w", option.ErrConfig, c.spec.Target, err)
 	}
 	if c.field.Bytes < types.value.Bytes {
-		if err := m.InPlace(types.value.Layout); err != nil { // else what the program writes beside the counter could get lost
+		if err := m.InPlace(types.value.Layout); err != nil { // Only in-place writes preserve the bytes next to the counter.
 			m.Close()
 			return err
 		}
@@ -161,13 +160,13 @@ func (c *counterMap) close() (err error) {
 	return err
 }
 
-// onlyKey returns the key of the only counter, in an array.
+// onlyKey returns the key of index 0, where an array stores its single counter.
 func (c *counterMap) onlyKey() string { return string(make([]byte, c.counters.Shape().KeyBytes)) }
 
-// element returns the value that has a counter, or nil.
+// element returns the map value that contains the counter with this key, or nil.
 func (c *counterMap) element(key string) []byte {
 	value, err := c.counters.Lookup([]byte(key))
-	if shape := c.counters.Shape(); errors.Is(err, mapwatch.ErrNotFound) && shape.IsArray() { // it has zeros
+	if shape := c.counters.Shape(); errors.Is(err, mapwatch.ErrNotFound) && shape.IsArray() { // Zeros read as missing.
 		return make([]byte, shape.ValueBytes)
 	}
 	return value
@@ -192,7 +191,7 @@ func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, 
 	return c.portIn(v.HostKey(e.Key), v.HostValue(e.Value))
 }
 
-// portIn is portOf for an element.
+// portIn is like portOf, but takes a key and a value in host form.
 func (c *counterMap) portIn(key, value []byte) (counter string, port uint64, ok bool) {
 	if !c.port.when.Holds(key, value) {
 		return "", 0, false
@@ -205,8 +204,8 @@ func (c *counterMap) portIn(key, value []byte) (counter string, port uint64, ok 
 	return counter, nativeUint(c.port.Append(nil, key, value)), true
 }
 
-// eachPort calls fn with the counter and the port of each entry, and of each element whose delete is still to come: the agent
-// undoes that delete if a program uses the element.
+// eachPort calls fn with the counter and the port of each live entry. It includes elements whose delete is still queued, because
+// the agent undoes that delete if a program uses the element.
 func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
 	for slot := range v.Store.Slots() {
 		e, ok := v.Store.At(slot)
@@ -227,7 +226,7 @@ func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
 	}
 }
 
-// adopt notes that there are connections whose ports the programs of this host may not have allocated.
+// adopt records that some connections use ports that this host may not have allocated. From then on, counters may move.
 func (c *counterMap) adopt() {
 	if !c.adopted {
 		c.adopted = true
@@ -237,8 +236,8 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves the counters that would soon allocate the ports of changed remote entries. Those that another member has sent
-// can be this host's own, from before a reboot.
+// follow moves the counters that would soon allocate the ports of changed remote entries. It also considers this host's own
+// entries if another member has sent them, as happens after a reboot.
 func (c *counterMap) follow(v view, changed []crdt.Slot, received bool) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
@@ -269,7 +268,7 @@ func (c *counterMap) maintain(v view) {
 		return
 	}
 	if c.counters != nil && errors.Is(c.counters.Current(), mapwatch.ErrGone) {
-		c.close() // before open, or two maps would have one name
+		c.close() // Close before reopening, or two maps would have the same name.
 	}
 	if c.counters == nil {
 		if c.err = c.open(); c.err != nil {
@@ -277,7 +276,7 @@ func (c *counterMap) maintain(v view) {
 		}
 	}
 	c.err = nil
-	if name, ok := v.Replicates(c.counters.Shape().ID, c.field); ok { // one host's counter would lead the others to the same ports
+	if name, ok := v.Replicates(c.counters.Shape().ID, c.field); ok { // All hosts would allocate the same ports.
 		c.err = fmt.Errorf("map %s has the number of the next port, which each host needs for itself: leave that map out, or write there, in fields, %s: local initial", name, cmp.Or(c.spec.At, "value"))
 		return
 	}
@@ -303,7 +302,7 @@ func (c *counterMap) maintain(v view) {
 		}
 	})
 	if c.err == nil {
-		c.runs = present // without those of subscribers that are gone
+		c.runs = present // This drops the counters that were deleted.
 	}
 	if c.validate(v); !c.validation.failed {
 		c.moveDue(v)
@@ -311,13 +310,14 @@ func (c *counterMap) maintain(v view) {
 	c.throttle(began)
 }
 
-// throttle delays the next pass over the entries or counters by the cost of the pass that began at a boot time.
+// throttle delays the next pass over the entries or counters in proportion to the duration of the current pass, which started at
+// the boot time began.
 func (c *counterMap) throttle(began int64) {
 	end, t := c.kernel.Now(), throttle.Throttle{Factor: cpuShare, MaxWork: tick}
 	c.notBefore = end + int64(t.Cost(time.Duration(end-began)))
 }
 
-// advance notes how far a program has counted. The counter is due if it is close to a port in use.
+// advance records how far the program has counted, and marks the counter as due to move if it is near a port in use.
 func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	if element != nil {
 		r = r.at(c.load(element), c.kernel.Now())
@@ -327,7 +327,7 @@ func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	}
 }
 
-// moveDue moves the counters that are due, unless that is throttled.
+// moveDue moves the counters that are marked as due, unless the throttle forbids another pass yet.
 func (c *counterMap) moveDue(v view) {
 	began := c.kernel.Now()
 	if len(c.due) == 0 || began < c.notBefore {
@@ -346,8 +346,8 @@ func (c *counterMap) moveDue(v view) {
 	c.throttle(began)
 }
 
-// move moves counters away from ports in use. The counters that it moves stay due. used has, for each counter, the
-// ports of all connections that programs opened before the watermark.
+// move moves the due counters away from ports in use. A moved counter stays due, so that it is checked again. used lists, for
+// each counter, the ports of all connections that programs opened before the watermark.
 func (c *counterMap) move(due map[string]bool, used map[string][]uint64, watermark int64) {
 	var ops []mapwatch.Op
 	var adds []mapwatch.WindowOp
@@ -367,7 +367,7 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 			continue
 		}
 		c.validation.started = false
-		if c.adder != nil { // a program that counts at the same time allocates no port twice
+		if c.adder != nil { // With an atomic add, a program that counts concurrently allocates no port twice.
 			adds = append(adds, mapwatch.WindowOp{Key: []byte(key), Add: []uint64{r.from - next}, Counts: make([]uint64, 1)})
 			continue
 		}
@@ -384,7 +384,7 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 	}
 	for _, op := range adds {
 		c.due[string(op.Key)] = true
-		if op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) { // else the subscriber is gone
+		if op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) { // A missing counter was deleted meanwhile.
 			c.err = op.Err
 		}
 	}
@@ -392,7 +392,7 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 		c.counters.Apply(ops)
 	}
 	for _, op := range ops {
-		c.due[string(op.Key)] = true // a program that does not count atomically may just have undone the write
+		c.due[string(op.Key)] = true // A program that does not count atomically may have just undone the write.
 		c.err = cmp.Or(op.Err, c.err)
 	}
 }
@@ -415,7 +415,7 @@ func (c *counterMap) place(key string, element []byte, used []uint64, watermark 
 	if recent := last.allocatedSince(watermark, c.elements.Shape().MaxEntries); len(recent) > 0 && c.adopted {
 		used = append(recent, used...)
 		slices.Sort(used)
-		if all := ports.place(next, used); all.free > 0 { // else the counter has wrapped around in that time
+		if all := ports.place(next, used); all.free > 0 { // Otherwise the recent allocations span the whole range.
 			r = all
 		}
 	}

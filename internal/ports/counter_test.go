@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// busyWindow has a program that does something before each system call of the agent.
+// busyWindow calls program before each Add, to simulate a BPF program that races with the agent.
 type busyWindow struct {
 	mapwatch.Window
 	program func()
@@ -18,8 +18,8 @@ type busyWindow struct {
 
 func (w busyWindow) Add(ops []mapwatch.WindowOp) { w.program(); w.Window.Add(ops) }
 
-// TestNumberThatCountsMeanwhile: a program that never begins again gives out ports between the moment when the agent
-// reads its number, and the one when it moves that. None of them is given out again.
+// A program with a counter that never wraps allocates ports after the agent has read the counter and before the agent moves it.
+// None of these ports may be allocated again.
 func TestNumberThatCountsMeanwhile(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
@@ -58,7 +58,7 @@ func (h *host) addCounter(start uint32) func() uint32 {
 	}
 }
 
-// TestCounterAvoidsRemotePorts: a remote connection just ahead of the counter moves it, without waiting for Maintain.
+// A remote connection whose port is just ahead of the counter moves the counter at once, without waiting for Maintain.
 func TestCounterAvoidsRemotePorts(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -74,7 +74,7 @@ func TestCounterAvoidsRemotePorts(t *testing.T) {
 	}
 }
 
-// TestReplicatedCounterStays: the agent reports a counter that is replicated, and does not move it.
+// If the counter's own map is replicated, the agent reports a problem and does not move the counter.
 func TestReplicatedCounterStays(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -87,7 +87,7 @@ func TestReplicatedCounterStays(t *testing.T) {
 	}
 }
 
-// TestNumberThatIsGone: the kernel map with the counter goes while the agent validates it.
+// The agent tolerates that the counter's kernel map disappears during validation.
 func TestNumberThatIsGone(t *testing.T) {
 	h := newHost(t)
 	h.addCounter(1000)
@@ -102,7 +102,7 @@ func TestNumberThatIsGone(t *testing.T) {
 	h.must(h.Problem())
 }
 
-// TestCountersOfGoneSubscribers: the agent forgets a counter whose element was deleted.
+// The agent forgets a counter whose element was deleted.
 func TestCountersOfGoneSubscribers(t *testing.T) {
 	h := newHost(t)
 	counters := h.kernel.AddMap(mapwatch.Shape{Target: counterPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 20})
@@ -124,7 +124,7 @@ func TestCountersOfGoneSubscribers(t *testing.T) {
 	}
 }
 
-// TestCounterOfOneHostStays: while all connections are of this host, the option may be wrong without harm.
+// The agent moves no counter while all connections are local, so that a wrong option cannot do harm.
 func TestCounterOfOneHostStays(t *testing.T) {
 	for name, adopt := range map[string]func(*host){
 		"an entry of another host": func(h *host) { h.state.Standby = true; h.receive(190) },
@@ -144,7 +144,7 @@ func TestCounterOfOneHostStays(t *testing.T) {
 	}
 }
 
-// TestCounterAvoidsOwnPortsAfterReboot: another member sends this host's connections back, and the agent restores them.
+// After a reboot, another member sends this host's own connections back. The counter must avoid their ports too.
 func TestCounterAvoidsOwnPortsAfterReboot(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -161,7 +161,7 @@ func TestCounterAvoidsOwnPortsAfterReboot(t *testing.T) {
 	}
 }
 
-// TestCounterAvoidsUndeletedElement: the agent has yet to look an element up before it deletes it, and may then keep it.
+// The port of an element with a queued delete still counts as in use, because the agent may yet undo the delete.
 func TestCounterAvoidsUndeletedElement(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -175,8 +175,8 @@ func TestCounterAvoidsUndeletedElement(t *testing.T) {
 	}
 }
 
-// TestCounterOfLastPortStays: some programs keep the port of their newest connection in the counter. If that moved the
-// counter, all hosts would move theirs to the same port.
+// Some programs store the port of their newest connection in the counter. That must not make the agent move the counter, or all
+// hosts would move theirs to the same port.
 func TestCounterOfLastPortStays(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)

@@ -15,16 +15,16 @@
 // Start reading at Allocators, which wraps a kernel map. Replica is all that this package knows of the Node.
 //
 // HAZARD: the agent is killed after it has deleted elements and before it has released their ports: at most
-// batchSize, and those that are set aside. These ports are lost until the program creates a new pool.
+// batchSize, plus any that are popped and not yet resolved. These ports are lost until the program creates a new pool.
 //
 // HAZARD: two hosts have allocated one port to different clients, and the program ends one of these connections.
 // If no other port is free, it can allocate this port again before the agent has removed it. If its CPU then stalls
 // before the insert, for as long as the agent checks, the port is free although it is in use.
 //
-// HAZARD: the agent digs to the bottom of a stack. For some microseconds, programs then find no free port, and a new
-// connection loses its first packet. If the agent is killed while it digs, the ports that it holds are lost.
+// HAZARD: the agent pops a whole stack to reach a port. For some microseconds, programs then find no free port, and a new
+// connection loses its first packet. If the agent is killed meanwhile, the ports that it holds are lost.
 //
-// HAZARD: elements exist when the agent starts, and their ports are missing from the pool. An earlier run may have
+// HAZARD: elements exist when the agent starts, and their ports are missing from the pool. A previous agent may have
 // removed them, so the agent releases them later, even if the pool never had them.
 //
 // HAZARD: two port counters allocate the same port before either host has received the other's connection. The

@@ -18,20 +18,20 @@ import (
 
 // portList is the kernel map in which a program keeps its free ports: a portQueue, a portStack or a portSet.
 type portList interface {
-	Shape() mapwatch.Shape // a port is a value
+	Shape() mapwatch.Shape // ValueBytes is the size of a port.
 	Push(port []byte) error
 	Current() error
 	Close() error
 
-	// markedPending gets each port that becomes pending.
+	// markedPending is called for each port that becomes pending, see pendingPort.
 	markedPending(port string)
-	// removeNext removes the ports in use that programs would allocate next.
+	// removeNext removes the ports that programs would allocate next, as far as they are in use.
 	removeNext(p *pool)
-	// rotate lets at least so many ports pass, and resolves pending ports. passed gets each port that passes.
+	// rotate cycles through at least the given number of ports, calls passed for each, and resolves pending ports.
 	rotate(p *pool, ports int, passed func(port string))
 }
 
-// openList opens the list of free ports of a map. target and at are those of option.Allocator.
+// openList opens the list of free ports for the map with the shape of. target and at come from option.Allocator.
 func openList(kernel mapwatch.Kernel, target, at string, of mapwatch.Shape) (portList, error) {
 	list, err := kernel.FreeList(target)
 	if err == nil && at != "" {
@@ -68,8 +68,8 @@ type portQueue struct{ mapwatch.FreeList }
 
 func (portQueue) markedPending(string) {}
 
-// removeNext continues until the next port is free. If the queues of two hosts had the same order at first, the
-// ports that the other host has just allocated come next.
+// removeNext pops ports until the head of the queue is not in use. If the queues of two hosts started in the same order, the
+// ports that the other host has just allocated are at the head.
 func (q portQueue) removeNext(p *pool) {
 	for len(p.pending) > 0 {
 		next, err := q.Next()
@@ -79,15 +79,15 @@ func (q portQueue) removeNext(p *pool) {
 		if next, err = p.pop(q); err != nil {
 			return
 		}
-		if !p.remove(string(next)) { // a program was faster
+		if !p.remove(string(next)) { // A program took the peeked port first.
 			p.push(string(next))
 		}
 	}
 }
 
-// rotate stops when the ports that it pushed first come again: a queue often has far fewer ports than its capacity.
+// rotate stops early when the ports that it pushed first reappear, because a queue often has far fewer ports than its capacity.
 func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
-	first, again := make(map[string]bool), 0 // again counts those of first that came in a row: a single one can be a duplicate
+	first, again := make(map[string]bool), 0 // again counts consecutive ports from first. A single one can be a duplicate.
 	for range ports {
 		next, err := p.pop(q)
 		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
@@ -103,7 +103,7 @@ func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
 				first[port] = true
 			}
 		}
-		if err != nil || again == batchSize/2 { // all have passed
+		if err != nil || again == batchSize/2 { // The whole queue has been seen.
 			p.rotated += q.Shape().MaxEntries
 			break
 		}
@@ -112,24 +112,24 @@ func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
 	p.resolve()
 }
 
-// portStack is a last-in, first-out portList. It cannot be rotated: what the agent pushes comes next. So the agent
-// digs: it holds the free ports that lie above the pending ones, and then pushes them back in their order.
+// portStack is a last-in, first-out portList. It cannot be rotated, because a pushed port is popped next. So the agent "digs": it
+// pops the free ports that lie above the pending ones, and then pushes them back in their original order.
 //
-// The agent seldom digs deep. It releases ports in the order in which the other host's program did, so the two
-// stacks stay alike, and the port of a new connection there is near the top here.
+// The agent seldom digs deep. It releases ports in the same order as the other host's program, so the two stacks stay alike, and
+// a port that the other host allocates is near the top of the local stack.
 type portStack struct{ mapwatch.FreeList }
 
 func (portStack) markedPending(string) {}
 
-// dig pops ports while more returns true, and reports whether the stack was empty. It pushes back the ports for
-// which stays returns true.
+// dig pops ports while more returns true, and reports whether it reached the bottom of the stack. It then pushes back the ports
+// for which stays returns true.
 func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string) bool) (empty bool) {
 	var held []string
-	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // programs push meanwhile
+	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // Programs keep pushing, so bound the loop.
 		next, err := p.pop(s)
 		if empty = errors.Is(err, mapwatch.ErrNotFound); err != nil {
 			if !empty {
-				defer func() { p.err = err }() // push sets it, too
+				defer func() { p.err = err }() // Deferred, because push overwrites p.err.
 			}
 			break
 		}
@@ -143,12 +143,12 @@ func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string
 	return empty
 }
 
-// removeNext digs past some free ports, because changes do not arrive in their exact order.
+// removeNext also searches below the top free ports, because changes do not arrive in their exact order.
 func (s portStack) removeNext(p *pool) {
 	s.dig(p, func(held int) bool { return held < batchSize && len(p.pending) > 0 }, func(port string) bool { return !p.remove(port) })
 }
 
-// rotate always lets all ports pass.
+// rotate always pops the whole stack, whatever number of ports is requested.
 func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
 	if s.dig(p, func(int) bool { return true }, func(port string) bool { return !p.pass(port, passed) }) {
 		p.rotated += s.Shape().MaxEntries
@@ -156,15 +156,15 @@ func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
 	}
 }
 
-// partList is a queue or stack whose elements have more than the port, such as a count of its uses. It shows only the
-// ports. The other bytes are pushed as they were popped, or as zeros if a program has popped the port.
+// partList adapts a queue or stack whose elements contain more than the port, such as a use count, and exposes only the ports.
+// Push restores the other bytes as they were popped, or writes zeros if a program popped the port.
 type partList struct {
 	mapwatch.FreeList
-	from, to int               // the bytes of the port
-	popped   map[string][]byte // elements, by port
+	from, to int               // the port's byte range within an element
+	popped   map[string][]byte // the whole popped elements, by port
 }
 
-// portsAt returns list with its ports at some bytes of the value. After an error, list is closed.
+// portsAt wraps a list whose elements store the port at the byte range at. After an error, list is closed.
 func portsAt(list mapwatch.FreeList, at string) (mapwatch.FreeList, error) {
 	if r, err := schema.CompileReference(at, schema.Type{}, schema.Type{Bytes: list.Shape().ValueBytes}); err == nil {
 		if from, size, ok := r.InValue(); ok {
@@ -208,13 +208,13 @@ func (l *partList) Push(port []byte) error {
 	return l.FreeList.Push(element)
 }
 
-// portSet is a portList in a map whose keys are ports. A hash map has the free ports. An array has all ports, and the
-// free ones are zero. A set needs no rotation: the agent looks up each pending port.
+// portSet is a portList in a map whose keys are ports. A hash map contains only the free ports. An array contains all ports, and
+// the free ones have the value zero. A set needs no rotation, because each pending port can be looked up.
 type portSet struct {
 	mapwatch.Map
-	values map[string][]byte // of a hash map: the values of the ports that the agent has removed
-	usual  []byte            // one such value, for the ports that an earlier run has removed
-	writes []mapwatch.Op     // until flush
+	values map[string][]byte // for a hash map, the values of the ports that the agent has removed
+	usual  []byte            // a sample value, used for ports that a previous agent process removed
+	writes []mapwatch.Op     // the writes that wait for flush
 	fresh  []string          // ports that have become pending since removeNext
 }
 
@@ -224,7 +224,7 @@ func (s *portSet) Shape() mapwatch.Shape {
 	return shape
 }
 
-// Push releases a port with the next flush.
+// Push queues the release of a port until the next flush.
 func (s *portSet) Push(port []byte) error {
 	op := mapwatch.Op{Key: bytes.Clone(port), Delete: s.Shape().IsArray()}
 	if !op.Delete {
@@ -247,7 +247,7 @@ func (s *portSet) removeNext(p *pool) {
 	s.take(p, inUse, func(port string) { p.remove(port) })
 }
 
-// rotate looks up the pending ports. The other ports pass only if the caller wants all.
+// rotate looks up the pending ports. It enumerates the other ports only if the caller requests a whole rotation.
 func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
 	if p.err = s.flush(); ports >= s.Shape().MaxEntries && p.err == nil {
 		p.err = s.each(func(port string) {
@@ -263,7 +263,7 @@ func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
 	}
 }
 
-// take marks ports as used, and calls took with those that were free.
+// take marks ports as used, and calls took for each one that was free.
 func (s *portSet) take(p *pool, ports []string, took func(port string)) {
 	s.fresh = nil
 	if err := s.flush(); err != nil {
@@ -285,7 +285,7 @@ func (s *portSet) take(p *pool, ports []string, took func(port string)) {
 	}
 	p.err = cmp.Or(s.write(ops), p.err)
 	for _, op := range ops {
-		if op.Err == nil && !op.Missing { // else a program was faster
+		if op.Err == nil && !op.Missing { // Otherwise a program took the port first.
 			port := string(op.Key)
 			p.validation.known[port] = true
 			took(port)
@@ -308,7 +308,7 @@ func (s *portSet) each(fn func(port string)) error {
 		}
 		return err
 	}
-	for i := range uint32(shape.MaxEntries) { // a scan leaves zeros out
+	for i := range uint32(shape.MaxEntries) { // A scan skips all-zero array elements.
 		if port := string(binary.NativeEndian.AppendUint32(nil, i)); !present[port] {
 			fn(port)
 		}

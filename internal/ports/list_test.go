@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/portlist"
 )
 
-// TestTurnOfARoomyQueue: each port passes, also behind one that is there twice. The work depends on their number, and not on the room.
+// Rotating a mostly empty queue visits every port, even those behind a duplicate. The work depends on the number of ports, not on
+// the queue's capacity.
 func TestTurnOfARoomyQueue(t *testing.T) {
 	for _, size := range []int{0, 1, 5, batchSize, 1000} {
 		kernel := fake.NewKernel(nil)

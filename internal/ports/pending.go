@@ -2,42 +2,42 @@ package ports
 
 import "errors"
 
-// A port can be anywhere in a queue, and only the next one can be read. So the agent notes which ports are pending,
-// and rotates the queue: it pops ports, and pushes those again that are not pending. Programs always find free ports
-// meanwhile. Once the whole queue has passed, the agent knows whether the queue had a pending port.
+// A port can be anywhere in a queue, but only the head can be read. So the agent marks the ports to remove or restore as pending,
+// and rotates the queue: it pops each port, and pushes it back unless it is pending. Programs always find free ports meanwhile.
+// After a whole rotation, the agent knows whether the queue contained a pending port.
 
-// pendingPort is a port in use that the list may still have, or a released port that the list may lack. It begins
-// with markPending, and ends with resolveRemoved, resolveAbsent or resolveFree.
+// pendingPort tracks a port that is in use but may still be in the free list, or that is released but may be missing from it.
+// markPending creates it, and resolveRemoved, resolveAbsent or resolveFree deletes it.
 type pendingPort struct {
 	why     portEvent
-	key     string // of the element
+	key     string // the key of the element that uses or used the port
 	from    int    // pool.rotated when the port became pending
-	aside   bool   // the port was popped, and stays out of the list until it is resolved
-	missing bool   // neither the list nor an element had the port after a whole rotation
-	twice   bool   // a program may have released the port before the agent removed it, so the list can have it twice
+	aside   bool   // The port was popped, and stays out of the list until it is resolved.
+	missing bool   // Neither the list nor an element had the port after a whole rotation.
+	twice   bool   // The list may have the port twice, if a program released it before the agent removed it.
 }
 
 // portEvent is what last happened to the element of a pending port.
 type portEvent uint8
 
 const (
-	portWritten  portEvent = iota // the agent has written it, and it may have existed before
-	portInserted                  // the agent has inserted it, so the list should have the port
-	portFound                     // it existed before the agent started, so the list should not have the port
-	portReleased                  // it is gone, and the agent releases the port
-	portReturned                  // a program has deleted it and releases the port, which another element may use
+	portWritten  portEvent = iota // The agent wrote the element, which may have existed before.
+	portInserted                  // The agent inserted the element, so the list should have the port.
+	portFound                     // The element predates the agent, so the list should not have the port.
+	portReleased                  // The element is deleted, and the agent must release the port.
+	portReturned                  // A program deleted the element and releases the port, which another element may use.
 )
 
-// inUse reports whether the element exists.
+// inUse reports whether the element that uses the port still exists.
 func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != portReturned }
 
-// markPending makes a port pending, or replaces the reason why it is.
+// markPending makes a port pending, or updates the reason if it is pending already.
 func (p *pool) markPending(port, key string, why portEvent) {
 	was, pending := p.pending[port]
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
 	w.twice = pending && w.inUse()
 	if foundAgain := why == portFound && was.why == portFound; w.twice && !foundAgain {
-		p.shared[port] = true // the list may have only what a program released, because another element has the port
+		p.shared[port] = true // Another element may use the port, and the list may hold only a program's release of it.
 	}
 	p.pending[port] = w
 	p.list.markedPending(port)
@@ -49,7 +49,7 @@ func (p *pool) mayBeInUse(port string) bool {
 	return pending && w.why != portReleased
 }
 
-// remove reports whether a popped port stays out of the list, because it may be in use.
+// remove handles a popped port, and reports whether it must stay out of the list because it may be in use.
 func (p *pool) remove(port string) bool {
 	switch w, pending := p.pending[port]; {
 	case !pending || w.why == portReleased:
@@ -62,8 +62,8 @@ func (p *pool) remove(port string) bool {
 	return true
 }
 
-// pass reports whether a port that a rotation has popped stays out until it is resolved. So a port that the list had
-// twice comes back once.
+// pass handles a port that a rotation has popped. It reports whether the port is pending and so stays out of the list until it is
+// resolved. That way, a port that the list had twice is pushed back only once.
 func (p *pool) pass(port string, passed func(port string)) bool {
 	passed(port)
 	w, pending := p.pending[port]
@@ -78,7 +78,7 @@ func (p *pool) setAside(port string, w pendingPort) {
 	p.pending[port] = w
 }
 
-// rotateAll lets all ports pass. That resolves each pending port, unless neither the list nor an element has it.
+// rotateAll rotates the whole list. That resolves each pending port, unless neither the list nor an element has the port.
 func (p *pool) rotateAll(passed func(port string)) {
 	p.list.rotate(p, p.list.Shape().MaxEntries, passed)
 }
@@ -115,7 +115,7 @@ func (p *pool) resolve() {
 	}
 }
 
-// resolveByScan resolves ports about which the list says too little, by the elements that use them.
+// resolveByScan scans the map's elements to resolve the ports that a rotation of the list could not resolve.
 func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	err := p.eachPort(func(port, key string) {
 		if w, unclear := ports[port]; unclear && (!w.inUse() || w.key != key) {
@@ -138,7 +138,7 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 		case w.inUse():
 			p.shared[port] = p.shared[port] || w.why != portFound
 			p.resolveAbsent(port, w)
-		case w.why == portReturned && !w.aside: // the program has allocated the port again
+		case w.why == portReturned && !w.aside: // The program has allocated the port again.
 			delete(p.pending, port)
 			delete(p.shared, port)
 		default:
@@ -148,8 +148,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	p.err = errors.Join(p.err, err)
 }
 
-// resolveRemoved resolves a port in use that has left the list. To be fast, it assumes that the element still
-// exists; verify checks that.
+// resolveRemoved resolves a port that is in use and was removed from the list. For speed, it assumes that the element still
+// exists; verify checks that later.
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)
@@ -165,7 +165,7 @@ func (p *pool) resolveAbsent(port string, w pendingPort) {
 	delete(p.pending, port)
 }
 
-// resolveFree resolves a port that no element uses.
+// resolveFree resolves a port that no element uses, by pushing it to the list.
 func (p *pool) resolveFree(port string) {
 	p.push(port)
 	delete(p.pending, port)

@@ -20,7 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// busyKernel, busyMap and busyList have a program that does something before each system call of the agent.
+// busyKernel, busyMap and busyList call program before each system call, to simulate a BPF program that races with the agent.
 type (
 	busyKernel struct {
 		mapwatch.Kernel
@@ -57,8 +57,8 @@ func (l busyList) Next() ([]byte, error)            { l.program(); return l.Free
 func (l busyList) Pop() ([]byte, error)             { l.program(); return l.FreeList.Pop() }
 func (l busyList) Push(port []byte) error           { l.program(); return l.FreeList.Push(port) }
 
-// TestFreePortsAtAnyMoment: two hosts with few ports carry traffic, and often give out the same one, also
-// while the agent works. Keys have the client, too. When all has ended, the queue has each port once.
+// Two hosts with few ports carry traffic and often allocate the same port, even in the middle of the agent's work. Keys include
+// the client as well as the port. After all connections have ended, the list must hold each port once.
 func TestFreePortsAtAnyMoment(t *testing.T) {
 	stories := uint64(200)
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
@@ -75,22 +75,22 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
 	m := kernel.AddMap(mapwatch.Shape{Target: mapPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10 * size})
-	ports := portlist.Add(t, kernel, portlist.Types()[seed%3], 2, size, size) // a program and the agent can both take a flag of an array
-	theirs := ports.Free()                                                    // what is free on the other host
+	ports := portlist.Add(t, kernel, portlist.Types()[seed%3], 2, size, size) // Arrays would race, so skip them.
+	theirs := ports.Free()                                                    // the free ports of the other host
 	clients := uint16(0)
 	connection := func(port []byte) (key []byte) {
 		clients++
 		return append(binary.LittleEndian.AppendUint16(nil, clients), port...)
 	}
 
-	// A connection of this host lasts longer than the agent takes to go round.
+	// A local connection outlives one rotation of the list.
 	type own struct {
 		key   []byte
 		round int
 	}
 	var began []own
 	var taken []byte     // the port of a connection that is just beginning
-	var records []func() // what the agent has yet to learn of connections of this host
+	var records []func() // the changes to local connections that the agent has not seen yet
 	round, idle, last := 0, false, false
 	var agent *Allocators
 	program := func() {
@@ -135,7 +135,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 		agent.pools[0].maintain(tick)
 		round++
 	}
-	check := func() { // no port is free and in use
+	check := func() { // check verifies that no port is both free and in use.
 		if taken != nil {
 			program()
 		}
@@ -150,7 +150,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 			}
 		}
 	}
-	var others, late [][]byte // connections of the other host; late: this one has yet to learn that they have ended
+	var others, late [][]byte // remote connections: the open ones, and ended ones whose delete has not arrived
 	hear := func() {
 		for _, key := range late {
 			agent.Apply([]mapwatch.Op{{Key: key, Delete: true}})
@@ -182,7 +182,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 			if taken != nil {
 				program()
 			}
-			idle = true // an agent that starts takes what is out of the queue for right
+			idle = true // A starting agent trusts that the ports missing from the list are in use.
 			start()
 			maintain()
 			idle = false
@@ -195,7 +195,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	for len(began) > 0 || taken != nil {
 		program()
 	}
-	for range 3 { // what is missing is given back in the second round
+	for range 3 { // Missing ports are released in the second rotation.
 		maintain()
 	}
 	free := ports.Free()
@@ -205,8 +205,8 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	}
 }
 
-// TestFreePortGivenBackEarly: a program ends a connection of another host before the agent has taken its port
-// out of the queue, which so has it twice. The connection begins again.
+// A program deletes a remote connection before the agent has removed its port from the queue, so the queue has the port twice.
+// Then the connection is opened again.
 func TestFreePortGivenBackEarly(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
@@ -243,8 +243,9 @@ func TestFreePortGivenBackEarly(t *testing.T) {
 	}
 }
 
-// TestSharedPortInAnyOrder: other hosts have allocated one port to two connections. In every order of a few steps, the agent writes and
-// deletes their elements, and this host's cleanup ends them. The list then has the port once if no element uses it, and else not at all.
+// Other hosts have allocated one port to two connections. The test tries every order of a few steps, in which the agent writes
+// and deletes the elements and the local cleanup deletes them. The list must then have the port once if no element uses it, and
+// otherwise not at all.
 func TestSharedPortInAnyOrder(t *testing.T) {
 	need.Long(t)
 	depth := 7
@@ -280,13 +281,13 @@ func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) 
 		case "maintain":
 			pool.maintain(time.Hour)
 			return
-		case "release": // the port of a connection that the agent does not know
+		case "release": // A program releases the port for a connection that the agent does not know.
 			h.must(list.Push(port))
 			return
 		case "write":
 			h.Apply([]mapwatch.Op{{Key: key, Value: key}})
 			pool.share(string(port), string(key))
-		case "cleanup": // until a write undoes the delete, or "delete" accepts it
+		case "cleanup": // A later "write" undoes this delete, and a later "delete" accepts it.
 			h.must(errors.Join(h.connections.Remove(key, 0), list.Push(port)))
 		case "delete":
 			h.Apply([]mapwatch.Op{{Key: key, Delete: true}})
@@ -317,7 +318,8 @@ func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) 
 	return append(next, "maintain")
 }
 
-// TestSharedPortReleasedTwice: while no agent ran, the cleanup has ended two connections with one port. Both come back.
+// While no agent ran, the cleanup deleted two connections that share a port, and released it twice. Both connections are then
+// written again.
 func TestSharedPortReleasedTwice(t *testing.T) {
 	for _, kind := range []string{mapwatch.TypeQueue, mapwatch.TypeStack} {
 		sharedPortAfter(t, kind, []string{"release", "write a", "write b", "maintain", "delete a"})

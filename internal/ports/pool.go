@@ -15,35 +15,35 @@ import (
 )
 
 const (
-	batchSize  = 64   // elements written at a time
-	bulkWrite  = 1000 // more writes at once count as a takeover
-	rotateStep = 4096 // ports that pass in one iteration of the event loop
+	batchSize  = 64   // how many elements are written at a time
+	bulkWrite  = 1000 // A larger batch of writes is treated as a takeover.
+	rotateStep = 4096 // how many ports are rotated in one iteration of the event loop
 )
 
-// pool is a kernel map whose elements use the ports of one list of free ports.
+// pool wraps a kernel map whose elements use ports from one free list, and keeps that list consistent with the agent's writes.
 //
-// Two hosts may have allocated one port. Then two elements here use the port, and one of them is deleted first. So
-// before the agent releases a shared port, it checks whether another element has it. If the program releases the
-// port, the agent removes it from the list again.
+// Two hosts may have allocated the same port. Two elements then share the port, and one of them is deleted first. So before the
+// agent releases a shared port, it checks whether another element uses it. If the program releases the port, the agent removes it
+// from the list again.
 type pool struct {
 	mapwatch.Map // in host form
 	kernel       mapwatch.Kernel
 	spec         option.Allocator
 	port         portField
-	swapped      portField              // port in the other byte order
-	list         portList               // nil: it does not exist at present
+	swapped      portField              // the field port, read in the opposite byte order
+	list         portList               // nil while the list's kernel map does not exist
 	started      bool                   // see start
 	pending      map[string]pendingPort // by port
-	held         map[string]string      // by key: the port of an entry that is held until a takeover, or ""
-	timed        map[string]string      // by key: the port of an element that a timer may delete; nil without timers
+	held         map[string]string      // the port, or "", of each entry that is held until a takeover, by key
+	timed        map[string]string      // the port of each element that a timer may delete, by key; nil without timers
 	shared       map[string]bool        // ports that several elements may use
-	sharers      map[string]string      // by key: the shared port of an element
-	unverified   map[string]string      // by port that was removed from the list: the key of its element, until verify
-	rotated      int                    // how many ports have passed
+	sharers      map[string]string      // the port of each element that uses a shared port, by key
+	unverified   map[string]string      // the element key of each port that was removed from the list, until verify runs
+	rotated      int                    // how many ports have been rotated in total
 	rotation     rotation
 	idle         idleSweep
 	validation   poolValidation
-	err          error // why the list is not as it should be
+	err          error // why the list may be incorrect
 }
 
 // addPool opens p, which wraps a.Map, and makes it the outermost pool.
@@ -52,7 +52,7 @@ func (a *Allocators) addPool(p *pool, c Config) error {
 	if c.Timers {
 		p.timed = make(map[string]string)
 	}
-	if p.err = p.open(); p.err != nil && !errors.Is(p.err, mapwatch.ErrNotFound) { // else the list may appear later
+	if p.err = p.open(); p.err != nil && !errors.Is(p.err, mapwatch.ErrNotFound) { // A missing list may appear later.
 		return p.err
 	}
 	p.validation.inherits = c.Takeover
@@ -72,7 +72,7 @@ func (p *pool) open() error {
 	p.list, p.started, p.validation = list, false, poolValidation{known: make(map[string]bool)}
 	p.pending = make(map[string]pendingPort)
 	p.unverified, p.shared, p.sharers = make(map[string]string), make(map[string]bool), make(map[string]string)
-	clear(p.held) // without a list, nothing kept these up to date: holdAll and start fill them again
+	clear(p.held) // held and timed went stale without a list. holdAll and start refill them.
 	clear(p.timed)
 	return nil
 }
@@ -81,10 +81,10 @@ func (p *pool) open() error {
 func (p *pool) Close() error {
 	var err error
 	if p.list != nil {
-		for key := range p.held { // the next agent removes their ports again
+		for key := range p.held { // Release the ports of held entries. The next agent process removes them again.
 			p.endHold(key)
 		}
-		for range 3 { // a port can be removed, turn out to be free, and be missing
+		for range 3 { // Resolving can take three rounds: a port is removed, turns out to be free, and is found missing.
 			if p.verify(); len(p.pending) > 0 {
 				p.rotateAll(ignorePort)
 			}
@@ -96,13 +96,14 @@ func (p *pool) Close() error {
 
 // Apply implements mapwatch.Map.
 func (p *pool) Apply(ops []mapwatch.Op) {
-	if p.list == nil { // start finds these elements once there is a list
+	if p.list == nil { // start picks up these elements once the list exists.
 		p.Map.Apply(ops)
 		return
 	}
 	p.start()
 	before := make([]string, batchSize) // the ports of the elements that are overwritten, or ""
-	// A needless pending port does no harm, and a lookup for each of many new elements would delay a takeover.
+	// A large batch skips the lookup of each element, which would delay a takeover. That can make a port pending needlessly,
+	// which is harmless.
 	why := portInserted
 	if p.port.OfKey() && len(ops) > bulkWrite {
 		why = portWritten
@@ -119,7 +120,7 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			was, is := before[i], ""
-			if _, held := p.held[string(op.Key)]; op.Missing && !held { // a program has deleted it, and releases the port
+			if _, held := p.held[string(op.Key)]; op.Missing && !held { // A program has deleted it, and releases the port itself.
 				was = ""
 			}
 			delete(p.held, string(op.Key))
@@ -146,7 +147,7 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
-	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // the list may have had the port twice
+	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // The list may have had it twice.
 		p.shared[port], p.sharers[other] = true, port
 	}
 	p.share(port, key)
@@ -156,14 +157,14 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	p.markPending(port, key, why)
 }
 
-// share notes that an element uses a port, if other elements may use that port, too.
+// share records the key of an element whose port is shared with other elements.
 func (p *pool) share(port, key string) {
 	if p.shared[port] {
 		p.sharers[key] = port
 	}
 }
 
-// release returns the port of an element that the agent has deleted to the list.
+// release returns a port to the free list after the agent has deleted the element that used it.
 func (p *pool) release(port, key string) {
 	w, pending := p.pending[port]
 	delete(p.sharers, key)
@@ -171,16 +172,16 @@ func (p *pool) release(port, key string) {
 		delete(p.unverified, port)
 	}
 	switch {
-	case pending && w.inUse() && w.key != key: // another element has the port by now
-	case pending || p.shared[port]: // the list may have the port, or a program may use it
+	case pending && w.inUse() && w.key != key: // Another element uses the port by now.
+	case pending || p.shared[port]: // The list may have the port already, or a program may be using it.
 		p.markPending(port, key, portReleased)
 	default:
 		p.push(port)
 	}
 }
 
-// deleted notes that an element is gone from this host. If a timer of the agent has deleted it, no program
-// releases its port. So the agent does, unless the list or another element has the port.
+// deleted handles the deletion of an element on this host. If one of the agent's timers deleted the element, no program releases
+// its port. So the agent releases it, unless the list or another element has the port.
 func (p *pool) deleted(key string) {
 	shared, isShared := p.sharers[key]
 	delete(p.sharers, key)
@@ -188,7 +189,7 @@ func (p *pool) deleted(key string) {
 		delete(p.timed, key)
 		p.shared[port] = true
 		p.release(port, key)
-	} else if w, pending := p.pending[shared]; isShared && pending { // the port may reach the list only now
+	} else if w, pending := p.pending[shared]; isShared && pending { // The port may have just reached the list.
 		w.from, w.twice, w.missing = p.rotated, true, false
 		p.pending[shared] = w
 	} else if isShared {
@@ -211,12 +212,12 @@ func (p *pool) lookupPort(key string) string {
 	return p.port.in([]byte(key), value)
 }
 
-// push adds a port to the list, unless the list never had it.
+// push returns a port to the list, unless the list has never contained that port.
 func (p *pool) push(port string) {
 	if !p.validation.known[port] {
 		return
 	}
-	if p.err = p.list.Push([]byte(port)); errors.Is(p.err, mapwatch.ErrFull) { // the list has all ports
+	if p.err = p.list.Push([]byte(port)); errors.Is(p.err, mapwatch.ErrFull) { // A full list has every port already.
 		p.err = nil
 	}
 }
@@ -242,8 +243,8 @@ func (p *pool) eachPort(fn func(port, key string)) error {
 	})
 }
 
-// start allocates the ports of the elements that exist already, once for each list. An earlier run may have been
-// killed after it had written them, or had no option "free", or the program has created a new list.
+// start removes the ports of pre-existing elements from the list, once for each list. They can still be listed if a previous
+// agent process was killed after writing the elements or ran without the option "free", or if the program has created a new list.
 func (p *pool) start() {
 	if p.started {
 		return
@@ -258,16 +259,17 @@ func (p *pool) start() {
 		return
 	}
 	p.rotateAll(ignorePort)
-	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // programs have continued
+	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // Include new elements.
 }
 
-// maintain takes the first step of a rotation that resolves the pending ports. All steps overrun the budget by at most one.
+// maintain starts a rotation that resolves the pending ports, and takes its first step. The rotation exceeds the time budget by
+// at most one step.
 func (p *pool) maintain(budget time.Duration) {
 	if p.validation.failed {
 		return
 	}
 	if p.list != nil && errors.Is(p.list.Current(), mapwatch.ErrGone) {
-		p.list.Close() // before open, or two maps would have one name
+		p.list.Close() // Close before reopening, or two maps would have the same name.
 		p.list = nil
 	}
 	if p.list == nil {
@@ -278,18 +280,18 @@ func (p *pool) maintain(budget time.Duration) {
 	p.start()
 	p.verify()
 	p.list.removeNext(p)
-	p.rotation.budget, p.rotation.until = budget, math.MaxInt // A small list can pass several times in the first step.
+	p.rotation.budget, p.rotation.until = budget, math.MaxInt // The first step may rotate a small list several times.
 	until := p.rotated + p.list.Shape().MaxEntries
 	p.step()
 	p.rotation.until = until
 }
 
-// On standby, the connections of the active host are held in the store. Their ports leave the list all the same, as
-// if the elements were in the kernel map. So when traffic arrives, the next ports are free, however many
-// connections there are, and even before the command to take over.
+// On standby, the connections of the active host are held in the store and not written to the kernel map. Their ports are removed
+// from the free list anyway. So when traffic arrives, the next ports in the list are really free, however many connections there
+// are, and even before the command to take over.
 
-// follow allocates the ports of entries that are newly held. It releases those of entries that were deleted,
-// also by a timer.
+// follow removes the ports of newly held entries from the list, and releases the ports of deleted entries, including those that a
+// timer deleted.
 func (p *pool) follow(v view, changed []crdt.Slot) {
 	if p.list == nil || !p.started || p.validation.failed || p.timed == nil && len(p.shared) == 0 && !v.Standby {
 		return
@@ -315,15 +317,15 @@ func (p *pool) follow(v view, changed []crdt.Slot) {
 	p.list.removeNext(p)
 }
 
-// holdAll catches up with entries that became held, or ceased to be, without a change: the role has changed, the
-// agent has just started, or a program has deleted elements on standby.
+// holdAll resynchronizes p.held with the store. Entries can become held, or stop being held, without changing: when the role
+// changes, when the agent starts, or when a program deletes elements on standby.
 func (p *pool) holdAll(v view) {
 	if p.list == nil || p.validation.failed || !v.Live || v.Held == len(p.held) {
 		return
 	}
 	filled, waiting := v.Filled(), make(map[string]bool)
 	for slot := range v.Store.Slots() {
-		held, queued := v.Waiting(slot) // queued: a takeover is in progress
+		held, queued := v.Waiting(slot) // An entry is queued while a takeover is in progress.
 		if !held && !queued {
 			continue
 		}
@@ -340,8 +342,8 @@ func (p *pool) holdAll(v view) {
 	}
 }
 
-// hold notes that an entry is held. isNew says that the list should have its port. Until the map is filled, an
-// earlier run may have removed that port.
+// hold records that an entry is held until a takeover, and removes its port from the list. isNew is whether the list should still
+// have the port. Before the initial sync is done, a previous agent process may have removed it already.
 func (p *pool) hold(key, port string, isNew bool) {
 	if was, held := p.held[key]; held && was == port {
 		return
@@ -356,8 +358,8 @@ func (p *pool) hold(key, port string, isNew bool) {
 	}
 }
 
-// endHold is unhold if the kernel map may have the element: an earlier run has written it, or it is an older version. Whoever
-// deletes that element releases the port.
+// endHold is like unhold, but does not release the port if an element in the kernel map uses it. That element is an older
+// version, or a previous agent process wrote it. Whoever deletes the element releases the port.
 func (p *pool) endHold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" && p.lookupPort(key) != port {
@@ -365,7 +367,7 @@ func (p *pool) endHold(key string) {
 	}
 }
 
-// unhold notes that an entry is no longer held, and that the kernel map does not have it.
+// unhold releases the port of an entry that stops being held and is not in the kernel map.
 func (p *pool) unhold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" {

@@ -5,14 +5,13 @@ import (
 	"slices"
 )
 
-// portRange is the range of ports in which a counter wraps around. It decides where the counter should be, and has no
-// kernel, clock or map.
+// portRange is the range of ports in which a counter wraps around. Its methods are pure, and compute where the counter should be.
 type portRange struct{ low, high uint64 }
 
 // endless reports whether the counter never wraps.
 func (r portRange) endless() bool { return r.high == math.MaxUint64 }
 
-// has reports whether the counter allocates a port.
+// has reports whether port is within the range.
 func (r portRange) has(port uint64) bool { return port >= r.low && port <= r.high }
 
 // next returns the port that a counter allocates next.
@@ -32,14 +31,14 @@ func (r portRange) distance(from, to uint64) uint64 {
 	return r.high - from + 1 + to - r.low
 }
 
-// place returns where a counter should be, and what is free from there on. used must be sorted, and is overwritten.
+// place returns where a counter should be, and how many ports are free from there on. used must be sorted, and is overwritten.
 func (r portRange) place(counter uint64, used []uint64) freeRun {
 	used = slices.DeleteFunc(slices.Compact(used), func(port uint64) bool { return !r.has(port) })
 	if r.endless() {
 		if len(used) > 0 {
 			counter = max(counter, used[len(used)-1]+1)
 		}
-		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2} // due again for each port that is not below
+		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2} // Any higher port makes it due.
 	}
 	size := r.high - r.low + 1
 	if len(used) == 0 {
@@ -66,26 +65,26 @@ func (r portRange) place(counter uint64, used []uint64) freeRun {
 	return freeRun{portRange: r, from: counter, free: ahead, few: few}
 }
 
-// freeRun is what the agent knows of a counter since it last read all entries.
+// freeRun describes the free ports ahead of a counter, as known since the agent last read all entries.
 type freeRun struct {
 	portRange
-	from uint64 // the counter at that time
-	free uint64 // so many ports from there on are free
-	few  uint64 // the counter is due when no more are left
+	from uint64 // the last known value of the counter
+	free uint64 // how many consecutive ports are free, starting at from
+	few  uint64 // The counter is due to move when free drops to this number.
 
-	recent []allocation // the agent may not know these connections yet
+	recent []allocation // recent allocations, whose connections the agent may not know yet
 }
 
-// maxRecent is how many allocations a counter remembers: one a second, for two scans of 30 s.
+// maxRecent is how many allocations are remembered for a counter: one per second, for two scan intervals of 30 s.
 const maxRecent = 60
 
 // allocation is a sequence of ports that a program has allocated.
 type allocation struct {
 	from, ports uint64
-	at          int64 // boot: when the agent noticed
+	at          int64 // the boot time at which the agent noticed the allocation
 }
 
-// at returns what is known when the program has counted to a value.
+// at returns r as updated for a new value of the counter.
 func (r freeRun) at(counter uint64, now int64) freeRun {
 	ports := r.distance(r.from, counter)
 	if ports > 0 && ports <= r.free && !r.endless() {
@@ -96,8 +95,8 @@ func (r freeRun) at(counter uint64, now int64) freeRun {
 	return r
 }
 
-// allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones. It skips what
-// exceeds most, the capacity of the map: then a daemon has reset the counter.
+// allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones. It skips allocations that
+// would exceed most, the capacity of the map, because such a jump means that a daemon has reset the counter.
 func (r *freeRun) allocatedSince(after int64, most int) (ports []uint64) {
 	r.recent = slices.DeleteFunc(r.recent, func(a allocation) bool { return a.at < after })
 	for _, a := range slices.Backward(r.recent) {

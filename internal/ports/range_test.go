@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// TestPlaceOfNumber: if any port is free, the next one is, and so are as many as place says.
+// If any port is free, place must put the counter on a free port, followed by as many free ports as it claims.
 func TestPlaceOfNumber(t *testing.T) {
 	for seed := range seed.Range(5000) {
 		dice := rand.New(rand.NewPCG(seed, 1))

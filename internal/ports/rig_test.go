@@ -18,13 +18,13 @@ const (
 	counterPin = "/sys/fs/bpf/next_port"
 )
 
-// host is a Replica without a Node. The key and the value of a connection are its port, in 4 bytes.
+// host is a fake Replica. Both the key and the value of a connection are its port, in 4 bytes.
 type host struct {
 	*Allocators
 	t           testing.TB
 	kernel      *fake.Kernel
 	connections *fake.Map
-	loop        sync.Mutex   // stands for the event loop where a timer runs
+	loop        sync.Mutex   // simulates the event loop's lock, for calls from timers
 	now         atomic.Int64 // the boot clock; it advances between events, so nothing is throttled
 	state       State
 	replicates  string // the result of Replicates
@@ -68,11 +68,11 @@ func (h *host) maintain() {
 
 func port(n uint32) []byte { return binary.LittleEndian.AppendUint32(nil, n) }
 
-// receive takes a new connection of another host, and receiveDelete its end.
+// receive simulates the arrival of a remote connection, and receiveDelete the arrival of its delete.
 func (h *host) receive(n uint32)       { h.merge(crdt.Entry{Key: port(n), Value: port(n)}, "other") }
 func (h *host) receiveDelete(n uint32) { h.merge(crdt.Entry{Key: port(n), Deleted: true}, "other") }
 
-// merge does what the event loop does with an entry that wins.
+// merge stores and applies a winning entry, as the event loop would.
 func (h *host) merge(e crdt.Entry, member string) {
 	h.loop.Lock()
 	defer h.loop.Unlock()

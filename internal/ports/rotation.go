@@ -10,20 +10,21 @@ import (
 // A rotation costs two system calls for each free port. So one iteration of the event loop rotates only rotateStep
 // ports, and maintenance, sweeps and the validation share these steps.
 
-// rotation is the work that later steps must do.
+// rotation holds the work that remains for later calls of step.
 type rotation struct {
-	until     int           // pool.rotated at which maintenance ends: ports that become pending meanwhile must not prolong it
-	budget    time.Duration // what maintenance may still spend
+	until     int           // Maintenance ends when pool.rotated reaches this value, even if more ports become pending.
+	budget    time.Duration // the time that maintenance may still spend
 	sweep     sweep
-	scheduled bool // a step waits for the event loop
+	scheduled bool // whether a step is queued on the event loop
 }
 
-// sweep sets the pending ports aside without a budget, and leaves it to maintenance to resolve them. It does not stop at
-// the last pending port: the other host allocates the ports behind that one next, so both hosts would allocate the same.
+// sweep is a rotation without a time budget. It takes the pending ports out of the list, and leaves resolving them to
+// maintenance. It does not stop at the last pending port: the other host allocates the ports behind that one next, so both hosts
+// would allocate the same ports.
 type sweep struct {
-	left  int    // how many ports must still pass; 0: no sweep runs
-	first string // a free port; the sweep ends when it passes again, which is early if most ports are in use
-	idle  bool   // idleSweep.throttle pays for the sweep
+	left  int    // how many ports remain to be rotated; 0 if no sweep is running
+	first string // the first free port seen; the sweep ends early when that port reappears
+	idle  bool   // whether the sweep's time is charged to idleSweep.throttle
 }
 
 // rotating reports whether another step is due.
@@ -32,7 +33,7 @@ func (p *pool) rotating() bool {
 	return p.list != nil && (r.sweep.left > 0 || p.validation.samples != nil || len(p.pending) > 0 && r.budget > 0 && p.rotated < r.until)
 }
 
-// step lets at most rotateStep ports of a queue pass. An error ends the maintenance.
+// step rotates at most rotateStep ports of a queue. An error ends the maintenance.
 func (p *pool) step() {
 	r := &p.rotation
 	for passed := 0; p.rotating(); {
@@ -51,13 +52,13 @@ func (p *pool) step() {
 		if p.err != nil {
 			r.budget = 0
 		}
-		p.idle.pending = min(p.idle.pending, len(p.pending)) // or the next pending ports would not look like more
+		p.idle.pending = min(p.idle.pending, len(p.pending)) // Otherwise sweepWhenIdle would miss the next increase.
 		p.finishValidation()
 	}
 	r.budget = 0 // Otherwise the next sweep would resume the maintenance.
 }
 
-// notePassed takes a port that a step has popped.
+// notePassed reports a popped port to the running validation and sweep.
 func (p *pool) notePassed(port string) {
 	if p.validation.samples[port] != "" {
 		p.validation.listed[port] = true
@@ -86,7 +87,7 @@ func (p *pool) scheduleSteps(r Replica) {
 	})
 }
 
-// exposed reports whether the list may still have a port in use.
+// exposed reports whether the free list may still contain a port that is in use.
 func (p *pool) exposed() bool {
 	for _, w := range p.pending {
 		if w.why != portReleased && (!w.aside || w.twice || w.why == portReturned) {
@@ -105,16 +106,16 @@ func (p *pool) startSweep(r Replica, idle bool) {
 	}
 }
 
-// While another host opens many connections, maintain is always some seconds behind. If that host dies, the list here
-// must be right sooner. The first sign of its death is that no more of its connections arrive. So when the pool
-// becomes idle, the agent sweeps the whole list at once.
+// While another host opens many connections, maintain lags some seconds behind. If that host dies, the local list must be correct
+// sooner. The first sign of its death is that its connections stop arriving. So when the pool becomes idle, the agent sweeps the
+// whole list at once.
 
-// idleAfter is how long no port becomes pending before a sweep.
+// A sweep starts once no port has become pending for idleAfter.
 const idleAfter = 2 * tick / cpuShare
 
 // idleSweep schedules the sweeps of an idle pool.
 type idleSweep struct {
-	timer    *time.Timer // nil until the first one is scheduled
+	timer    *time.Timer // nil until the first sweep is scheduled
 	pending  int         // how many ports were pending at the last check
 	throttle throttle.Throttle
 }
@@ -124,8 +125,8 @@ func sweepThrottle() throttle.Throttle {
 	return throttle.Throttle{Factor: cpuShare, MaxWork: tick, Burst: cpuShare * tick}
 }
 
-// sweepWhenIdle restarts the timer if more ports are pending than before. Fewer than batchSize are left to maintain:
-// a new connection hardly gets one of them.
+// sweepWhenIdle restarts the idle timer if the number of pending ports has grown. Fewer than batchSize pending ports are left to
+// maintain, because a new connection is unlikely to get one of them.
 func (p *pool) sweepWhenIdle(r Replica) {
 	s := &p.idle
 	more := len(p.pending) > s.pending

@@ -53,7 +53,7 @@ func (h *countingHost) write(n uint32) {
 	})
 }
 
-// TestCostOfLargeQueue: no iteration rotates more than one step, and many small batches share one rotation.
+// No iteration of the event loop rotates more than one step, and many small batches share one rotation.
 func TestCostOfLargeQueue(t *testing.T) {
 	const batches, step = 500, callsPerPort*rotateStep + batchSize
 	maintain := func(h *countingHost) { h.Call(func() { h.Maintain(h) }) }

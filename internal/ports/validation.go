@@ -6,33 +6,33 @@ import (
 	"math/bits"
 )
 
-// The option may name the bytes of a port in another order than the allocator has them. Then elements seem to use
-// ports that a list never had. So the agent remembers all ports that were in the list, and releases no others.
+// The option "free" may describe the bytes of a port in another order than the free list stores them. Elements then seem to use
+// ports that the list never had. So the agent remembers all ports that it has seen in the list, and releases no others.
 //
-// If the list has nearly all numbers, it also has the wrong ports, and the agent removes them. But a program has
-// removed the port of each connection that it opened. So once there are minSamples local connections, the agent
+// That does not help if the list holds nearly all numbers: it then has the misread ports too, and the agent removes them. But a
+// program has popped the true port of each connection that it opened. So once there are minSamples local connections, the agent
 // checks whether the list still has their ports.
 
 const (
-	minSamples = 20 // local connections that a validation needs
-	minMisses  = 20 // ports that the list never had, before Problem reports them
+	minSamples = 20 // how many local connections a validation needs
+	minMisses  = 20 // Problem reports ports that the list never had once there are this many.
 )
 
-// poolValidation finds out whether a list has the bytes that the option describes.
+// poolValidation checks whether the option "free" describes the bytes of a list's ports correctly.
 type poolValidation struct {
-	from         int64  // wall: younger connections have removed their ports from this list
-	changes      uint64 // State.LocalChanges from which on there may be enough such connections
-	done, failed bool   // failed: the agent leaves the list alone
+	from         int64  // Connections opened after this wall time took their ports from this list.
+	changes      uint64 // the value of State.LocalChanges at which there may be enough samples
+	done, failed bool   // After a failure, the agent leaves the list alone.
 
-	samples map[string]string // by port: the keys of local connections; nil unless a rotation looks for these ports
-	listed  map[string]bool   // the samples that have passed
-	until   int               // pool.rotated when all ports have passed
+	samples map[string]string // the keys of sampled local connections, by port; nil outside a validation
+	listed  map[string]bool   // the sampled ports that were found in the list
+	until   int               // the value of pool.rotated at which the whole list has been seen
 
-	// inherits says that an earlier run on standby may have removed ports whose elements the kernel map never had.
-	// So until the map is filled, the port of each entry counts as known.
+	// inherits is set while a previous agent process on standby may have removed ports whose elements the kernel map never had.
+	// Until the initial sync is done, the port of each entry then counts as known.
 	inherits bool
 
-	known        map[string]bool // ports that the list had, or may have had before this run
+	known        map[string]bool // the ports that the list has had, or may have had before the agent started
 	hits, misses int             // how many ports of new elements the list had, and how many it never had
 	swapped      int             // how many of the misses the list had in the other byte order
 }
@@ -49,7 +49,7 @@ func (p *pool) countMiss(port string, w pendingPort) {
 	}
 }
 
-// problem says why the list may have ports in use, or returns nil.
+// problem returns why the free list may contain ports that are in use, or nil.
 func (p *pool) problem() error {
 	switch s := &p.validation; {
 	case p.err != nil:
@@ -62,20 +62,20 @@ func (p *pool) problem() error {
 	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here. Remove the line if each host has its own ports, or if a counter allocates them and the queue only recycles them. Otherwise, the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue", p.spec.Target)
 }
 
-// endInheritance clears poolValidation.inherits once the store has the connections from before this run.
+// endInheritance marks the ports of all entries as known and clears poolValidation.inherits, once the initial sync is done.
 func (p *pool) endInheritance(v view) {
 	if p.list == nil || !p.validation.inherits || !v.Live || !v.Filled() {
 		return
 	}
 	p.validation.inherits = false
-	for e := range v.entries() { // some may not be written yet
+	for e := range v.entries() { // Some entries may not be in the kernel map yet.
 		if port := p.port.in(v.HostKey(e.Key), v.HostValue(e.Value)); port != "" {
 			p.validation.known[port] = true
 		}
 	}
 }
 
-// validate checks once for each list that the ports of local connections have left it.
+// validate checks, once for each list, that the ports of local connections are absent from the list.
 func (p *pool) validate(v view) {
 	s := &p.validation
 	if p.list == nil || !p.started || s.done {
@@ -87,7 +87,7 @@ func (p *pool) validate(v view) {
 	if v.LocalChanges < s.changes {
 		return
 	}
-	s.changes += v.LocalChanges        // for the next attempt, if most connections are gone already
+	s.changes += v.LocalChanges        // Postpone the next attempt, in case too few connections still exist.
 	samples := make(map[string]string) // keys, by port
 	for e := range v.entries() {
 		if e.Version.Member == v.Self && e.Version.Time.Wall > s.from {
@@ -105,14 +105,14 @@ func (p *pool) validate(v view) {
 	}
 	size := p.list.Shape().MaxEntries
 	s.done, s.samples, s.listed, s.until = true, samples, make(map[string]bool), p.rotated+size
-	if _, isQueue := p.list.(portQueue); !isQueue || size <= rotateStep { // Only a large queue passes in steps.
+	if _, isQueue := p.list.(portQueue); !isQueue || size <= rotateStep { // Only a large queue is rotated in steps.
 		p.rotateAll(p.notePassed)
 		s.until = p.rotated
 		p.finishValidation()
 	}
 }
 
-// finishValidation decides once all ports have passed, or the list has failed.
+// finishValidation evaluates the samples once the whole list has been rotated, or an operation on the list has failed.
 func (p *pool) finishValidation() {
 	s := &p.validation
 	if s.samples == nil || p.rotated < s.until && p.err == nil {
@@ -122,11 +122,11 @@ func (p *pool) finishValidation() {
 	s.samples, s.listed = nil, nil
 	free := 0
 	for port := range listed {
-		if p.lookupPort(samples[port]) == port { // else the connection is gone
+		if p.lookupPort(samples[port]) == port { // Otherwise the connection has ended.
 			free++
 		}
 	}
-	if free > len(samples)/4 { // a few can be listed because two hosts have allocated them
+	if free > len(samples)/4 { // A few ports can still be listed because two hosts allocated them.
 		s.failed = true
 		p.err = errors.Join(fmt.Errorf("%s still has the ports of connections that began here: if its bytes have another order, name them one by one, such as key[5:6]+key[4:5]", p.spec.Target), p.list.Close())
 		p.list = nil
@@ -136,13 +136,14 @@ func (p *pool) finishValidation() {
 // counterValidation finds out whether a port counter and the ports of elements have the same byte order. Between two
 // readings of the counter, programs of this host have allocated all ports from the first value to the second.
 type counterValidation struct {
-	started, done, failed bool   // failed: the agent leaves the counter alone
+	started, done, failed bool   // After a failure, the agent leaves the counter alone.
 	from                  uint64 // the first reading
 	changes               uint64 // State.LocalChanges at that time
 }
 
-// validate checks once whether elements have the ports that a map's only counter has allocated. It fails only if
-// elements have these ports in the other byte order: if there are none at all, the connections may be gone already.
+// validate checks once, for a map with a single counter, whether local elements use the ports that the counter has allocated. It
+// fails only if elements use these ports in the opposite byte order. Finding none proves nothing, because the connections may
+// have ended.
 func (c *counterMap) validate(v view) {
 	s, r := &c.validation, c.runs[c.onlyKey()]
 	if r.high == 0 || c.holder != nil || s.done {
@@ -154,7 +155,7 @@ func (c *counterMap) validate(v view) {
 	}
 	next := c.load(element)
 	allocated := r.distance(s.from, next)
-	if !s.started || allocated > 2*(v.LocalChanges-s.changes) { // or a daemon has reset the counter
+	if !s.started || allocated > 2*(v.LocalChanges-s.changes) { // After a jump, assume a reset of the counter.
 		*s = counterValidation{started: true, from: next, changes: v.LocalChanges}
 		return
 	}
