@@ -16,7 +16,7 @@ import (
 	"testing"
 )
 
-// TestShared: goroutines that share a generator get each number of its source once.
+// Goroutines that share a generator together receive each number of its source exactly once.
 func TestShared(t *testing.T) {
 	const goroutines, each = 4, 10000
 	r, twin := New(rand.NewPCG(1, 2)), rand.NewPCG(1, 2)
@@ -45,7 +45,7 @@ func TestWithoutSource(t *testing.T) {
 	}
 }
 
-// TestNoOtherSource: node and gossip draw from Config.Random only, except for encryption.
+// Packages node and gossip must draw all randomness from Config.Random, except for encryption.
 func TestNoOtherSource(t *testing.T) {
 	const root, encryption = "../..", "../../gossip/internal/swim/seal.go"
 	harmless := []string{"Rand", "Source", "New", "NewPCG", "NewChaCha8"}
