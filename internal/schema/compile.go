@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Schema has the fields of one map. It never changes.
+// Schema holds the compiled fields of one map. It is immutable.
 type Schema struct {
 	Key, Value Part
 	sources    []Source
@@ -22,13 +22,13 @@ type Schema struct {
 // Type is the type of a map's keys or values.
 type Type struct {
 	Bytes  int
-	Layout layout.Layout // zero: not known; then only ranges of bytes can be fields
+	Layout layout.Layout // zero without BTF, in which case fields must be byte ranges
 }
 
-// Compile finds the fields in a map's types. The error joins those of all fields. Each says
-// what is wrong with which one, and what is possible.
+// Compile locates the fields in a map's types. The error joins one error for each invalid field, with the cause and the valid
+// alternatives.
 //
-// The result describes a Number, and cannot translate it: see CompileWithTables.
+// The resulting Schema can describe Number fields, but cannot translate them: see CompileWithTables.
 func Compile(fields []Field, key, value Type) (*Schema, error) {
 	return CompileWithTables(fields, key, value, nil)
 }
@@ -61,8 +61,7 @@ func CompileWithTables(fields []Field, key, value Type, tables TableTypes) (*Sch
 	return s, nil
 }
 
-// String describes all fields by their place in memory. It is equal on members that can
-// exchange the map.
+// String describes all fields by their byte offsets. Members can exchange the map only if their descriptions are equal.
 func (s *Schema) String() string {
 	var all []string
 	for _, p := range []*Part{&s.Key, &s.Value} {
@@ -73,10 +72,10 @@ func (s *Schema) String() string {
 	return strings.Join(all, ", ")
 }
 
-// errNoTypes says why a name means nothing, and what to do.
+// errNoTypes is the error for a field that names a struct member in a map without BTF.
 var errNoTypes = errors.New("the map has no types (BTF), or this process may not read them: grant it CAP_BPF and CAP_PERFMON (before Linux 5.13 CAP_SYS_ADMIN), give the object file that the map was loaded from (types), or name the bytes, such as value[8:16]")
 
-// split returns the part that a name begins with, and the rest.
+// split returns the Part that a field name starts with, key or value, and the rest of the name.
 func (s *Schema) split(name string) (p *Part, rest string) {
 	for _, p := range []*Part{&s.Key, &s.Value} {
 		if rest, is := strings.CutPrefix(name, p.name); is && (rest == "" || rest[0] == '.' || rest[0] == '[') {
@@ -90,12 +89,12 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 	if err := f.Check(); err != nil {
 		return err
 	}
-	p, rest := s.split(f.Name) // Check knows that there is one
+	p, rest := s.split(f.Name) // Check has ensured that p is not nil.
 	at, err := p.find(rest)
 	if err != nil {
 		return err
 	}
-	if f.Kind == Same { // it translates nothing, so members need not agree on it
+	if f.Kind == Same { // Same translates nothing, so it is validated but not stored.
 		for name, value := range f.When {
 			if _, err := s.condition(p, name, value); err != nil {
 				return fmt.Errorf("when %s=%s: %w", name, value, err)
@@ -172,7 +171,7 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 	return nil
 }
 
-// since finds the member that says since when a counter has counted.
+// since locates the struct member that holds the start time of a counter's window, see Field.Since.
 func (s *Schema) since(p *Part, name string) (Counter, error) {
 	of, rest := s.split(name)
 	if of == nil {
@@ -192,10 +191,10 @@ func (s *Schema) since(p *Part, name string) (Counter, error) {
 	return Counter{f.at, f.bytes}, nil
 }
 
-// References returns the place of the field with Field.References; zero: there is none.
+// References returns the location of the field with Field.References, or zero if there is none.
 func (p *Part) References() Counter { return p.references }
 
-// keepSince makes the bytes Local that say since when the counters have counted.
+// keepSince validates the start time of the counting window (Field.Since), and declares its bytes Local.
 func (p *Part) keepSince() error {
 	since := p.Since()
 	for i := range p.fields {
@@ -212,7 +211,7 @@ func (p *Part) keepSince() error {
 	return nil
 }
 
-// find returns where the rest of a name leads: a member, a range of bytes, or all.
+// find resolves what follows "key" or "value" in a field name: a struct member, a byte range, or, if empty, the whole part.
 func (p *Part) find(rest string) (layout.Part, error) {
 	if strings.HasPrefix(rest, "[") && strings.Contains(rest, ":") {
 		from, to, err := parseRange(rest)
@@ -230,7 +229,7 @@ func (p *Part) find(rest string) (layout.Part, error) {
 	return p.layout.Find(strings.TrimPrefix(rest, "."))
 }
 
-// parseRange reads [8:16].
+// parseRange parses a byte range such as [8:16].
 func parseRange(text string) (from, to int, err error) {
 	inner, closed := strings.CutSuffix(text[1:], "]")
 	if !closed {
@@ -244,7 +243,7 @@ func parseRange(text string) (from, to int, err error) {
 	return from, to, err
 }
 
-// NumberOf returns the type of bytes that have none: a number if they can be one.
+// NumberOf returns a layout for size untyped bytes: an integer if size is 1, 2, 4 or 8, and otherwise raw bytes.
 func NumberOf(size int) layout.Layout {
 	l := layout.Layout{Kind: layout.Bytes, Bytes: size}
 	if size == 1 || size == 2 || size == 4 || size == 8 {
@@ -256,7 +255,7 @@ func NumberOf(size int) layout.Layout {
 // A Time field must not wrap within this uptime.
 const longestUptime = 10 * 365 * 24 * time.Hour
 
-// fits checks whether a field can be of its kind.
+// fits returns an error if a field's size, type or position does not suit its kind.
 func (p *Part) fits(f *field) error {
 	number := f.number.Kind == layout.Int || f.number.Kind == layout.Enum
 	switch {
@@ -286,8 +285,7 @@ func (f *field) describe() string {
 	return strings.TrimSpace(fmt.Sprintf("%s of %d bytes", cmp.Or(f.number.Type, f.number.Kind), f.bytes))
 }
 
-// condition finds the member that a condition names. It must be in the part p.
-// With a name that ends in !, other values meet the condition.
+// condition compiles the test name=value, whose struct member must be in the part p. A name that ends in "!" negates the test.
 func (s *Schema) condition(p *Part, name, value string) (condition, error) {
 	name, not := strings.CutSuffix(name, "!")
 	of, rest := s.split(name)
@@ -308,10 +306,10 @@ func (s *Schema) condition(p *Part, name, value string) (condition, error) {
 	return condition{at: at.Offset / 8, mask: mask, want: want, not: not}, nil
 }
 
-// ErrOverlap is in the error for two fields that share bytes.
+// ErrOverlap is wrapped by the error for two fields that share bytes.
 var ErrOverlap = errors.New("share bytes")
 
-// finish checks the fields against each other and gives each its place in the shared form.
+// finish checks the fields for overlaps, and assigns each field its offset in the shared form.
 func (p *Part) finish() error {
 	slices.SortStableFunc(p.fields, func(a, b field) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.bytes, b.bytes), cmp.Compare(p.describe(&a), p.describe(&b)))
@@ -384,7 +382,7 @@ func (p *Part) describe(f *field) string {
 	if f.kind == Time {
 		text += " " + f.unit.String()
 	}
-	if f.from.name != nil { // where a host has its table is its own matter
+	if f.from.name != nil { // The table's path may differ between hosts, so it is left out.
 		text += fmt.Sprintf(" by %d bytes", f.nameBytes)
 	}
 	if f.mask != nil {

@@ -1,6 +1,6 @@
 // Package schema translates the keys and values of a map between hosts.
 //
-// Programs keep things in their maps that mean something on one host only: times of its
+// Programs store values in their maps that are valid on one host only: times of its
 // monotonic clock, interface indexes, counters. A [Schema] says which bytes these are. It
 // translates between two forms:
 //
@@ -17,11 +17,11 @@
 //	Local            what the writer had        whatever this host's programs wrote
 //	Count            what the writer had        the sum of what the programs of all hosts have added
 //
-// All other bytes are the same in both forms. A field of the kind Same only says so: a Schema does not have it.
+// All other bytes are the same in both forms. A field of kind Same only declares that, so a Schema omits it.
 //
 // For this package, a Count is like a Local. The Node keeps the sums (node/counts.go).
 //
-// The package is pure: it has no clock, file or socket. A [Host] has what must be known of
+// The package is pure: it has no clock, file or socket. A [Host] holds the facts about
 // this host. Start reading at Part in translate.go.
 //
 // Package node/schema has aliases of the types, so every exported method and field is public.
@@ -30,20 +30,20 @@
 //
 // A host cannot hold every time exactly: its unit may be seconds, and no moment before its
 // boot has a monotonic time. So two values in shared form are equal for a host if
-// [Part.Normal] makes the same bytes of them. Local and Count fields do not count. What this host reads
+// [Part.Normal] returns the same bytes for both. Local and Count fields are ignored. What this host reads
 // back after it wrote an entry is equal to that entry, and never looks like a change.
 //
 // # Sizes
 //
 // A value in shared form begins with the bytes of the host form. A time of 8 bytes stays in
-// its place; names (names.go) and shorter times follow at the end, and leave zeros. So every
-// value of a map has the same size, and a field with a condition (Field.When) leaves the
+// its place; names (names.go) and shorter times are appended at the end, and their original bytes are zeroed.
+// So every value of a map has the same size, and a field with a condition (Field.When) leaves the
 // bytes alone where the condition does not hold.
 //
-// # Clocks that move
+// # Clock jumps
 //
-// The offset between wall clock and monotonic clock belongs to [Host]. It moves when a host is
-// suspended, paused or set. [Part.Reread] says what the times of an element have become then.
+// The offset between wall clock and monotonic clock belongs to [Host]. It jumps when a host is
+// suspended or paused, or its clock is set. [Part.Reread] computes how the times of an element read afterwards.
 //
 // HAZARD: the wall clock is wrong when a host boots, and is set while the agent runs. Times that this
 // host wrote before it booted then move with those of this boot, and are wrong by as much.

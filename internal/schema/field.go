@@ -19,49 +19,46 @@ const (
 	Interface       Kind = "interface"        // the index of a network interface; 0: none
 	Number          Kind = "number"           // selects a row of a table that each host numbers for itself; 0: none
 	HardwareAddress Kind = "hardware address" // an Ethernet address, which may be that of an interface of this host
-	Local           Kind = "local"            // means nothing on another host: a change of it alone is no change
-	Count           Kind = "count"            // programs add to it; each host has the sum of what all hosts have added
-	Same            Kind = "same"             // means the same on every host, as bytes without a field do; it only answers a question of the advisor
+	Local           Kind = "local"            // host-specific bytes; changing only these does not replicate the element
+	Count           Kind = "count"            // a counter that programs add to; each host holds the sum over all hosts
+	Same            Kind = "same"             // the same on every host, like undeclared bytes; only informs the advisor
 )
 
 // Field is a part of a map's key or value that does not mean the same on every host.
 type Field struct {
-	// Name is key or value, and then the name of a member or a range of bytes:
-	// key.ifindex, value.legs[1].packets, value[8:16]. Names need the map's BTF.
+	// Name is "key" or "value", followed by a struct member or a byte range: key.ifindex, value.legs[1].packets, value[8:16].
+	// Member names need the map's BTF.
 	Name string
 	Kind Kind
-	// Unit of a Time: ns, us, ms, s, jiffies, or jiffies/N if the program divides them by N.
-	// Empty: ns.
+	// Unit is the unit of a Time: ns, us, ms, s, jiffies, or jiffies/N if the program divides jiffies by N. The default is ns.
 	Unit string
 	// Deadline marks a Time at which the element expires: the program's collector deletes the element after that.
 	// It changes no translation, so members need not agree on it.
 	Deadline bool
-	// Bits are those of a Local number that are local, such as 6-63: the others mean the same on
-	// every host. Bit 0 is the lowest. Empty: all.
+	// Bits restricts a Local integer to a range of bits, such as 6-63. The other bits are replicated. Bit 0 is the lowest. If
+	// Bits is empty, all bits are local.
 	Bits string
-	// Initial: a new element begins with the bytes of the host that wrote the entry.
-	// Otherwise a Local field begins with zeros.
+	// Initial makes a Local field of a new element start with the bytes of the host that wrote the entry, instead of zeros.
 	Initial bool
-	// Confirmed: a Local field is meant to be local, although programs send it or compare it with the clock.
-	// Like Same, it only answers a question of the advisor.
+	// Confirmed states that a Local field is meant to be local, even though programs put it into packets or compare it with the
+	// clock. Like Same, it only settles a question of the advisor.
 	Confirmed bool
-	// References: a Local number says how many elements of other maps refer to this one.
+	// References marks a Local integer as a reference count: the number of elements in other maps that refer to this element.
 	References bool
-	// Since is the member of the value that says since when a Count has counted, if programs begin
-	// it again and again: start is short for value.start. Its bytes are Local. Empty: they do not.
+	// Since is for a Count that programs reset periodically. It names the struct member that holds the start time of the current
+	// window: start is short for value.start. That member is Local. Since is empty if the counter is never reset.
 	Since string
-	// In is the target of the table of a Number. At is where a row has its number, and By what identifies the row on
-	// all hosts; both are as for CompileReference. An empty At is the key. Where selects the rows, as for CompileWhen.
+	// In, At, By and Where describe the lookup table of a Number. In is the table's target. At locates a row's number, by default
+	// in the key, and By locates the bytes that identify the row on all hosts; both are as for CompileReference. Where selects
+	// the rows, as for CompileWhen.
 	In, At, By, Where string
-	// When restricts the field to values in which these members are equal to that, for
-	// unions: type is short for value.type in a field of the value. In a key likewise. With
-	// type! as the name, any other value meets the condition. An Interface, Number or HardwareAddress in
-	// the value can also depend on the key.
+	// When restricts the field to elements whose named struct members have the given values, which is useful for unions. Names
+	// are relative to the field's own part: type is short for value.type in a field of the value. A name that ends in "!" negates
+	// its condition. An Interface, Number or HardwareAddress in the value can also depend on the key.
 	When map[string]string
 }
 
-// ParseFields reads fields, one a line: NAME: KIND, as for ParseField. The error joins those of
-// all lines.
+// ParseFields parses one field per line, as NAME: KIND, see ParseField. The error joins the errors of all lines.
 func ParseFields(text string) (fields []Field, err error) {
 	var faults []error
 	for line := range strings.Lines(text) {
@@ -78,8 +75,8 @@ func ParseFields(text string) (fields []Field, err error) {
 	return fields, errors.Join(faults...)
 }
 
-// Effective returns a text for ParseFields without the words that change no translation. Texts with the same
-// result translate a map in the same way.
+// Effective removes from a text for ParseFields everything that does not affect translation. Texts with the same result translate
+// a map in the same way.
 func Effective(text string) string {
 	var rest strings.Builder
 	for line := range strings.Lines(text) {
@@ -167,7 +164,7 @@ func ParseField(name, text string) (Field, error) {
 
 const numberSyntax = "number in TABLE [at BYTES] by BYTES [where CONDITION]"
 
-// parseTable reads the words after number, and returns those that are left.
+// parseTable parses the words that follow the kind "number", and returns the unused words.
 func (f *Field) parseTable(words []string) []string {
 	keywords := []string{"in", "at", "by", "where"}
 	for i, to := range []*string{&f.In, &f.At, &f.By, &f.Where} {
@@ -193,7 +190,7 @@ func (f Field) table() (text string) {
 	return text
 }
 
-// checkTable returns an error if the field cannot name a table in any map.
+// checkTable validates the table description of a field, as far as possible without a map's types.
 func (f Field) checkTable() error {
 	switch {
 	case f.Kind != Number && f.table() != "":
@@ -240,10 +237,10 @@ func (f Field) String() string {
 	return text
 }
 
-// ConfirmsAll reports whether f is "value: same confirmed", which stands for Confirmed in each Local field of the map.
+// ConfirmsAll reports whether f is "value: same confirmed", which is short for Confirmed on every Local field of the map.
 func (f Field) ConfirmsAll() bool { return f.Name == "value" && f.Kind == Same && f.Confirmed }
 
-// Check returns an error if no map can have such a field. Whether this one can, Compile says.
+// Check validates a field as far as possible without a map's types. Compile does the remaining checks.
 func (f Field) Check() error {
 	if part := f.Name[:strings.IndexAny(f.Name+".", ".[")]; part != "key" && part != "value" {
 		return fmt.Errorf("field %s: want key or value, and a member or bytes of it, such as value.last_seen or value[8:16]", f.Name)
@@ -290,8 +287,7 @@ func (f Field) Check() error {
 	return nil
 }
 
-// parseBits returns a number of that many bits in which those of text, such as 6-63, are 1. An
-// empty text means all.
+// parseBits returns the mask for a bit range, such as 6-63, in an integer of the given width. An empty text selects all bits.
 func parseBits(text string, bits int) (uint64, error) {
 	all := ^uint64(0) >> (64 - bits)
 	if text == "" {
@@ -308,8 +304,8 @@ func parseBits(text string, bits int) (uint64, error) {
 
 // unit is the length of one tick of a Time.
 type unit struct {
-	ns      uint64 // 0: counted in jiffies
-	jiffies uint64 // in one tick
+	ns      uint64 // nanoseconds per tick, or 0 if ticks are counted in jiffies
+	jiffies uint64 // jiffies per tick
 }
 
 func parseUnit(text string) (unit, error) {
@@ -347,7 +343,7 @@ func (u unit) String() string {
 	return fmt.Sprintf("jiffies/%d", u.jiffies)
 }
 
-// HasLocal reports whether the fields leave some bytes to each host.
+// HasLocal reports whether any field is of kind Local.
 func HasLocal(fields []Field) bool {
 	return slices.ContainsFunc(fields, func(f Field) bool { return f.Kind == Local })
 }

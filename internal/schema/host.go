@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// Host is what must be known of a host to translate. It does not change once it is in use.
+// Host holds the facts about a host that translation needs. It must not be modified once it is in use.
 type Host struct {
 	// Booted is the wall time (ns since 1970) at which the monotonic clock was 0.
 	Booted int64
 	// Hz is the number of jiffies in a second (CONFIG_HZ), and Jiffies what the counter was
-	// when the monotonic clock was 0. Hz 0: not known.
+	// when the monotonic clock was 0. Hz is 0 if unknown.
 	Hz      int
 	Jiffies uint64
-	// Interfaces of this host.
+	// Interfaces holds the host's network interfaces.
 	Interfaces Interfaces
-	// HardwareAddresses has the name of an interface for the 6 bytes of each Ethernet address.
+	// HardwareAddresses maps the 6 bytes of each Ethernet address to the name of its interface.
 	HardwareAddresses map[string]string
 
 	tables []Table // see WithTables
 }
 
-// Interfaces has the names and indexes of a host's network interfaces, each once, and their second
-// names. It also remembers the latest index of interfaces and names that are gone, because maps still
-// have it. The zero Interfaces has none. An Interfaces never changes.
+// Interfaces is a one-to-one mapping between the names and indexes of a host's network interfaces, plus their alternative
+// ("second") names. It remembers the last index of removed interfaces and names, because map elements may still contain it. The
+// zero value is empty. An Interfaces is immutable.
 type Interfaces struct {
 	names   map[uint64]interfaceName
 	indexes map[interfaceName]uint64
@@ -46,9 +46,8 @@ func (n interfaceName) String() string {
 	return string(n[:])
 }
 
-// Update returns what is known when these interfaces exist, by name, and have these second names.
-// moved means that a name that was known has another index now, or an index another name: what maps
-// have of it is outdated.
+// Update returns i merged with the existing interfaces and their alternative names, both given as indexes by name. moved reports
+// that a known name has a new index, or a known index a new name, so that map elements with that index are outdated.
 func (i Interfaces) Update(existing, second map[string]int) (next Interfaces, moved bool) {
 	fresh, others := unlike(existing, i.indexes), unlike(second, i.second)
 	if len(fresh)+len(others) == 0 {
@@ -58,7 +57,7 @@ func (i Interfaces) Update(existing, second map[string]int) (next Interfaces, mo
 	maps.Copy(next.names, i.names)
 	maps.Copy(next.indexes, i.indexes)
 	maps.Copy(next.second, i.second)
-	for name, index := range fresh { // first all that is no longer so
+	for name, index := range fresh { // First remove the outdated mappings.
 		if before, known := next.indexes[name]; known {
 			delete(next.names, before)
 			moved = true
@@ -80,7 +79,7 @@ func (i Interfaces) Update(existing, second map[string]int) (next Interfaces, mo
 		if before, known := next.second[name]; known && before != index {
 			moved = true
 		}
-		if before, gone := next.indexes[name]; gone { // the interface that had it
+		if before, gone := next.indexes[name]; gone { // The name belonged to an interface that was removed.
 			delete(next.names, before)
 			delete(next.indexes, name)
 			moved = true
@@ -90,8 +89,8 @@ func (i Interfaces) Update(existing, second map[string]int) (next Interfaces, mo
 	return next, moved
 }
 
-// unlike returns those names that are new or have another index than is known. It leaves out names
-// that are too long for the shared form.
+// unlike returns the names that are missing from known or have a different index there. It skips names that are too long for the
+// shared form.
 func unlike(names map[string]int, known map[interfaceName]uint64) map[interfaceName]uint64 {
 	fresh := make(map[interfaceName]uint64)
 	for text, index := range names {
@@ -106,7 +105,7 @@ func unlike(names map[string]int, known map[interfaceName]uint64) map[interfaceN
 	return fresh
 }
 
-// Indexes returns the index of each interface, by name and by second name, for a later Update.
+// Indexes returns the index of each interface, by name and by alternative name, in the form that Update takes.
 func (i Interfaces) Indexes() (names, second map[string]int) {
 	names, second = make(map[string]int, len(i.indexes)), make(map[string]int, len(i.second))
 	for name, index := range i.indexes {
@@ -118,7 +117,7 @@ func (i Interfaces) Indexes() (names, second map[string]int) {
 	return names, second
 }
 
-// first returns the name that Shared gives to the interface with a name, which can be its second one.
+// first returns the primary name of an interface, given its primary or an alternative name. The shared form uses that name.
 func (i Interfaces) first(name interfaceName) interfaceName {
 	if index, is := i.second[name]; is {
 		if first, known := i.names[index]; known {
@@ -128,7 +127,7 @@ func (i Interfaces) first(name interfaceName) interfaceName {
 	return name
 }
 
-// losesSecondName reports whether an index has a second name that it lacks in next.
+// losesSecondName reports whether the interface with this index has an alternative name that it lacks in next.
 func (i Interfaces) losesSecondName(index uint64, next Interfaces) bool {
 	for name, of := range i.second {
 		if of == index && next.second[name] != index {
@@ -145,14 +144,14 @@ func (i Interfaces) index(name interfaceName, most uint64, inKey bool) (uint64, 
 	switch {
 	case !known || index > most:
 		return 0, &MissingInterface{Name: name.String()}
-	case name != first && inKey: // Shared would make another key of the element
+	case name != first && inKey: // The element would be read back under the primary name, as another key.
 		return 0, &MissingInterface{name.String(), first.String()}
 	}
 	return index, nil
 }
 
-// An index that no interface has ever had here, as far as is known, gets a name that none
-// can have: this mark, and the index with base 36, so that each fits.
+// An unknown interface index gets a placeholder name that no real interface can have: unknownMark, followed by the index in base
+// 36 so that any index fits.
 const unknownMark = "/"
 
 // name returns the name for an index, and whether there is one.
@@ -165,7 +164,7 @@ func (i Interfaces) name(index uint64) (name interfaceName, known bool) {
 	return name, true
 }
 
-// unknownIndex returns the index in a name that was made for want of one.
+// unknownIndex extracts the index from a placeholder name, see unknownMark.
 func unknownIndex(name string) (index uint64, is bool) {
 	digits, is := strings.CutPrefix(name, unknownMark)
 	index, err := strconv.ParseUint(digits, 36, 64)
@@ -175,7 +174,7 @@ func unknownIndex(name string) (index uint64, is bool) {
 // clock converts between ticks of a Time, as a program on this host counts them, and ns
 // since 1970. A tick is ns/per nanoseconds long.
 //
-// Both are counted from 1970 in whole ticks. So hosts with the same unit convert to and fro
+// The boot time is rounded to whole ticks since 1970. So hosts with the same unit convert back and forth
 // without any rounding, whenever they booted.
 type clock struct {
 	ns, per  uint64
@@ -230,8 +229,7 @@ func (c clock) host(shared, most uint64) uint64 {
 	return min(uint64(max(ticks, int64(c.earliest))), most)
 }
 
-// scale returns n*by/over, rounded to the nearest number, or the greatest one if the result
-// is greater.
+// scale returns n*by/over, rounded to the nearest integer. It saturates at math.MaxUint64.
 func scale(n, by, over uint64) uint64 {
 	high, low := bits.Mul64(n, by)
 	low, carry := bits.Add64(low, over/2, 0)

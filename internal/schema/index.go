@@ -7,8 +7,8 @@ import (
 	"runtime"
 )
 
-// index is a hash table of rows, each stored with its name. A lookup in a large Go map of strings waits
-// for memory three times, and the garbage collector reads all of the map. An index has no pointers, and a lookup waits once.
+// index is an open-addressing hash table that stores each row's name inline. A lookup in a large Go map of strings takes three
+// cache misses, and the garbage collector must scan the whole map. An index has no pointers, and a lookup takes one cache miss.
 type index struct {
 	seed   maphash.Seed
 	cells  []byte
@@ -16,7 +16,7 @@ type index struct {
 	mask   uint64 // there are mask+1 cells, of which at most half have a row
 }
 
-// A cell has the number (0: no row), whether the row is gone, the length of the name, and the name.
+// A cell holds a row's number (0 if the cell is empty), whether the row was removed, the length of its name, and the name.
 type cell []byte
 
 const cellHead = 10
@@ -55,7 +55,7 @@ func (x *index) all(yield func(cell) bool) {
 
 func (d draft) table() Table {
 	longest := 0
-	for name := range d.numbers { // it has every name
+	for name := range d.numbers { // d.numbers contains every name.
 		longest = max(longest, len(name))
 	}
 	t := Table{newIndex(len(d.names), longest), newIndex(len(d.numbers), longest), d.aliases, len(d.names) > len(d.gone)}
@@ -108,8 +108,8 @@ func (t *Table) numberOf(name []byte) (number uint64, gone bool) {
 // PrefetchValues is how many values Prefetch takes at most.
 const PrefetchValues = 64
 
-// Prefetch loads the rows that the translation of value(0) to value(n-1) needs, so that the CPU waits once for all of them.
-// A value is in either form, or is ignored.
+// Prefetch loads into the CPU cache the rows needed to translate value(0) to value(n-1), so that their cache misses overlap. Each
+// value may be in host form or shared form; values of any other size are ignored.
 func Prefetch(s *Schema, h *Host, n int, value func(i int) []byte) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]

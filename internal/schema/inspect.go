@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The advisor needs to know more about compiled fields than programs do. These are functions,
-// because node/schema publishes every method of the types.
+// This file gives the configuration advisor access to compiled fields. It uses functions instead of methods, because node/schema
+// makes every method of these types public.
 
 // Place is where Compile found a field.
 type Place struct {
@@ -26,7 +26,7 @@ func Places(p *Part) (all []Place) {
 	return all
 }
 
-// Locate returns where a field of any kind is, also one that Compile leaves out. The Place has no Text.
+// Locate returns the position of a field of any kind, including Same, which Compile omits. The Place has no Text.
 func Locate(f Field, key, value Type) (Place, error) {
 	if err := f.Check(); err != nil {
 		return Place{}, err
@@ -39,7 +39,7 @@ func Locate(f Field, key, value Type) (Place, error) {
 	return Place{Kind: f.Kind, At: at.Offset / 8, Bytes: at.Layout.Bytes}, err
 }
 
-// FixedPlaces returns the fixed bytes in the keys that a reference makes.
+// FixedPlaces returns the positions of the constant bytes in the keys that a Reference builds.
 func FixedPlaces(r *Reference) (all []Place) {
 	at := 0
 	for _, p := range r.pieces {

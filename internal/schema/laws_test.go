@@ -110,7 +110,7 @@ func nameOf(text string) (name interfaceName) {
 	return name
 }
 
-// TestRoundTrip: what a program wrote comes back as it was.
+// A value that is translated to shared form and back is unchanged.
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, h := drawSchema(t), drawHost(t, "here")
@@ -125,8 +125,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// TestNoEcho: what a host reads after it wrote an entry is equal to that entry, whatever
-// the entry is and whatever the Local fields hold.
+// What a host reads back after writing an entry equals that entry, whatever the entry and the Local fields hold.
 func TestNoEcho(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, h := drawSchema(t), drawHost(t, "here")
@@ -138,7 +137,7 @@ func TestNoEcho(t *testing.T) {
 		entry[0] %= 3
 		written, err := s.Value.Host(nil, entry, rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "present"), h)
 		if err != nil {
-			return // there is no such interface, so nothing is written
+			return // The host lacks the interface, so nothing is written.
 		}
 		read := shared(&s.Value, written, h)
 		if got, want := s.Value.Normal(nil, read, h), s.Value.Normal(nil, entry, h); !bytes.Equal(got, want) {
@@ -147,8 +146,8 @@ func TestNoEcho(t *testing.T) {
 	})
 }
 
-// TestNoDrift: a value that two hosts with the same tick hand to and fro stays as it is, if
-// it is from after both boots.
+// A value does not change when two hosts with the same tick length pass it back and forth, provided that its times are later than
+// both boots.
 func TestNoDrift(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, a, b := drawSchema(t), drawHost(t, "a"), drawHost(t, "b")
@@ -166,8 +165,7 @@ func TestNoDrift(t *testing.T) {
 	})
 }
 
-// TestClocksMove: what a kernel map holds does not look changed because the clocks of its host moved,
-// and Reread says what it means by now.
+// A clock jump does not make an element look changed, and Reread computes how its times read after the jump.
 func TestClocksMove(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, was := drawSchema(t), drawHost(t, "here")
@@ -185,8 +183,7 @@ func TestClocksMove(t *testing.T) {
 	})
 }
 
-// TestOtherBytesStay: bytes that no field covers, or whose field has a condition that does
-// not hold, are the same on all hosts.
+// Bytes that no field covers, or whose field has a condition that does not hold, are the same on all hosts.
 func TestOtherBytesStay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, a, b := drawSchema(t), drawHost(t, "a"), drawHost(t, "b")
@@ -209,7 +206,7 @@ func TestOtherBytesStay(t *testing.T) {
 	})
 }
 
-// FuzzParseField: String is the reverse of ParseField, and no text makes Compile panic.
+// FuzzParseField checks that Field.String is the inverse of ParseField, and that no text makes Compile panic.
 func FuzzParseField(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"value.last_seen", "time"}, {"value[8:16]", "time jiffies/256 when type=1,value[1:2]=0x3"}, {"key", "interface"},

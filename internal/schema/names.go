@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-// Interface, Number and HardwareAddress are one mechanism: a name travels, and each host resolves it to its
-// own number. The name has a slot at the end of the shared form. An empty slot means that there is no name.
+// Interface, Number and HardwareAddress share one mechanism: the shared form carries a name, and each host resolves the name to
+// its own number. The name is stored in a slot at the end of the shared form. An all-zero slot means that there is no name.
 
 const hardwareBytes = 6
 
-// named reports whether a name travels in place of the field.
+// named reports whether the shared form replaces the field with a name.
 func (f *field) named() bool { return IsNamed(f.kind) }
 
-// IsNamed reports whether a name travels in place of a field of that kind.
+// IsNamed reports whether the shared form replaces a field of this kind with a name.
 func IsNamed(k Kind) bool { return k == Interface || k == Number || k == HardwareAddress }
 
-// copies reports whether the bytes of the field travel as they are if its slot is empty. Otherwise they are zero.
+// copies reports whether the shared form keeps the field's original bytes when it has no name. Other fields are zeroed.
 func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }
 
-// HasNames reports whether names travel in place of some fields.
+// HasNames reports whether the shared form replaces any field of s with a name.
 func HasNames(s *Schema) bool {
 	named := func(f field) bool { return f.named() }
 	return slices.ContainsFunc(s.Key.fields, named) || slices.ContainsFunc(s.Value.fields, named)
@@ -54,15 +54,15 @@ func (h *Host) table(f *field) *Table {
 	return &h.tables[f.source]
 }
 
-// selects reports whether an element in host form has the field. key is nil for a field of the key.
+// selects reports whether the field's conditions hold for an element in host form. key is nil for a field of the key.
 func (f *field) selects(key, b []byte) bool {
 	return f.applies(b) && (len(f.whenKey) == 0 || key != nil && all(f.whenKey, key))
 }
 
 func (f *field) nameIn(shared []byte) []byte { return shared[f.slot:][:f.nameBytes] }
 
-// writeName puts the name for the number in b into shared, a copy of b. known is false if the number
-// should have a name and has none. A Number without a row gets the name noRow.
+// writeName stores the name of the field's number in shared, which starts as a copy of b. known is false if the number should
+// have a name and has none. A Number without a row gets the name noRow.
 func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	number := f.load(b)
 	if f.kind == Interface {
@@ -74,14 +74,14 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	table := h.table(f)
 	name := table.nameOf(number)
 	if p.name == "key" {
-		if chosen, _ := table.numberOf(name); chosen != number { // two elements would have one key
+		if chosen, _ := table.numberOf(name); chosen != number { // Two elements would get the same shared key.
 			name = nil
 		}
 	}
 	known = name != nil
 	copy(f.nameIn(shared), name)
 	if f.kind == HardwareAddress && !known {
-		return true // that of another machine
+		return true // The address belongs to another machine, and is copied.
 	}
 	clear(shared[f.at:][:f.bytes])
 	if !known && number != 0 {
@@ -90,8 +90,8 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	return known || number == 0
 }
 
-// writeNumber puts this host's number for the name in shared into host, a copy of shared. A key must
-// translate back to itself, or two entries would have one element.
+// writeNumber resolves the field's name in shared, and stores this host's number in host, which starts as a copy of shared. A key
+// must translate back to itself, or two entries would map to one element.
 func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	name, number := f.nameIn(shared), uint64(0)
 	switch {
@@ -109,7 +109,7 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	default:
 		table, gone := h.table(f), false
 		number, gone = table.numberOf(name)
-		// In a key, the number of a row that is gone still leads to its element.
+		// A key may use the number of a removed row, because that number still identifies the element.
 		if number == 0 || number > f.most() || p.name == "key" && !bytes.Equal(table.nameOf(number), name) {
 			number, err = 0, f.missing(shared)
 		} else if p.name != "key" && gone {
@@ -128,14 +128,15 @@ func (f *field) missing(shared []byte) error {
 	return &MissingRow{Table: f.from.Target, By: f.from.content, Content: bytes.Clone(name), Removed: shared[f.at] == removedMark}
 }
 
-// In shared form, the bytes of a Number with a name are zero. The first is removedMark if the entry's owner has removed the row.
+// In shared form, the original bytes of a named Number are zero, except that the first byte is removedMark if the entry's owner
+// has removed the row.
 const removedMark = 1
 
-// MarkRemoved returns a copy of a value in shared form in which exactly those numbers have the mark whose rows h lacks. It
-// returns nil if the value is so already. row is the content of a row that has got the mark, or nil.
-// An empty table changes no mark: its daemon has yet to load it.
+// MarkRemoved returns a copy of a value in shared form in which removedMark is set on exactly the Number fields whose rows h
+// lacks. It returns nil if no mark changes. row is the content of a newly marked row, or nil. An empty table changes no mark,
+// because its daemon has yet to load it.
 //
-// A mark in the key would make another key. So if h lacks a row of the key, all numbers of the value get the mark.
+// A mark in the key would change the key. So if h lacks a row that the key names, all numbers of the value are marked.
 func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 	var keyRow []byte
 	for i := range s.Key.fields {
@@ -181,8 +182,8 @@ func (f *field) namesRow(shared []byte) bool {
 	return f.kind == Number && f.applies(shared) && !isZero(f.nameIn(shared)) && !isNoRow(f.nameIn(shared))
 }
 
-// KeepNames gives a changed value those names of the value before that this host cannot tell from the new ones. Both are in
-// shared form. Other hosts can tell them apart, and would change bytes that no program has changed.
+// KeepNames copies names from before into value where this host resolves the old and the new name to the same number. Both values
+// are in shared form. Other hosts may distinguish the two names, and would otherwise change bytes that no program has changed.
 func KeepNames(s *Schema, value, before []byte, h *Host) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
@@ -204,7 +205,7 @@ func (f *field) equal(a, b []byte) bool {
 // normalName replaces the name in shared by the one that this host reads back after it has written it.
 func (p *Part) normalName(f *field, shared []byte, h *Host) {
 	name := f.nameIn(shared)
-	if f.kind == HardwareAddress && isZero(name) { // another host may have copied an address of this one
+	if f.kind == HardwareAddress && isZero(name) { // Another host may have copied one of this host's addresses.
 		p.writeName(f, shared, shared, h)
 		return
 	}
@@ -234,9 +235,9 @@ func (f *field) nameOf(number uint64, h *Host) string {
 	return ""
 }
 
-// Moved reports whether an element in host form has a number that has lost a name which it had for was.
-// reused means that such a number has another name for is, so a program may have written it since. row means that
-// such a number is a Number. A copied hardware address in a key that has become this host's own counts as a reused row.
+// Moved reports whether an element in host form contains a number that has lost the name it had under the old facts was. reused
+// reports that the number has another name under the new facts is, so a program may have written it since the change. row reports
+// that the field is a Number. A copied hardware address in a key that has become this host's own counts as a reused row.
 func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
@@ -278,7 +279,8 @@ func Rowless(s *Schema, value []byte) error {
 	return nil
 }
 
-// WithoutRows returns how a value in shared form would read if one of its numbers had no row, and if none had.
+// WithoutRows returns the variants of a value in shared form that result if table rows are missing: one for each Number field,
+// and one with all rows missing.
 func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {
@@ -292,8 +294,8 @@ func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	return append(forms, none)
 }
 
-// KeepRowless gives a value those numbers of present that have no row, where its shared form has none either. Otherwise
-// an entry that returns to its writer would set them to zero. value and present are in host form.
+// KeepRowless copies into value each number of the existing element present that has no row, if shared has no row for that field
+// either. Otherwise an entry that returns to its writer would zero these numbers. value and present are in host form.
 func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(shared)) && f.applies(present) && h.table(f).nameOf(f.load(present)) == nil {

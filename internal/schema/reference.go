@@ -9,21 +9,19 @@ import (
 	"strings"
 )
 
-// Reference makes the key of an element of another map from an element that refers to it.
-// The reverse key of a NAT, for example, has addresses and ports of key and value in another
-// order.
+// Reference builds the key of a linked element in another map from the key and value of the referring element. The reverse key of
+// a NAT, for example, consists of the same addresses and ports in another order.
 type Reference struct{ pieces []piece }
 
-// piece is a range of bytes of the key or of the value, or bytes that are always the same.
+// piece is one part of a Reference: a byte range of the key or the value, or constant bytes.
 type piece struct {
-	from     byte // k: key, v: value, 0: fixed
+	from     byte // 'k' for the key, 'v' for the value, 0 for constant bytes
 	at, size int
 	fixed    []byte
-	network  bool // a number in network byte order; the other map has it in the host's
+	network  bool // whether to convert the number from network to host byte order
 }
 
-// CheckReference returns an error if text is no reference in any map. Whether it is one in
-// this map, CompileReference says.
+// CheckReference validates the syntax of a reference. CompileReference also checks it against a map's types.
 func CheckReference(text string) error {
 	for name := range strings.SplitSeq(text, "+") {
 		name = strings.TrimSpace(name)
@@ -41,7 +39,7 @@ func CheckReference(text string) error {
 	return nil
 }
 
-// fixedBytes reads 0x0011. It reports whether text begins like that.
+// fixedBytes parses a hex constant such as 0x0011. is reports whether text has the prefix 0x.
 func fixedBytes(text string) (b []byte, is bool, err error) {
 	digits, is := strings.CutPrefix(text, "0x")
 	if !is {
@@ -53,7 +51,7 @@ func fixedBytes(text string) (b []byte, is bool, err error) {
 	return b, true, nil
 }
 
-// networkOrder reads ntohs(NAME) and ntohl(NAME). bytes is 0 for other names.
+// networkOrder unwraps ntohs(NAME) or ntohl(NAME), and returns the operand's size. It returns any other text with size 0.
 func networkOrder(text string) (name string, bytes int) {
 	for function, bytes := range map[string]int{"ntohs(": 2, "ntohl(": 4} {
 		if name, is := strings.CutPrefix(text, function); is && strings.HasSuffix(name, ")") {
@@ -63,9 +61,8 @@ func networkOrder(text string) (name string, bytes int) {
 	return text, 0
 }
 
-// CompileReference finds the pieces of a reference in a map's types: members or ranges of
-// bytes, as in Field.Name, or fixed bytes, joined by +. With ntohs or ntohl, a number gets the byte
-// order of the host.
+// CompileReference compiles a reference against a map's types. A reference joins pieces with "+": struct members or byte ranges,
+// as in Field.Name, or hex constants. ntohs and ntohl convert a piece to host byte order.
 func CompileReference(text string, key, value Type) (*Reference, error) {
 	if err := CheckReference(text); err != nil {
 		return nil, err
@@ -79,7 +76,7 @@ func CompileReference(text string, key, value Type) (*Reference, error) {
 			continue
 		}
 		name, network := networkOrder(name)
-		p, rest := s.split(name) // CheckReference knows that there is one
+		p, rest := s.split(name) // CheckReference has ensured that p is not nil.
 		at, err := p.find(rest)
 		switch {
 		case err != nil:
@@ -109,12 +106,12 @@ func (r *Reference) OfKey() bool {
 	return !slices.ContainsFunc(r.pieces, func(p piece) bool { return p.from == 'v' })
 }
 
-// Reads reports whether the keys that Append makes depend on some bytes of the value.
+// Reads reports whether the keys that Append builds depend on the given byte range of the value.
 func (r *Reference) Reads(at, bytes int) bool {
 	return slices.ContainsFunc(r.pieces, func(p piece) bool { return p.from == 'v' && Overlap(at, bytes, p.at, p.size) })
 }
 
-// InValue returns where Append finds its bytes, if that is one place in the value.
+// InValue returns the byte range that r reads, if r is a single unconverted piece of the value.
 func (r *Reference) InValue() (at, bytes int, is bool) {
 	if len(r.pieces) != 1 || r.pieces[0].from != 'v' || r.pieces[0].network {
 		return 0, 0, false
@@ -122,7 +119,7 @@ func (r *Reference) InValue() (at, bytes int, is bool) {
 	return r.pieces[0].at, r.pieces[0].size, true
 }
 
-// Append appends the key that an element refers to. All of them are in host form.
+// Append appends the key that an element refers to. The element and the result are in host form.
 func (r *Reference) Append(dst, key, value []byte) []byte {
 	for i := range r.pieces {
 		at := len(dst)

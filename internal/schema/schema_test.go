@@ -29,7 +29,7 @@ func number(name string, size int) layout.Layout {
 	return layout.Layout{Kind: layout.Int, Type: name, Bytes: size}
 }
 
-// TestCompileErrors checks that each error names the field, the cause and the way out.
+// TestCompileErrors checks that each error names the field, the cause and the remedy.
 func TestCompileErrors(t *testing.T) {
 	bare := Type{Bytes: 24}
 	for _, c := range []struct {
@@ -70,7 +70,7 @@ func TestCompileErrors(t *testing.T) {
 	}
 }
 
-// TestFieldsThatShareBytes checks that the conditions must tell such fields apart.
+// TestFieldsThatShareBytes checks that overlapping fields compile only if their conditions exclude each other.
 func TestFieldsThatShareBytes(t *testing.T) {
 	compile := func(texts ...string) error {
 		var fields []Field
@@ -110,8 +110,8 @@ func TestTimes(t *testing.T) {
 		bytes      int
 		here, want uint64 // on hosts whose monotonic clocks differ by an hour
 	}{
-		{"ns", 8, 0, 0},                                         // never
-		{"ns", 8, 1<<64 - 1, 1<<64 - 1},                         // never, too
+		{"ns", 8, 0, 0},                                         // Zero means never.
+		{"ns", 8, 1<<64 - 1, 1<<64 - 1},                         // The maximum also means never.
 		{"ns", 8, 3600e9 + 7, 7},                                // after both boots
 		{"ns", 8, 5, 1},                                         // before the boot of the other host
 		{"s", 4, 3600 + 9, 9},                                   //
@@ -134,7 +134,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-// TestInterfaces checks what becomes of an index, also when its interface is gone.
+// TestInterfaces checks the translation of interface indexes, including those of removed interfaces.
 func TestInterfaces(t *testing.T) {
 	s, err := Compile([]Field{{Name: "key.ifindex", Kind: Interface}}, flowKey, conn)
 	if err != nil {
@@ -201,7 +201,7 @@ func TestLocal(t *testing.T) {
 		{"local bits 0-1", value(1, 8+2), value(1, 2)},
 		{"local bits 1-31 initial", nil, value(1, 3)},
 		{"local when type=NAT", value(1, 7), value(1, 7)},
-		{"local when type=NAT", value(0, 7), value(1, 0)}, // these bytes were something else
+		{"local when type=NAT", value(0, 7), value(1, 0)}, // The old bytes belonged to another union variant.
 		{"local when type=DIRECT", value(0, 7), value(1, 3)},
 		{"local when type!=DIRECT", value(1, 7), value(1, 7)},
 		{"local when type!=NAT", value(1, 7), value(1, 3)},
@@ -221,8 +221,8 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-// TestLocalBits: flags below a counter are replicated, and the counter is not. The same holds for
-// the members of a struct that are bit fields.
+// With local bits, the flags in the low bits of an integer are replicated, and the counter above them is not. The same holds for
+// C bit fields.
 func TestLocalBits(t *testing.T) {
 	for name, kind := range map[string]string{"value.packets": "local bits 6-31", "value.side": "local"} {
 		f, err := ParseField(name, kind)
@@ -262,7 +262,7 @@ func TestLocalBits(t *testing.T) {
 	}
 }
 
-// TestUse: a later time alone makes no other Steady value, KeepLater does not let it go back, and Later finds it.
+// Steady ignores a change of a time alone, KeepLater never moves a time backwards, and Later finds the later time.
 func TestUse(t *testing.T) {
 	seen, err := ParseField("value.last_seen", "time")
 	if err != nil {
@@ -307,7 +307,8 @@ func TestUse(t *testing.T) {
 		}
 	}
 
-	// The clocks have moved by 3: the 8 there is the 5 of the entry, 7 is of one before, and 9 is from a packet.
+	// The clocks have jumped by 3. So an existing 8 is the entry's own 5, a 7 is from an older entry, and only 9 is from a
+	// packet.
 	before := []*Host{{Booted: host.Booted - 3}}
 	for _, c := range []struct{ present, want byte }{{7, 5}, {8, 5}, {9, 9}} {
 		b := value(5, 1)
@@ -318,7 +319,7 @@ func TestUse(t *testing.T) {
 	}
 }
 
-// TestSince: the moment since when a counter counts is this host's own, and needs no field.
+// The start time of a counting window becomes a local field without being declared.
 func TestSince(t *testing.T) {
 	compile := func(fields string) (*Schema, error) {
 		parsed, err := ParseFields(fields)

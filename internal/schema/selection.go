@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Only is the parsed option only: alternatives, each with the names and values of conditions that must all hold.
-// Without an alternative, no element matches.
+// Only is the parsed form of the option "only": a list of alternatives, each a list of {name, value} conditions that must all
+// hold. Without an alternative, no element matches.
 type Only [][][2]string
 
 // onlyKept is the text of an Only without alternatives.
@@ -30,7 +30,7 @@ func ParseOnly(text string) (only Only, err error) {
 				continue
 			}
 			all, err := conditions(alternative)
-			if err != nil || strings.Contains(alternative, ",") { // a comma could mean either
+			if err != nil || strings.Contains(alternative, ",") { // A comma could mean "and" or "or".
 				return nil, fmt.Errorf("only %q: want conditions such as key.protocol=6 or value[0:4]=10.0.0.0/24, joined by \"and\" and \"or\"; or the word %s", alternative, onlyKept)
 			}
 			only = append(only, all)
@@ -39,7 +39,7 @@ func ParseOnly(text string) (only Only, err error) {
 	return only, nil
 }
 
-// Alternatives returns the text of each alternative, with its conditions in order and each once.
+// Alternatives returns the text of each alternative, with its conditions sorted and deduplicated.
 func (o Only) Alternatives() (texts []string) {
 	for _, all := range o {
 		var conditions []string
@@ -77,10 +77,11 @@ func joinSorted(texts []string, by string) string {
 	return strings.Join(slices.Compact(texts), by)
 }
 
-// Selection is an Only, compiled for one map. It tests no byte of a field, so it takes elements in either form.
+// Selection is an Only that is compiled for one map. It never tests the bytes of a translated field, so it accepts elements in
+// host form and in shared form.
 type Selection []When
 
-// Select compiles only for the map that has the schema s.
+// Select compiles the conditions in only for the map with schema s.
 func Select(s *Schema, only Only) (Selection, error) {
 	selection := make(Selection, len(only))
 	for i, all := range only {
@@ -90,7 +91,7 @@ func Select(s *Schema, only Only) (Selection, error) {
 			}
 		}
 	}
-	var fail When // an element that meets no alternative meets the opposite of each single condition
+	var fail When // fail negates the single-condition alternatives, to detect that every element matches.
 	for _, w := range selection {
 		if len(w.key)+len(w.value) == 1 {
 			fail.key, fail.value = appendOpposite(fail.key, w.key), appendOpposite(fail.value, w.value)
@@ -112,7 +113,7 @@ func appendOpposite(to, conditions []condition) []condition {
 
 // require adds one condition of a Selection.
 func (w *When) require(s *Schema, name, value string) error {
-	p, _ := s.split(strings.TrimSuffix(name, "!")) // conditions knows that there is one
+	p, _ := s.split(strings.TrimSuffix(name, "!")) // ParseOnly has ensured that p is not nil.
 	compile, all := s.condition, &w.value
 	if _, err := netip.ParseAddr(value); err == nil || strings.Contains(value, "/") {
 		compile = s.prefixCondition
@@ -124,7 +125,7 @@ func (w *When) require(s *Schema, name, value string) error {
 	if err != nil {
 		return err
 	}
-	// A range has no type, so hex digits are bytes in the order of memory, as in a Reference and in bpftool.
+	// A byte range has no type, so hex digits are read as bytes in memory order, as in a Reference and in bpftool.
 	if digits, is := strings.CutPrefix(strings.ToLower(value), "0x"); is && strings.Contains(name, ":") {
 		if c.want, err = hex.DecodeString(digits); err != nil || len(c.want) != len(c.mask) {
 			return fmt.Errorf("want %d hex digits for these bytes in the order of memory, or a decimal number", 2*len(c.mask))
@@ -173,7 +174,7 @@ func (s Selection) InKey(key []byte) bool {
 	return slices.ContainsFunc(s, func(w When) bool { return w.InKey(key) })
 }
 
-// String describes the selection by places in memory. Names and the order of conditions make no difference.
+// String describes the selection by byte offsets, independently of member names and of the order of conditions.
 func (s Selection) String() string {
 	if len(s) == 0 {
 		return "only " + onlyKept

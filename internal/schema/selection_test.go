@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// selectIn compiles a text for keys of an IPv4 address and a protocol, and values of an IPv6 address.
+// selectIn compiles a selection for a map whose key is an IPv4 address and a protocol, and whose value is an IPv6 address.
 func selectIn(text string) (Selection, error) {
 	only, err := ParseOnly(text)
 	if err != nil {
@@ -57,7 +57,7 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// TestSelectionString: members compare this text, so it never changes.
+// The text of Selection.String must never change, because members compare it.
 func TestSelectionString(t *testing.T) {
 	const want = "only key[0:4]=0a000000&ff000000 and key[4:5]!=06 or key[4:5]=01"
 	for _, text := range []string{"key[0:4]=10.0.0.0/8 and key[4:5]!=6 or key[4:5]=1", "key[4:5]=1\nkey[4:5]!=0x06 and key[0:4]=10.9.9.9/8\nkept"} {

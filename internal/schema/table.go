@@ -9,24 +9,25 @@ import (
 	"strings"
 )
 
-// A Row says which name a number has on this host. The name of a Number is the content of its row.
+// A Row pairs one of this host's numbers with its host-independent name. For a Number field, the name is the content of the table
+// row.
 type Row struct {
 	Number uint64
 	Name   string
 }
 
-// A Table resolves the names that travel in place of this host's numbers. It remembers rows that are gone,
-// because elements still have their numbers. The zero Table is empty. A Table never changes.
+// A Table translates between this host's numbers and the names in the shared form. It remembers removed rows, because elements
+// may still contain their numbers. The zero Table is empty. A Table is immutable.
 //
-// Several numbers can have one name, and several names one number. Then each resolves to the same
-// partner for as long as that row exists.
+// Several numbers can have one name, and several names one number. The Table then picks one row, and keeps to it for as long as
+// that row exists.
 type Table struct {
 	byNumber, byName index
-	aliases          bool // some number has several names
-	loaded           bool // some row is not gone
+	aliases          bool // whether any number has several names
+	loaded           bool // whether any row currently exists
 }
 
-// draft is a Table in a form that can change.
+// draft is the mutable form of a Table.
 type draft struct {
 	names   map[uint64]string
 	numbers map[string]uint64
@@ -37,15 +38,14 @@ type draft struct {
 // maxGoneRows is how many rows a Table remembers after they are gone.
 const maxGoneRows = 1 << 16
 
-// Learn returns the table with the present rows, except that every known number keeps its name. moved means
-// that some number has lost its meaning: it has another name, or its name has another number. Such a number is
-// read as before and is not written, until Move.
+// Learn returns t updated with the current rows, except that every known number keeps its name. moved reports that a number has a
+// new name, or its name a new number. Until Move, such a number is read with its old name and is never written.
 func (t Table) Learn(rows []Row) (_ Table, moved bool) {
 	next, outdated := t.draft().learn(rows)
 	return next.table(), len(outdated) > 0
 }
 
-// Move returns the table with the present rows, in which numbers may have other names.
+// Move returns t updated with the current rows. Unlike Learn, it lets known numbers change their names.
 func (t Table) Move(rows []Row) Table {
 	next, outdated := t.draft().learn(rows)
 	for _, number := range outdated {
@@ -56,7 +56,7 @@ func (t Table) Move(rows []Row) Table {
 }
 
 func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return r.Number == 0 }) // zero means none
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return r.Number == 0 }) // Zero means no row.
 	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(cmp.Compare(a.Number, b.Number), strings.Compare(a.Name, b.Name)) })
 	next = draft{names: make(map[uint64]string, len(rows)), numbers: make(map[string]uint64, len(rows)), gone: make(map[uint64]bool)}
 	maps.Copy(next.names, t.names)
@@ -98,13 +98,13 @@ func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
 	return next, outdated
 }
 
-// Resolves reports whether a name has a number that may be written.
+// Resolves reports whether a name has a current row, so that its number may be written to an element.
 func (t *Table) Resolves(name []byte) bool {
 	number, gone := t.numberOf(name)
 	return number != 0 && !gone
 }
 
-// Names returns the name of each number, also of those that are gone, for RestoreTable.
+// Names returns the name of each number, including removed rows, in the form that RestoreTable takes.
 func (t Table) Names() map[uint64][]byte {
 	names := make(map[uint64][]byte)
 	for c := range t.byNumber.all {
@@ -113,7 +113,7 @@ func (t Table) Names() map[uint64][]byte {
 	return names
 }
 
-// RestoreTable returns a table that reads numbers as an earlier one did.
+// RestoreTable rebuilds a Table from the result of Table.Names.
 func RestoreTable(names map[uint64][]byte) Table {
 	var rows []Row
 	for number, name := range names {
@@ -124,19 +124,19 @@ func RestoreTable(names map[uint64][]byte) Table {
 
 // A Source says where the rows of a Table come from.
 type Source struct {
-	Target string // of the kernel map; empty: the rows are the hardware addresses of this host, see HardwareRow
+	Target string // the table's kernel map; empty for this host's hardware addresses, see HardwareRow
 
-	text                 string // all of the field that says how rows are read
+	text                 string // the field's in, at, by and where clauses, which identify the Source
 	content              string // Field.By
 	number               *Reference
-	name                 *Reference // nil: the types of the map were not known
+	name                 *Reference // nil if the schema was compiled without the table's types
 	selected             When
 	keyBytes, valueBytes int
-	copiedInKeys         bool // a key with a number that has no row is shared as it is
+	copiedInKeys         bool // whether a key field copies its number unchanged when it has no row
 }
 
-// Learn is Table.Learn for a table by which elements have been read. If a new row would give an element another
-// key, that row is left for Table.Move, too.
+// Learn is like Table.Learn, for a table that has already been used to translate elements. If a new row would change the shared
+// key of an element, that row also waits for Table.Move.
 func (s *Source) Learn(t Table, rows []Row) (_ Table, moved bool) {
 	known := rows
 	if s.copiedInKeys {
@@ -192,13 +192,13 @@ func (s *Source) compile(f Field, key, value Type) (err error) {
 	return err
 }
 
-// Fits reports whether Read takes elements of these sizes.
+// Fits reports whether the table's kernel map has the key and value sizes that s was compiled for.
 func (s *Source) Fits(keyBytes, valueBytes int) bool {
 	return keyBytes == s.keyBytes && valueBytes == s.valueBytes
 }
 
-// Read appends the name in an element of the kernel map to dst, and returns its number. If the element
-// is no row, the number is 0. An element whose content is all zeros or all ones is a free slot.
+// Read extracts a row from an element of the table's kernel map: it appends the name to dst and returns the number. The number is
+// 0 if the element is not a row. An element whose content is all zeros or all ones is an unused slot.
 func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
 	if !s.selected.Holds(key, value) {
 		return dst, 0
@@ -232,15 +232,15 @@ func WithTables(h *Host, tables []Table) *Host {
 	return &with
 }
 
-// MissingRow is the error for the content of a row that a table of this host does not have.
+// MissingRow is the error for an entry that names a row which this host's table lacks.
 type MissingRow struct {
 	Table, By string
-	Content   []byte // nil: the host that wrote the entry had no row for its number
-	Removed   bool   // the owner of the entry no longer has the row, see MarkRemoved
-	Unserved  bool   // the row is a service whose connections are not shared
+	Content   []byte // nil if the writing host had no row for the number either
+	Removed   bool   // whether the entry's owner has removed the row too, see MarkRemoved
+	Unserved  bool   // whether the row is a service whose connections are not shared
 }
 
-// IsMoot reports whether no failover needs the entry that names the row.
+// IsMoot reports whether the missing row can be ignored, because no failover needs the entry.
 func (e *MissingRow) IsMoot() bool { return e.Removed || e.Unserved }
 
 func (e *MissingRow) Error() string {
@@ -253,7 +253,8 @@ func (e *MissingRow) Error() string {
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }
 
-// errOwnAddress is the error for a key with a copied address, whose element belongs to the entry with the interface's name.
+// errOwnAddress is the error for a key in which another host has copied one of this host's hardware addresses. Here, that element
+// belongs to a different entry: the one with the interface's name.
 var errOwnAddress = errors.New("another host wrote a key with a hardware address that this host has or had")
 
 // IsMissing reports whether err says that an entry has no host form until this host's interfaces or rows change.

@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestTableLaws: whatever the rows do, a number is written only while its row has the name, and it keeps the name
-// by which it is read until Move.
+// However the rows change, a number is written only while its row has the matching name, and is read with the same name until
+// Move.
 func TestTableLaws(t *testing.T) {
 	row := rapid.Custom(func(t *rapid.T) Row {
 		return Row{rapid.Uint64Range(0, 5).Draw(t, "number"), rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "name")}
@@ -163,7 +163,7 @@ func BenchmarkNames(b *testing.B) {
 	}
 }
 
-// TestKeysTranslateBack: a host writes a key only if it reads the element back under that key.
+// A host writes a key only if reading the element back yields the same shared key.
 func TestKeysTranslateBack(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	drawHost := func(t *rapid.T) *Host {

@@ -13,11 +13,11 @@ import (
 // Part translates the keys or the values of a map. Its methods append to dst, are safe for
 // concurrent use and keep nothing of their arguments.
 type Part struct {
-	name                   string // key or value
+	name                   string // "key" or "value"
 	layout                 layout.Layout
 	hostBytes, sharedBytes int
-	fields                 []field // by their place
-	state                  []span  // in host form: the bytes outside of Time and Local fields
+	fields                 []field // sorted by offset
+	state                  []span  // the host-form byte ranges outside Time, Local and Count fields
 	references             Counter
 }
 
@@ -28,27 +28,27 @@ func newPart(name string, t Type) Part {
 	return Part{name: name, layout: t.Layout, hostBytes: t.Bytes, sharedBytes: t.Bytes}
 }
 
-// field is a Field whose place is known.
+// field is a compiled Field.
 type field struct {
 	kind      Kind
 	unit      unit
 	initial   bool
 	deadline  bool
-	since     Counter       // where the value says since when a Count has counted; zero: it never begins again
-	at, bytes int           // in host form
-	number    layout.Layout // of these bytes
-	slot      int           // in shared form
+	since     Counter       // the start time of a Count's window; zero if the counter is never reset
+	at, bytes int           // the offset and size in host form
+	number    layout.Layout // the type of the field's bytes
+	slot      int           // the offset in shared form
 	mask      []byte        // the bits that belong to the field; nil: all
 	when      []condition
 
-	// Only a field for which a name travels has these.
-	whenKey   []condition // on the key, for a field of the value
+	// These members are set only if the shared form replaces the field with a name.
+	whenKey   []condition // the conditions that a field of the value sets on the key
 	nameBytes int
 	source    int // index in Host.tables; an Interface has none
 	from      Source
 }
 
-// own returns which bits of a byte of the field belong to it.
+// own returns the mask of the field's bits in its byte i.
 func (f *field) own(i int) byte {
 	if f.mask == nil {
 		return 0xff
@@ -56,8 +56,8 @@ func (f *field) own(i int) byte {
 	return f.mask[i]
 }
 
-// condition holds if the bits of mask, from byte at on, are want, or with not: if they are
-// anything else. These bytes are the same in both forms.
+// condition tests whether the bytes at offset at, masked with mask, equal want. not negates the result. The tested bytes are the
+// same in host form and shared form.
 type condition struct {
 	at         int
 	mask, want []byte
@@ -73,7 +73,7 @@ func (c *condition) holds(b []byte) bool {
 	return !c.not
 }
 
-const timeBytes = 8 // of a time in shared form, big endian
+const timeBytes = 8 // timeBytes is the size of a time in shared form, which is big-endian.
 
 func (f *field) slotBytes() int {
 	if f.named() {
@@ -95,7 +95,7 @@ func (f *field) applies(b []byte) bool {
 	return true
 }
 
-// Has reports whether there are fields.
+// Has reports whether the part has any field.
 func (p *Part) Has() bool { return len(p.fields) > 0 }
 
 // HasKind reports whether there are fields of that kind.
@@ -103,15 +103,15 @@ func (p *Part) HasKind(kind Kind) bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.kind == kind })
 }
 
-// Keeps reports whether there are Local or Count fields: an element keeps them when it is written.
+// Keeps reports whether the part has Local or Count fields, whose bytes the agent preserves when it overwrites an element.
 func (p *Part) Keeps() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.kept() })
 }
 
-// kept reports whether an element keeps the field when it is written.
+// kept reports whether the agent preserves the field's bytes when it overwrites an element.
 func (f *field) kept() bool { return f.kind == Local || f.kind == Count }
 
-// Counter is the place of a Count field. It is the same in both forms.
+// Counter is the position of a Count field, which is the same in host form and shared form.
 type Counter struct{ At, Bytes int }
 
 // Counters returns the places of the Count fields, in order.
@@ -124,8 +124,8 @@ func (p *Part) Counters() (counters []Counter) {
 	return counters
 }
 
-// Since returns the place where values say since when their counters have counted. Its Bytes are 0
-// if programs do not begin them again.
+// Since returns the position of the counters' window start time, see Field.Since. Its Bytes are 0 if programs never reset the
+// counters.
 func (p *Part) Since() Counter {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.kind == Count {
@@ -135,7 +135,7 @@ func (p *Part) Since() Counter {
 	return Counter{}
 }
 
-// Load returns the number in a value, and Store writes it.
+// Load reads the counter from a value. Store writes it.
 func (c Counter) Load(value []byte) uint64 {
 	if c.Bytes == 4 {
 		return uint64(binary.NativeEndian.Uint32(value[c.At:]))
@@ -151,7 +151,7 @@ func (c Counter) Store(value []byte, number uint64) {
 	}
 }
 
-// LocalDepends reports whether there are Local fields that only some values have.
+// LocalDepends reports whether any Local field has a condition (Field.When).
 func (p *Part) LocalDepends() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.kind == Local && len(f.when) > 0 })
 }
@@ -164,8 +164,8 @@ func (p *Part) HasJiffies() bool {
 // Bytes returns the size of the shared form.
 func (p *Part) Bytes() int { return p.sharedBytes }
 
-// Shared appends the shared form of b, which is in host form. known is false if b has an
-// number without a name on this host. An interface index then gets a name that no host has.
+// Shared appends the shared form of b, which is in host form. known is false if b has a
+// number without a name on this host. An interface index then gets a placeholder name.
 // Fields that depend on the key need SharedValue.
 func (p *Part) Shared(dst, b []byte, h *Host) (shared []byte, known bool) {
 	return p.shared(dst, nil, b, h)
@@ -191,11 +191,11 @@ func (p *Part) shared(dst, key, b []byte, h *Host) (shared []byte, known bool) {
 	return dst, known
 }
 
-// Host appends the host form of b, which is in shared form. present is what the kernel map
-// holds there now, in host form: its Local fields stay. nil: nothing.
+// Host appends the host form of b, which is in shared form. present is the existing element in host form, whose Local and Count
+// fields are preserved, or nil.
 //
-// IsMissing is true of the error: this host has no number for a name in b, or would read b back as another key.
-// The result is then good enough to show, and not to write.
+// Any error satisfies IsMissing: this host cannot resolve a name in b, or would read b back as another key. The result may then
+// be displayed, but must not be written.
 func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 	at := len(dst)
 	dst = append(dst, b[:p.hostBytes]...)
@@ -226,13 +226,12 @@ func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 	return dst, err
 }
 
-// KeepLater gives a value those times of present that are later, both in host form. So the time
-// of the last packet does not go back where packets come. It leaves zero and times after now
-// (wall): a program took such a time back, or it is when a timeout ends.
+// KeepLater copies into value those times of the existing element present that are later. Both are in host form. This keeps the
+// time of the last packet from going backwards on the host that receives the packets. A time in value that is zero or after now
+// (wall time) is left alone: a program has reset it, or it is a deadline.
 //
-// shared is the shared form of value, and earlier has what counted for this host before its clocks
-// moved. The agent may have written present then, with the time of an entry before this one. So a time
-// is a packet's only if it is later by those clocks, too.
+// shared is the shared form of value, and earlier holds this host's facts from before each clock jump. The agent may have written
+// present before a jump, from an older entry. So a time counts as a packet's only if it is also later under all earlier facts.
 func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earlier []*Host) {
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -252,9 +251,9 @@ func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earl
 	}
 }
 
-// Later returns the latest time (wall) in a that is later than the same one in b, both in shared form, and by how
-// much. It returns 0 if there is none. Two times are the same if this host can hold only one of them. If b is nil, all
-// times in a but zero count.
+// Later compares the Time fields of a and b, both in shared form. Of the fields that are later in a, it returns the latest wall
+// time, and its lead over b; or 0 if there is none. Times that round to the same tick on this host are equal. If b is nil, every
+// nonzero time in a counts as later.
 func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -272,8 +271,8 @@ func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	return latest, by
 }
 
-// Reread appends what a value in shared form has become because the clocks of this host moved. The
-// kernel map has the times that were written as was says, and they are read as is says.
+// Reread appends how a value in shared form reads after a clock jump: its times are written to the kernel map with the old facts
+// was, and read back with the new facts is.
 func (p *Part) Reread(dst, b []byte, was, is *Host) []byte {
 	at := len(dst)
 	dst = append(dst, b...)
@@ -286,8 +285,7 @@ func (p *Part) Reread(dst, b []byte, was, is *Host) []byte {
 	return dst
 }
 
-// Alike reports whether two values, both in host form, differ in nothing but Time and Local fields
-// that both have.
+// Alike reports whether two values in host form differ only in Time, Local and Count fields that apply to both.
 func (p *Part) Alike(a, b []byte) bool {
 	for i := range p.hostBytes {
 		differ := a[i] ^ b[i]
@@ -303,8 +301,8 @@ func (p *Part) Alike(a, b []byte) bool {
 	return true
 }
 
-// Keep appends a bit for each bit of the host form: 1 if it belongs to a Local field that an
-// element keeps when b, in either form, is written over present. nil: over any element.
+// Keep appends a mask of the host form's size. Its set bits are the Local and Count fields to preserve when b, in either form,
+// overwrites the element present. A nil present stands for any element.
 func (p *Part) Keep(dst, b, present []byte) []byte {
 	at := len(dst)
 	dst = append(dst, make([]byte, p.hostBytes)...)
@@ -335,9 +333,9 @@ func (p *Part) State(dst, b []byte) []byte {
 	return dst
 }
 
-// Normal appends what this host can hold of b, which is in shared form, without its Local
-// fields. Two values are equal for this host if Normal makes the same bytes of them. What it makes
-// of an element of the kernel map stays the same when the clocks of this host move.
+// Normal appends a canonical form of b, which is in shared form: times are rounded as this host would store them, and Local and
+// Count fields are cleared. Two values are equal for this host if their canonical forms are. The canonical form of a kernel
+// element does not change when this host's clocks jump.
 func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	at := len(dst)
 	dst = append(dst, b...)
@@ -379,7 +377,7 @@ func (p *Part) IsBlank(b []byte) bool {
 	return true
 }
 
-// Steady appends what Normal does, and leaves out the Time fields.
+// Steady is like Normal, but also clears the Time fields.
 func (p *Part) Steady(dst, b []byte, h *Host) []byte {
 	at := len(dst)
 	dst = p.Normal(dst, b, h)
@@ -394,7 +392,7 @@ func (p *Part) Steady(dst, b []byte, h *Host) []byte {
 // MissingInterface is the error for a name that no interface of this host has.
 type MissingInterface struct {
 	Name string
-	Of   string // the interface that has it as its second name, which does not count in a key; or empty
+	Of   string // if set, the interface that has Name as an altname, which a key cannot use
 }
 
 func (e *MissingInterface) Error() string {
@@ -407,7 +405,7 @@ func (e *MissingInterface) Error() string {
 	return fmt.Sprintf("this host has no interface %s: the entry waits for it", e.Name)
 }
 
-// HasTime reports whether b, in shared form, has a time after from and not after to (wall).
+// HasTime reports whether b, in shared form, has a wall time in the interval (from, to].
 func (p *Part) HasTime(b []byte, from, to int64) bool {
 	for i := range p.fields {
 		f := &p.fields[i]

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// When says which elements of a map something is for.
+// When is a compiled list of conditions on the key and value of an element, all of which must hold.
 type When struct{ key, value []condition }
 
 // conditions returns the names and values of conditions such as key.l4proto=6 and value.type!=NAT. As in
@@ -24,19 +24,19 @@ func conditions(text string) (all [][2]string, err error) {
 	return all, nil
 }
 
-// CheckWhen returns an error if text means nothing in any map. Whether it does in this map, CompileWhen says.
+// CheckWhen validates the syntax of conditions. CompileWhen also checks them against a map's types.
 func CheckWhen(text string) error {
 	_, err := conditions(text)
 	return err
 }
 
-// CompileWhen finds what conditions name in a map's types.
+// CompileWhen compiles conditions against a map's types.
 func CompileWhen(text string, key, value Type) (When, error) {
 	var w When
 	all, err := conditions(text)
 	s := &Schema{Key: newPart("key", key), Value: newPart("value", value)}
 	for _, named := range all {
-		p, _ := s.split(strings.TrimSuffix(named[0], "!")) // conditions knows that there is one
+		p, _ := s.split(strings.TrimSuffix(named[0], "!")) // Parsing has ensured that p is not nil.
 		c, err := s.condition(p, named[0], named[1])
 		switch {
 		case err != nil:
@@ -50,10 +50,10 @@ func CompileWhen(text string, key, value Type) (When, error) {
 	return w, err
 }
 
-// InKey reports whether a key can be that of such an element.
+// InKey reports whether the conditions on the key hold.
 func (w When) InKey(key []byte) bool { return all(w.key, key) }
 
-// Holds reports whether an element in host form is one.
+// Holds reports whether an element in host form meets all conditions.
 func (w When) Holds(key, value []byte) bool { return all(w.key, key) && all(w.value, value) }
 
 func all(conditions []condition, b []byte) bool {

@@ -2,7 +2,7 @@ package schema
 
 import "testing"
 
-// TestCompileWhen: conditions mean what they say, and others are refused without a map's types or with them.
+// Valid conditions select the right elements. Invalid ones are refused, either by CheckWhen or by CompileWhen.
 func TestCompileWhen(t *testing.T) {
 	for text, want := range map[string]struct{ compiles, holds bool }{
 		"key[0:1]=6":                    {true, true},
