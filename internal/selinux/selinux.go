@@ -24,14 +24,14 @@ import (
 // Access is a set of rights to a file, as in access(2).
 type Access fs.FileMode
 
-// The rights.
+// These are the permission bits that make up an Access.
 const (
 	Search Access = 1 << iota
 	Write
 	Read
 )
 
-// errDenied is in every denial.
+// errDenied is wrapped by every error that this package returns.
 var errDenied = errors.New("SELinux denies that")
 
 // Denial returns the cause and the remedy if SELinux caused err, and nil otherwise. err is the result of an
@@ -62,12 +62,12 @@ func PathDenial(err error) error {
 	return FileDenial(failed.Err, failed.Path, Read|Write)
 }
 
-// process is what the kernel checks of this process.
+// process holds the credentials of this process that the kernel checks.
 type process struct {
-	domain       string // empty: SELinux denies it nothing
+	domain       string // the SELinux domain; empty if SELinux denies the process nothing
 	user         int
 	groups       []int
-	capabilities uint64 // effective
+	capabilities uint64 // the effective capability set
 }
 
 const (
@@ -79,7 +79,8 @@ const (
 )
 
 var (
-	// Other security modules use the same file. Their labels have spaces, or fewer or empty parts.
+	// contextPattern matches an SELinux context. Other security modules use the same /proc file, but their labels have spaces, or
+	// fewer or empty parts.
 	contextPattern      = regexp.MustCompile(`^[\w.-]+:[\w.-]+:([\w.-]+)(?::[\w.,:-]+)?[\x00\n]*$`)
 	capabilitiesPattern = regexp.MustCompile(`(?m)^CapEff:\s*([0-9a-f]+)$`)
 )
@@ -113,7 +114,7 @@ func (p process) denial() error {
 func (p process) fileDenial(path string, access Access) error {
 	resolved, err := filepath.EvalSymlinks(path)
 	if failed := (*fs.PathError)(nil); errors.As(err, &failed) {
-		resolved = failed.Path // as far as the links could be followed
+		resolved = failed.Path // Use the path as far as its links could be resolved.
 	}
 	if resolved, err = filepath.Abs(resolved); err != nil || !p.modesAllow(resolved, access) {
 		return nil

@@ -22,7 +22,7 @@ func host(context, enforce string) fstest.MapFS {
 	return files
 }
 
-// TestDomain: only a process that a policy may restrict has a domain.
+// A process has a domain only if an SELinux policy may be restricting it.
 func TestDomain(t *testing.T) {
 	for _, test := range []struct{ host, context, enforce, want string }{
 		{"enforcing", "system_u:system_r:keepalived_t:s0\x00", "1", "keepalived_t"},
@@ -55,7 +55,7 @@ func FuzzReadProcess(f *testing.F) {
 	})
 }
 
-// TestFileDenial: SELinux is not blamed for what a file mode explains.
+// SELinux is not blamed for a denial that a file mode explains.
 func TestFileDenial(t *testing.T) {
 	if os.Geteuid() == unmapped {
 		need.Skip(t, "needs another user than nobody, whose files look like those of an unmapped user")
@@ -73,7 +73,7 @@ func TestFileDenial(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(top, name), nil, mode); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Chmod(filepath.Join(top, name), mode); err != nil { // whatever the umask
+		if err := os.Chmod(filepath.Join(top, name), mode); err != nil { // The umask must not affect the mode.
 			t.Fatal(err)
 		}
 	}
