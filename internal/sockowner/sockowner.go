@@ -99,7 +99,7 @@ func isMapped(uid uint32) bool {
 	return os.IsNotExist(err) || slices.Equal(strings.Fields(string(text)), []string{"0", "0", "4294967295"})
 }
 
-// canonical gives an IPv4 address one form, whichever family its socket has.
+// canonical unmaps an IPv4-mapped address and drops the zone, so that addresses compare equal across socket families.
 func canonical(at netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap().WithZone(""), at.Port())
 }

@@ -18,7 +18,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// connect returns a connection of the user from a socket of the address's family, which net.Dial would not keep for a mapped address.
+// connect dials to with a socket that belongs to uid. It does not use net.Dial, which would choose AF_INET for a mapped address.
 func connect(t *testing.T, to netip.AddrPort, uid int) *net.TCPConn {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
@@ -36,7 +36,7 @@ func connect(t *testing.T, to netip.AddrPort, uid int) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// TestOwners: both sources name the owner of an open connection in each family. Nobody owns a closed connection.
+// Both sock_diag and /proc report the owner of an open connection in each address family. A closed connection has no owner.
 func TestOwners(t *testing.T) {
 	need.Root(t)
 	const user = 4711
