@@ -21,17 +21,17 @@ const (
 // newest 1 MiB and drops older messages. Safe for concurrent use.
 type Writer struct {
 	to     io.Writer
-	notice func(dropped uint64) []byte // returns the message that marks a gap; nil: gaps are not marked
+	notice func(dropped uint64) []byte // returns the message that reports dropped messages; may be nil
 
 	mu       sync.Mutex
 	queue    [][]byte
-	size     int           // of the queue, in bytes
+	size     int           // the size of the queue in bytes
 	drained  chan struct{} // is closed when all messages are written; nil while the Writer is idle
 	busy     time.Time     // when the Writer was last idle
 	progress time.Time     // when the current write began
-	err      error         // of the last write that has ended
+	err      error         // the error of the last completed write
 	dropped  uint64
-	reported uint64 // the part of dropped that notices have covered
+	reported uint64 // how many of the dropped messages a notice has reported
 }
 
 // NewWriter returns a Writer that writes to to.
