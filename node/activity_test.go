@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -53,7 +54,7 @@ func wantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*natH
 	t.Helper()
 	for _, h := range hosts {
 		if f, r := h.has(1); f != forward || r != reverse {
-			t.Fatalf("%s, %s has forward %t, reverse %t", when, h.config.Node, f, r)
+			t.Fatalf("%s, %s has forward %t, reverse %t", when, h.name, f, r)
 		}
 	}
 }
@@ -153,11 +154,11 @@ func TestBanOutlivesExpire(t *testing.T) {
 			t.Fatal(err)
 		}
 		pass(20 * time.Second)
-		if err := b.call(t.Context(), func() { // as from a release that goes by the version alone
-			m := b.maps.byName["flows"]
+		if err := b.Call(t.Context(), func() { // as from a release that goes by the version alone
+			m := b.Binding("flows")
 			e, _ := m.State.Store.Get(client)
 			e.Deleted, e.Value = true, nil
-			_, _, _ = m.State.Receive(e, a.config.Node, false, b.kernel.Now())
+			_, _, _ = m.State.Receive(e, a.name, false, b.kernel.Now())
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -311,7 +312,7 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 			}
 			for second := range 300 {
 				if err := at.m.StartTimer(forward, natTimeout, i+second == 0); err != nil {
-					t.Fatalf("after %d s on %s: %v", second, at.config.Node, err)
+					t.Fatalf("after %d s on %s: %v", second, at.name, err)
 				}
 				pass(time.Second)
 				wantHalves(t, fmt.Sprintf("after %d s of packets", second), true, true, at)
@@ -355,7 +356,7 @@ func TestShortConnection(t *testing.T) {
 		a := r.addNAT(time.Hour)
 		pass(5 * time.Second)
 		forward, _ := natKeys(1)
-		if err := a.call(t.Context(), func() {
+		if err := a.Read(t.Context(), "flows", func(*crdt.Store) { // The event loop sees both changes in one iteration.
 			a.packet(t, 1)
 			if err := a.m.Remove(forward, 0); err != nil {
 				t.Error(err)

@@ -120,11 +120,12 @@ func TestDiff(t *testing.T) {
 		// What a store has without spreading it.
 		plant := func(n *rigNode, key int, wall time.Duration, value []byte) {
 			t.Helper()
-			if err := n.maps.withMap(t.Context(), "flows", func(m *binding) error {
+			if err := n.Read(t.Context(), "flows", func(store *crdt.Store) {
 				e := crdt.Entry{Key: number(key), Value: value, Deleted: value == nil,
-					Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().Add(wall).UnixNano()}, Member: n.config.Node}}
-				_, _, err := m.State.Store.Merge(e)
-				return err
+					Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().Add(wall).UnixNano()}, Member: n.name}}
+				if _, _, err := store.Merge(e); err != nil {
+					t.Error(err)
+				}
 			}); err != nil {
 				t.Fatal(err)
 			}
@@ -213,7 +214,7 @@ func TestKeyRotation(t *testing.T) {
 		if _, err := a.UseKey(t.Context(), f2); err == nil || !strings.Contains(err.Error(), "members n0, n1, n2 lack it: install it first") {
 			t.Error(err)
 		}
-		if s := b.cluster.InstallKey(two); s.Problem != "" { // on one of them only
+		if s := b.Cluster().InstallKey(two); s.Problem != "" { // on one of them only
 			t.Fatal(s)
 		}
 		if _, err := a.UseKey(t.Context(), f2); err == nil || !strings.Contains(err.Error(), "members n0, n2 lack it: install it first") {
@@ -254,7 +255,7 @@ func TestKeyRotation(t *testing.T) {
 		if _, err := a.UseKey(t.Context(), f1); err == nil || !strings.Contains(err.Error(), "member n2 did not report its keys (no answer") {
 			t.Error(err)
 		}
-		if keys := b.cluster.Keys().Keys; keys[0] != f2 {
+		if keys := b.Cluster().Keys().Keys; keys[0] != f2 {
 			t.Errorf("b encrypts with %s", keys[0])
 		}
 		r.net.Heal()
@@ -278,9 +279,9 @@ func TestReloadKeepsRotatedKeys(t *testing.T) {
 			if err := rotate(); err != nil {
 				t.Fatal(err)
 			}
-			want := a.cluster.Keys().Keys
+			want := a.Cluster().Keys().Keys
 			err := a.Reload(t.Context(), a.Config())
-			if got := a.cluster.Keys().Keys; err != nil || !slices.Equal(got, want) {
+			if got := a.Cluster().Keys().Keys; err != nil || !slices.Equal(got, want) {
 				t.Errorf("keys after the reload: %v, %v; want %v", got, err, want)
 			}
 		}

@@ -298,12 +298,12 @@ func TestReplacedBeforeScan(t *testing.T) {
 		a, b := r.add(), r.add()
 		a.write(t, 1, 1)
 		r.converge(t, 10*time.Second)
-		if err := b.call(t.Context(), func() {
-			b.scanner.Start(t.Context(), &b.maps.byName["flows"].Map)
+		if err := b.Call(t.Context(), func() {
+			b.Scanner().Start(t.Context(), b.Binding("flows"))
 			b.kernel.Unpin(rigPin)
 			b.m = b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
 			b.write(t, 1, 1111)
-			b.binder.bindDue(t.Context())
+			b.BindDue(t.Context())
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -323,7 +323,7 @@ func TestReplacedAndUnpinned(t *testing.T) {
 		a, b := r.add(), r.add()
 		a.write(t, 1, 1)
 		r.converge(t, 10*time.Second)
-		if err := b.call(t.Context(), func() { b.capture.rewatching = true }); err != nil {
+		if err := b.Call(t.Context(), func() { *b.Rewatching() = true }); err != nil {
 			t.Fatal(err)
 		}
 		old := b.m
@@ -334,7 +334,7 @@ func TestReplacedAndUnpinned(t *testing.T) {
 		}
 		b.kernel.Unpin(rigPin)
 		pass(2 * time.Second)
-		if err := b.call(t.Context(), func() { b.capture.rewatching, b.capture.outdated = false, true }); err != nil {
+		if err := b.Call(t.Context(), func() { b.EndRewatch() }); err != nil {
 			t.Fatal(err)
 		}
 		pass(time.Minute)
@@ -359,18 +359,18 @@ func TestReplacedAndRolledBack(t *testing.T) {
 		const aside = rigPin + "-old"
 		for _, step := range []func(){
 			func() {
-				b.capture.rewatching = true
+				*b.Rewatching() = true
 				b.kernel.Move(rigPin, aside)
 				b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
 			},
 			func() {
 				b.kernel.Unpin(rigPin)
-				b.capture.rewatching, b.capture.outdated = false, true
+				b.EndRewatch()
 			},
 			func() { b.write(t, 1, 2) },
 			func() { b.kernel.Move(aside, rigPin) },
 		} {
-			if err := b.call(t.Context(), step); err != nil {
+			if err := b.Call(t.Context(), step); err != nil {
 				t.Fatal(err)
 			}
 			pass(3 * time.Second)
@@ -396,20 +396,20 @@ func TestReplacedForAMoment(t *testing.T) {
 		const aside = rigPin + "-old"
 		for _, step := range []func(){
 			func() {
-				a.maps.byName["flows"].Stage = feature.Bound
-				a.binder.importDue(t.Context())
-				a.capture.rewatching = true
+				a.Binding("flows").Stage = feature.Bound
+				a.ImportDue(t.Context())
+				*a.Rewatching() = true
 				a.kernel.Move(rigPin, aside)
 				a.kernel.AddMap(mapwatch.Shape{Target: rigPin})
-				a.binder.ignoreReplaced()
+				a.IgnoreReplaced()
 			},
 			func() {
 				a.kernel.Unpin(rigPin)
 				a.kernel.Move(aside, rigPin)
-				a.capture.rewatching, a.capture.outdated = false, true
+				a.EndRewatch()
 			},
 		} {
-			if err := a.call(t.Context(), step); err != nil {
+			if err := a.Call(t.Context(), step); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()

@@ -26,7 +26,7 @@ func (r *rig) wantNoDeletes(t *testing.T) {
 	t.Helper()
 	for _, n := range r.nodes {
 		if s := n.state(t); s.Tombstones != 0 {
-			t.Errorf("%s has %d tombstones", n.config.Node, s.Tombstones)
+			t.Errorf("%s has %d tombstones", n.name, s.Tombstones)
 		}
 	}
 }

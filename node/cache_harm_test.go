@@ -312,7 +312,7 @@ func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 		wantAll(standby)
 
 		c.see(user, 4*lruEntries)
-		pass(crowdedAge)
+		pass(tombstoneWait)
 		c.wantAtRest(lruEntries)
 		if e, err := other.Entry(t.Context(), "flows", number(0)); err == nil && e.Value != "" {
 			t.Errorf("the idle flow is still known: %+v", e)

@@ -73,7 +73,7 @@ func (c *caches) wantAtRest(maxEntries int) {
 	work := func() (sum uint64) {
 		for _, n := range c.nodes {
 			counters := n.state(c.t).Counters
-			sum += n.cluster.Stats().SyncSessions + counters.Local + counters.Refreshed + counters.Applied
+			sum += n.network(c.t).SyncSessions + counters.Local + counters.Refreshed + counters.Applied
 		}
 		return sum
 	}
@@ -86,7 +86,7 @@ func (c *caches) wantAtRest(maxEntries int) {
 		s := n.state(c.t)
 		kept := max(0, n.m.Len()-(s.Entries-s.Evicted)) // elements of dropped entries: each has its tombstone
 		if s.Entries+s.Tombstones-kept > 2*maxEntries || s.Digest != c.nodes[0].state(c.t).Digest {
-			c.t.Errorf("%s has %d entries and %d tombstones, digest %s", n.config.Node, s.Entries, s.Tombstones, s.Digest)
+			c.t.Errorf("%s has %d entries and %d tombstones, digest %s", n.name, s.Entries, s.Tombstones, s.Digest)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestCachesOfPastHosts(t *testing.T) {
 						t.Fatalf("%d entries after %d flows", s.Entries, c.flows)
 					}
 				}
-				pass(crowdedAge)
+				pass(tombstoneWait)
 				c.wantLatest(c.join(lruEntries), 80)
 				c.wantAtRest(lruEntries)
 				if s, err := a.Status(t.Context()); err != nil || !kill && !s.InSync {
@@ -298,12 +298,12 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 			}
 			l.up()
 		}
-		pass(crowdedAge)
+		pass(tombstoneWait)
 		c.wantAtRest(lruEntries)
 		c.wantSync(t, true, "", "")
 		for _, n := range c.nodes {
 			if s := n.state(t); n.m.Len() != lruEntries || s.Entries < lruEntries {
-				t.Errorf("%s has %d elements and %d entries", n.config.Node, n.m.Len(), s.Entries)
+				t.Errorf("%s has %d elements and %d entries", n.name, n.m.Len(), s.Entries)
 			}
 		}
 	})
@@ -368,7 +368,7 @@ func cacheStory(t *testing.T, random *rand.Rand) {
 			useAndCheck()
 		}
 	}
-	pass(crowdedAge)
+	pass(tombstoneWait)
 	c.wantAtRest(lruEntries)
 	useAndCheck()
 	c.see(hosts[0], lruEntries/2, useAndCheck)
@@ -443,6 +443,9 @@ func changingHostsStory(t *testing.T, random *rand.Rand) {
 			}
 		}
 	}
-	pass(crowdedAge)
+	pass(tombstoneWait)
 	c.wantAtRest(lruEntries)
 }
+
+// tombstoneWait is how long a Node keeps the tombstones of a map that has too many of them.
+const tombstoneWait = time.Minute

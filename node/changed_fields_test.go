@@ -66,7 +66,7 @@ func TestChangedFields(t *testing.T) {
 					wantHalves(t, "after the change", false, false, owner.natHost, other.natHost)
 					for _, h := range order {
 						if got, there := h.m.Get(key); !there || !slices.Equal(got[8:], want[8:]) {
-							t.Errorf("%s has %x, want %x", h.config.Node, got, want)
+							t.Errorf("%s has %x, want %x", h.name, got, want)
 						}
 					}
 				})
@@ -122,7 +122,7 @@ func TestChangedFieldsOnBusyHost(t *testing.T) {
 		_, want := natKeys(7)
 		for _, h := range []lastingNAT{a, b} {
 			if got, there := h.m.Get(key); !there || !slices.Equal(got[8:12], want[4:]) {
-				t.Errorf("%s has %x, want port %x", h.config.Node, got, want[4:])
+				t.Errorf("%s has %x, want port %x", h.name, got, want[4:])
 			}
 		}
 	})

@@ -66,7 +66,7 @@ func TestClocksAtRandom(t *testing.T) {
 			r.converge(t, time.Minute)
 			for i, n := range r.nodes {
 				if said := complaint(t, n); said != "" {
-					t.Errorf("mended, %s says %q, told %q", n.config.Node, said, r.logs[i])
+					t.Errorf("mended, %s says %q, told %q", n.name, said, r.logs[i])
 				}
 			}
 			for i := range 10 {
@@ -118,7 +118,7 @@ func TestPromiseOfAMendedClock(t *testing.T) {
 					t.Errorf("its change is stamped %v ahead", got)
 				}
 				var promise int64
-				if err := n.call(t.Context(), func() { promise = n.progress.promise }); err != nil {
+				if err := n.Call(t.Context(), func() { promise = n.Promise() }); err != nil {
 					t.Fatal(err)
 				}
 				if late := time.Duration(time.Now().UnixNano() - promise); late > DefaultTombstoneMinAge {

@@ -118,11 +118,11 @@ func (r *clockRig) check(t *testing.T) {
 	t.Helper()
 	for i, n := range r.nodes {
 		seen := r.versions[i]
-		err := replica{rp: n.replicator}.Read(t.Context(), "flows", func(s *crdt.Store) {
+		err := n.Read(t.Context(), "flows", func(s *crdt.Store) {
 			for e := range s.All() {
 				last := seen[string(e.Key)]
 				if e.Version.Compare(last) < 0 {
-					t.Errorf("%s: the version of key %x went back from %v to %v", n.config.Node, e.Key, last, e.Version)
+					t.Errorf("%s: the version of key %x went back from %v to %v", n.name, e.Key, last, e.Version)
 				}
 				seen[string(e.Key)] = e.Version
 			}
@@ -138,7 +138,7 @@ func (r *clockRig) want(t *testing.T, key, value int) {
 	t.Helper()
 	for _, n := range r.nodes {
 		if got := n.at(key); got != value {
-			t.Errorf("%s has %d at key %d, want %d", n.config.Node, got, key, value)
+			t.Errorf("%s has %d at key %d, want %d", n.name, got, key, value)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestClockAheadAtStart(t *testing.T) {
 			}
 			for _, n := range r.nodes {
 				if floor := n.state(t).Floor; floor.After(time.Now()) {
-					t.Errorf("%s: %s has a floor at %v", name, n.config.Node, floor)
+					t.Errorf("%s: %s has a floor at %v", name, n.name, floor)
 				}
 			}
 		})
@@ -55,10 +55,10 @@ func TestReportOfTheFuture(t *testing.T) {
 		const far = 1<<63 - 1
 		report := crdt.Report{Floor: far}
 		for _, n := range r.nodes {
-			report.Marks = append(report.Marks, crdt.Mark{Member: n.config.Node, Has: far, Stable: far, Told: far, Seen: far, Out: far, Fence: far})
+			report.Marks = append(report.Marks, crdt.Mark{Member: n.name, Has: far, Stable: far, Told: far, Seen: far, Out: far, Fence: far})
 		}
 		for _, complete := range []bool{false, true} {
-			if err := (replica{rp: r.nodes[0].replicator}).Learn(t.Context(), "flows", report, complete); err != nil {
+			if err := r.nodes[0].Replica().Learn(t.Context(), "flows", report, complete); err != nil {
 				t.Fatal(err)
 			}
 		}

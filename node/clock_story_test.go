@@ -21,12 +21,12 @@ func TestClockAhead(t *testing.T) {
 		r.live(t, 10*time.Second)
 		for i, n := range r.nodes {
 			if said := complaint(t, n); (said != "") != (n == bad) {
-				t.Errorf("%s says %q", n.config.Node, said)
+				t.Errorf("%s says %q", n.name, said)
 			} else if n == bad && !strings.Contains(said, "ahead of those of 3 of 3 other members") {
 				t.Errorf("it says %q", said)
 			}
 			if n != bad && r.logs[i].String() != "" {
-				t.Errorf("%s tells %q", n.config.Node, r.logs[i])
+				t.Errorf("%s tells %q", n.name, r.logs[i])
 			}
 		}
 		if got := offset(t, bad); got != time.Hour {
@@ -49,7 +49,7 @@ func TestClockAhead(t *testing.T) {
 		}
 		for _, n := range r.nodes {
 			if s := n.state(t); s.Counters.FutureTimes != 0 || s.Error != "" {
-				t.Errorf("%s refused %d entries: %s", n.config.Node, s.Counters.FutureTimes, s.Error)
+				t.Errorf("%s refused %d entries: %s", n.name, s.Counters.FutureTimes, s.Error)
 			}
 		}
 		r.clocks[2].mend()
@@ -151,7 +151,7 @@ func TestClocksAllWrong(t *testing.T) {
 		r.live(t, time.Second)
 		for i, n := range r.nodes {
 			if said := complaint(t, n); said != "" {
-				t.Errorf("%s says %q", n.config.Node, said)
+				t.Errorf("%s says %q", n.name, said)
 			}
 			r.clocks[i].mend()
 		}
@@ -174,7 +174,7 @@ func TestClocksAllWrong(t *testing.T) {
 		r.want(t, 1, -1)
 		for _, n := range r.nodes {
 			if s := n.state(t); s.Counters.FutureTimes != 0 || s.Error != "" {
-				t.Errorf("%s refused %d entries: %s", n.config.Node, s.Counters.FutureTimes, s.Error)
+				t.Errorf("%s refused %d entries: %s", n.name, s.Counters.FutureTimes, s.Error)
 			}
 		}
 		r.converge(t, 0)
@@ -228,7 +228,7 @@ func TestClockSteps(t *testing.T) {
 				}
 				for _, n := range r.nodes {
 					if s := n.state(t); s.Counters.FutureTimes != 0 {
-						t.Errorf("%s refused %d entries", n.config.Node, s.Counters.FutureTimes)
+						t.Errorf("%s refused %d entries", n.name, s.Counters.FutureTimes)
 					}
 				}
 				r.converge(t, 0)
@@ -267,7 +267,7 @@ func TestClockOfASleeper(t *testing.T) {
 		}
 		for i, n := range r.nodes {
 			if s, told := n.state(t), r.logs[i].String(); s.Counters.FutureTimes != 0 || strings.Contains(told, toldBad) {
-				t.Errorf("%s refused %d entries and told %q", n.config.Node, s.Counters.FutureTimes, told)
+				t.Errorf("%s refused %d entries and told %q", n.name, s.Counters.FutureTimes, told)
 			}
 		}
 	})
@@ -339,7 +339,7 @@ func TestClockStepBeforeABacklog(t *testing.T) {
 				n.write(t, 1, 1)
 				r.live(t, time.Second)
 				busy := make(chan struct{})
-				go func() { _ = n.call(t.Context(), func() { <-busy }) }()
+				go func() { _ = n.Call(t.Context(), func() { <-busy }) }()
 				pass(time.Millisecond)
 				n.write(t, 1, 2) // over an entry from before the step
 				n.write(t, 2, 2)

@@ -161,8 +161,8 @@ func TestClocksMoveForever(t *testing.T) {
 			ahead.Add(int64(2 * time.Second))
 			pass(time.Second)
 		}
-		if err := a.call(t.Context(), func() {
-			if n := len(a.drift.view.Earlier()); n != host.MaxEarlier {
+		if err := a.Call(t.Context(), func() {
+			if n := a.ClockJumps(); n != host.MaxEarlier {
 				t.Errorf("remembers %d moves of the clocks, want %d", n, host.MaxEarlier)
 			}
 		}); err != nil {

@@ -203,7 +203,7 @@ func TestCountsOfDeleted(t *testing.T) {
 				}
 				pass(5 * time.Minute) // tombstones go
 				for _, l := range hosts {
-					if n, tombstones := l.maps.byName["flows"+option.CountsSuffix].State.Store.Len(); n > 3 || tombstones > 0 {
+					if n, tombstones := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); n > 3 || tombstones > 0 {
 						t.Errorf("%s still has %d counts and %d deletes of counts", l.config.Node, n, tombstones)
 					}
 				}
@@ -407,7 +407,7 @@ func TestCountsExpire(t *testing.T) {
 		pass(5 * time.Minute)
 		wantCounted(t, hosts, 1, nil)
 		for _, l := range hosts {
-			if entries, _ := l.maps.byName["flows"+option.CountsSuffix].State.Store.Len(); entries != 0 {
+			if entries, _ := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); entries != 0 {
 				t.Errorf("%s still has %d counts", l.config.Node, entries)
 			}
 		}

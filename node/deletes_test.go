@@ -65,14 +65,14 @@ func TestTombstonesGo(t *testing.T) {
 		pass(45 * time.Second)
 		for _, n := range r.nodes {
 			if got := n.tombstones(t); got != 60 {
-				t.Errorf("%s has %d tombstones before a minute is over, want 60", n.config.Node, got)
+				t.Errorf("%s has %d tombstones before a minute is over, want 60", n.name, got)
 			}
 		}
 		pass(45 * time.Second)
 		for _, n := range r.nodes {
 			s := n.state(t)
 			if s.Tombstones != 0 || s.Entries != 40 || s.Counters.Collected != 60 || s.HeldBackBy != "" || s.Floor.IsZero() {
-				t.Errorf("%s: %d tombstones, %d entries, %d collected, held back by %q, floor %v", n.config.Node, s.Tombstones, s.Entries, s.Counters.Collected, s.HeldBackBy, s.Floor)
+				t.Errorf("%s: %d tombstones, %d entries, %d collected, held back by %q, floor %v", n.name, s.Tombstones, s.Entries, s.Counters.Collected, s.HeldBackBy, s.Floor)
 			}
 		}
 		r.converge(t, 0)
@@ -307,7 +307,7 @@ func TestRunsStampApart(t *testing.T) {
 			a := newRig(t, uint64(run), simnet.Link{Delay: time.Millisecond}).add() // each run has its own random source
 			pass(time.Second)
 			promised := crdt.Report{Marks: []crdt.Mark{{Member: "n0", Has: time.Now().Add(time.Minute).UnixNano()}}}
-			if err := a.call(t.Context(), func() { a.progress.learn(a.maps.all[0], promised, false) }); err != nil {
+			if err := a.Replica().Learn(t.Context(), "flows", promised, false); err != nil {
 				t.Fatal(err)
 			}
 			a.write(t, 1, run)

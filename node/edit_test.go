@@ -69,7 +69,7 @@ func wantLenAfter(t *testing.T, d time.Duration, want int, nodes ...*rigNode) {
 	pass(d)
 	for _, n := range nodes {
 		if got := n.m.Len(); got != want {
-			t.Errorf("%s has %d elements, want %d", n.config.Node, got, want)
+			t.Errorf("%s has %d elements, want %d", n.name, got, want)
 		}
 	}
 }
@@ -213,7 +213,7 @@ func TestEditPerCPUArray(t *testing.T) {
 			for _, n := range []*rigNode{a, b} {
 				got := valuesOf(n.m, perCPUKey(n.m, 3))
 				if got == nil && c.value != 0 || slices.ContainsFunc(got, func(v uint64) bool { return v != c.value }) {
-					t.Errorf("%s has %v, want %d on each CPU", n.config.Node, got, c.value)
+					t.Errorf("%s has %v, want %d on each CPU", n.name, got, c.value)
 				}
 			}
 		}

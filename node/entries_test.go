@@ -28,7 +28,7 @@ func (n *rigNode) merge(t *testing.T, from, to, valueBytes int) {
 		copy(e.Value, number(i))
 		entries = append(entries, e)
 	}
-	if _, err := (replica{rp: n.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
+	if _, err := n.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -118,7 +118,7 @@ func TestEntriesEnds(t *testing.T) {
 		}
 		if err := a.Entries(t.Context(), "flows", true, func([]Entry) error {
 			a.stop()
-			<-a.loop.Done()
+			<-a.Loop().Done()
 			return nil
 		}); !errors.Is(err, ErrStopped) {
 			t.Error(err)

@@ -16,7 +16,7 @@ const lruEntries = 100
 func (r *rig) addLRU(evict Evict) *rigNode {
 	c, kernel, m := r.prepare(len(r.nodes), mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: lruEntries})
 	c.Maps[0].Evict = evict
-	c.TombstoneMinAge, c.ForgetAfter = minTombstoneAge, time.Hour
+	c.TombstoneMinAge, c.ForgetAfter = 5*time.Second, time.Hour
 	return r.start(c, kernel, m)
 }
 
@@ -29,7 +29,7 @@ func (r *rig) agree(t *testing.T, within time.Duration) {
 		for _, n := range r.nodes {
 			s := n.state(t)
 			if s.Digest != digest || s.Unsettled != 0 || s.PendingApply != 0 || s.Entries != n.m.Len()+s.Evicted {
-				wrong = n.config.Node
+				wrong = n.name
 			}
 		}
 		if wrong == "" {
@@ -39,7 +39,7 @@ func (r *rig) agree(t *testing.T, within time.Duration) {
 			for _, n := range r.nodes {
 				s := n.state(t)
 				t.Errorf("%s: digest %s, %d entries, %d in the kernel, %d evicted, %d pending, %d unsettled %s",
-					n.config.Node, s.Digest, s.Entries, n.m.Len(), s.Evicted, s.PendingApply, s.Unsettled, s.Error)
+					n.name, s.Digest, s.Entries, n.m.Len(), s.Evicted, s.PendingApply, s.Unsettled, s.Error)
 			}
 			t.FailNow()
 		}
@@ -72,7 +72,7 @@ func TestEvictLocal(t *testing.T) {
 		for _, n := range r.nodes {
 			for key, want := range map[int]int{3: 33, 4: 44} {
 				if got, ok := n.m.Get(number(key)); !ok || string(got) != string(number(want)) {
-					t.Errorf("%s: key %d is %x", n.config.Node, key, got)
+					t.Errorf("%s: key %d is %x", n.name, key, got)
 				}
 			}
 		}
@@ -172,7 +172,7 @@ func TestDrainedDuringScan(t *testing.T) {
 		}
 		r.agree(t, 10*time.Second)
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].Kernel = b.maps.all[0].Kernel, held }); err != nil {
+		if err := b.Call(t.Context(), func() { held.Map, b.Bindings()[0].Kernel = b.Bindings()[0].Kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		scanned := make(chan error, 1)

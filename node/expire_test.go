@@ -22,7 +22,7 @@ func wantFirstMapError(t *testing.T, want string, hosts ...*natHost) {
 			t.Fatal(err)
 		}
 		if got := maps[0].Error; !strings.Contains(got, want) || want == "" && got != "" {
-			t.Fatalf("the status of %s says %q, want %q", h.config.Node, got, want)
+			t.Fatalf("the status of %s says %q, want %q", h.name, got, want)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func TestFollow(t *testing.T) {
 		}
 		// What lost is not told.
 		old := crdt.Entry{Key: number(1), Value: number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
-		if _, err := (replica{rp: a.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
+		if _, err := a.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
 			t.Fatal(err)
 		}
 		pass(10 * time.Second)
@@ -288,10 +288,10 @@ func TestFollowNobody(t *testing.T) {
 				a.write(t, i, i)
 			}
 			pass(time.Second)
-			if err := a.call(t.Context(), func() {
-				for _, b := range a.maps.all {
-					if len(a.followers.maps) != 0 || len(b.Hooks.Won) != 0 {
-						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, len(a.followers.maps), len(b.Hooks.Won))
+			if err := a.Call(t.Context(), func() {
+				for _, b := range a.Bindings() {
+					if a.FollowedMaps() != 0 || len(b.Hooks.Won) != 0 {
+						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, a.FollowedMaps(), len(b.Hooks.Won))
 					}
 				}
 			}); err != nil {
@@ -350,7 +350,7 @@ func TestFollowDuringRewatch(t *testing.T) {
 			if time.Since(began) > time.Minute {
 				t.Fatal("no other Watch is made")
 			}
-			if err := a.call(t.Context(), func() { rewatching = a.capture.rewatching }); err != nil {
+			if err := a.Call(t.Context(), func() { rewatching = *a.Rewatching() }); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -31,7 +31,7 @@ func TestQuietHostKeepsItsConnections(t *testing.T) {
 		pass(20 * time.Second)
 		for _, h := range []lastingNAT{a, b} {
 			if got, has := h.m.Get(forward); !has || !bytes.Equal(got[8:12], want[8:12]) {
-				t.Errorf("%s has %x, want the port of %x", h.config.Node, got, want)
+				t.Errorf("%s has %x, want the port of %x", h.name, got, want)
 			}
 		}
 	})

@@ -198,7 +198,7 @@ func TestNumbersOfSubscribers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := h.m.Insert(binary.LittleEndian.AppendUint16(nil, port), subscriber, 0); err != nil {
-				t.Errorf("%s gives out port %d again: %v", h.config.Node, port, err)
+				t.Errorf("%s gives out port %d again: %v", h.name, port, err)
 			}
 			pass(2 * time.Millisecond)
 		}

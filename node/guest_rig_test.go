@@ -148,7 +148,7 @@ func (p *kernelPair) start(c Config) *Node {
 		if time.Since(begin) > kernelPatience {
 			p.t.Fatalf("no capture within %v: %+v", kernelPatience, p.status(n))
 		}
-		must(p.t, n.call(p.t.Context(), func() { captured = n.capture.watch != nil }))
+		must(p.t, n.Call(p.t.Context(), func() { captured = n.capture.watch != nil }))
 	}
 	return n
 }
@@ -182,7 +182,7 @@ func (p *kernelPair) covered(n *Node) bool {
 	target := n.kernel.Now()
 	for begin := time.Now(); time.Since(begin) < kernelPatience; time.Sleep(time.Millisecond) {
 		covered, settled := false, false
-		must(p.t, n.call(p.t.Context(), func() {
+		must(p.t, n.Call(p.t.Context(), func() {
 			n.capture.watch.Barrier()
 			b := n.maps.all[0]
 			covered, settled = n.capture.upto >= target, !b.State.Unsettled.HidesChanges() && !b.scan.Lost && !b.scan.Scanning()
@@ -242,7 +242,7 @@ func difference(a, b map[string]string) string {
 // echoes are entries that say "here" wrote them and hold what was written there.
 func (p *kernelPair) echoes(there uint32) (echoes []crdtEntry) {
 	p.t.Helper()
-	must(p.t, p.here.call(p.t.Context(), func() {
+	must(p.t, p.here.Call(p.t.Context(), func() {
 		for e := range p.here.maps.all[0].State.Store.All() {
 			if !e.Deleted && e.Version.Member == "here" && parseWritten(e.Value).writer == there {
 				echoes = append(echoes, crdtEntry{string(e.Key), string(e.Value)})

@@ -283,14 +283,14 @@ func TestHandoverOfTimedFlows(t *testing.T) {
 		a.give(t, RoleActive)
 		a.packet(t, 1)
 		pass(5 * time.Second)
-		if _, err := a.Handover(t.Context(), b.config.Node); err != nil {
+		if _, err := a.Handover(t.Context(), b.name); err != nil {
 			t.Fatal(err)
 		}
 		for _, carrier := range []*tracker{a, b, nil} {
 			for range 60 {
 				if carrier != nil {
 					if _, known := carrier.sees(1, 2); !known {
-						t.Fatalf("%s has lost the flow", carrier.config.Node)
+						t.Fatalf("%s has lost the flow", carrier.name)
 					}
 					carrier.packet(t, 1)
 				}
@@ -331,7 +331,7 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 		value, _ := a.m.Get(first)
 		err := a.m.Write(second, value, 0)
 		pass(someScans)
-		_, refused := a.Handover(t.Context(), b.config.Node)
+		_, refused := a.Handover(t.Context(), b.name)
 		err = errors.Join(err, refused, a.m.Remove(second, 0))
 		pass(time.Minute)
 		if err := errors.Join(err, b.m.Remove(second, 0), b.reverse.Remove(shared, 0)); err != nil {
@@ -341,7 +341,7 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 		for _, h := range []*natHost{a, b} {
 			forward, reverse := h.has(1)
 			if ended, _ := h.has(2); !forward || !reverse || ended {
-				t.Errorf("%s has the open connection: %t, the shared element: %t, the ended connection: %t", h.config.Node, forward, reverse, ended)
+				t.Errorf("%s has the open connection: %t, the shared element: %t, the ended connection: %t", h.name, forward, reverse, ended)
 			}
 		}
 	})
@@ -407,7 +407,7 @@ func TestHandoverSendsAllMaps(t *testing.T) {
 		}
 		pass(3 * time.Second)
 		a.packet(t, 1)
-		_, err := a.Handover(t.Context(), b.config.Node)
+		_, err := a.Handover(t.Context(), b.name)
 		if forward, reverse := b.has(1); err != nil || !forward || !reverse {
 			t.Fatalf("the new host has the halves: %t, %t; %v", forward, reverse, err)
 		}

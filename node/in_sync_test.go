@@ -29,14 +29,14 @@ func (r *rig) wantSync(t *testing.T, inSync bool, member, reason string) {
 				t.Fatal(err)
 			}
 			if s.InSync != inSync {
-				odd = n.config.Node + " says otherwise"
+				odd = n.name + " says otherwise"
 			}
 			for _, m := range s.Members {
 				if m.InSync != (len(m.WhyNot) == 0) {
-					t.Errorf("%s says of %s: in sync %t, but %q", n.config.Node, m.Node, m.InSync, m.WhyNot)
+					t.Errorf("%s says of %s: in sync %t, but %q", n.name, m.Node, m.InSync, m.WhyNot)
 				}
 				if m.Node == member && !slices.ContainsFunc(m.WhyNot, func(why string) bool { return strings.Contains(why, reason) }) {
-					odd = n.config.Node + " says of it: " + strings.Join(m.WhyNot, "; ")
+					odd = n.name + " says of it: " + strings.Join(m.WhyNot, "; ")
 				}
 			}
 		}
@@ -271,7 +271,7 @@ func TestBusyClusterIsInSync(t *testing.T) {
 			}
 			for _, n := range nodes {
 				if s, err := n.Status(t.Context()); err != nil || !s.InSync {
-					t.Fatalf("%s after %d writes: %v, %+v", n.config.Node, i, err, s.Members)
+					t.Fatalf("%s after %d writes: %v, %+v", n.name, i, err, s.Members)
 				}
 			}
 		}

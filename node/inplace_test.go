@@ -64,11 +64,11 @@ func TestReplacedInPlace(t *testing.T) {
 			t.Fatal(err)
 		}
 		pass(5 * time.Second)
-		if err := a.call(t.Context(), func() {
-			a.capture.rewatching = true
+		if err := a.Call(t.Context(), func() {
+			*a.Rewatching() = true
 			a.kernel.Move(rigPin, rigPin+"-old")
 			a.kernel.AddMap(mapwatch.Shape{Target: rigPin, ValueBytes: 24})
-			a.binder.ignoreReplaced()
+			a.IgnoreReplaced()
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -81,7 +81,7 @@ func TestReplacedInPlace(t *testing.T) {
 		if took := a.state(t).Counters.Local - before; took != 0 {
 			t.Errorf("%d changes of a map that was replaced were taken", took)
 		}
-		if err := a.call(t.Context(), func() { a.capture.rewatching = false }); err != nil {
+		if err := a.Call(t.Context(), func() { *a.Rewatching() = false }); err != nil {
 			t.Fatal(err)
 		}
 	})

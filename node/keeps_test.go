@@ -135,7 +135,7 @@ func TestKeeps(t *testing.T) {
 				}
 				for _, h := range []*natHost{a, b, c} {
 					if forward, reverse := h.has(1); !forward || !reverse {
-						t.Fatalf("%d s after move %d to %s, %s has forward %t, reverse %t", second, move, at.config.Node, h.config.Node, forward, reverse)
+						t.Fatalf("%d s after move %d to %s, %s has forward %t, reverse %t", second, move, at.name, h.name, forward, reverse)
 					}
 				}
 			}
@@ -143,7 +143,7 @@ func TestKeeps(t *testing.T) {
 		pass(2 * time.Minute)
 		for _, h := range []*natHost{a, b, c} {
 			if forward, reverse := h.has(1); forward || reverse {
-				t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.config.Node, forward, reverse)
+				t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.name, forward, reverse)
 			}
 		}
 		maps, err := a.Maps(t.Context())
@@ -179,7 +179,7 @@ func keepsAfterCut(t *testing.T, apply Apply) {
 		for begin := time.Now(); time.Since(begin) < d; h.packet(t, 1) {
 			pass(5 * time.Second)
 			if forward, reverse := h.has(1); !forward || !reverse {
-				t.Fatalf("%s has forward %t, reverse %t", h.config.Node, forward, reverse)
+				t.Fatalf("%s has forward %t, reverse %t", h.name, forward, reverse)
 			}
 		}
 	}
@@ -236,14 +236,14 @@ func TestKeepsForOthers(t *testing.T) {
 					pass(100 * time.Millisecond)
 					for _, h := range []*natHost{a, b, other} {
 						if forward, reverse := h.has(1); !forward || !reverse {
-							t.Fatalf("after %d s, %s has forward %t, reverse %t", second, h.config.Node, forward, reverse)
+							t.Fatalf("after %d s, %s has forward %t, reverse %t", second, h.name, forward, reverse)
 						}
 					}
 				}
 				pass(3 * time.Minute)
 				for _, h := range []*natHost{a, b, other} {
 					if forward, reverse := h.has(1); forward || reverse {
-						t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.config.Node, forward, reverse)
+						t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.name, forward, reverse)
 					}
 				}
 			})
@@ -256,7 +256,7 @@ func (h *natHost) whole(t *testing.T, when string, ids ...uint32) {
 	t.Helper()
 	for _, id := range ids {
 		if forward, reverse := h.has(id); !forward || !reverse {
-			t.Fatalf("%s: of connection %d, %s has forward %t, reverse %t", when, id, h.config.Node, forward, reverse)
+			t.Fatalf("%s: of connection %d, %s has forward %t, reverse %t", when, id, h.name, forward, reverse)
 		}
 	}
 }
@@ -376,7 +376,7 @@ func TestKeepsOnStandby(t *testing.T) {
 		pass(3 * time.Minute)
 		for _, h := range hosts {
 			if forward, reverse := h.has(1); forward || reverse {
-				t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.config.Node, forward, reverse)
+				t.Errorf("the connection has ended, and %s has forward %t, reverse %t", h.name, forward, reverse)
 			}
 		}
 	})
@@ -427,7 +427,7 @@ func TestKeptEndsAfterKill(t *testing.T) {
 				}
 				for _, h := range []*natHost{a, b} {
 					if forward, reverse := h.has(1); forward != inUse || reverse != inUse {
-						t.Errorf("%s has forward %t, reverse %t", h.config.Node, forward, reverse)
+						t.Errorf("%s has forward %t, reverse %t", h.name, forward, reverse)
 					}
 				}
 			})
@@ -483,8 +483,8 @@ func TestKeepsInPattern(t *testing.T) {
 		c.Maps[0] = MapConfig{Target: "/sys/fs/bpf/rev*"}
 		h.rigNode = r.start(c, h.kernel, h.m)
 		pass(time.Second)
-		if err := h.call(t.Context(), func() {
-			if m, known := h.maps.target("reverse"); !known || m.Deletes != DeletesNewest || m.Expire != time.Minute {
+		if err := h.Call(t.Context(), func() {
+			if m, known := h.Target("reverse"); !known || m.Deletes != DeletesNewest || m.Expire != time.Minute {
 				t.Errorf("%t: %s", known, m.Text())
 			}
 		}); err != nil {
@@ -611,7 +611,7 @@ func TestKeepsRemoved(t *testing.T) {
 				t.Errorf("round %d, keeps %q: error of the map %q, %v", round, keeps, maps[1].Error, err)
 			}
 			var misled bool
-			if err := h.loop.Call(t.Context(), func() { misled = h.lifetime.Misled("reverse") }); err != nil || misled != want {
+			if err := h.Call(t.Context(), func() { misled = h.Lifetime().Misled("reverse") }); err != nil || misled != want {
 				t.Errorf("round %d, keeps %q: expiry in the linked map is suspended: %t, %v", round, keeps, misled, err)
 			}
 		}

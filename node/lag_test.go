@@ -13,8 +13,8 @@ import (
 // lag returns the lags that a node tells.
 func (n *rigNode) lag(t *testing.T) (count uint64, seconds float64) {
 	t.Helper()
-	if err := n.call(t.Context(), func() {
-		h := &n.maps.byName["flows"].State.Lags
+	if err := n.Call(t.Context(), func() {
+		h := &n.Binding("flows").State.Lags
 		count, _ = h.Total()
 		seconds = h.Seconds
 	}); err != nil {

@@ -14,7 +14,7 @@ func wantReadiness(t *testing.T, when string, want bool, hosts ...*rigNode) {
 	t.Helper()
 	for _, n := range hosts {
 		if ready, why := n.Ready(t.Context()); ready != want {
-			t.Fatalf("%s: %s is ready: %t %q", when, n.config.Node, ready, why)
+			t.Fatalf("%s: %s is ready: %t %q", when, n.name, ready, why)
 		}
 	}
 }

@@ -89,12 +89,12 @@ func TestLeaveInTime(t *testing.T) {
 						continue
 					}
 					if got := n.m.Len(); got != story.writes {
-						t.Errorf("%s has %d of %d entries", n.config.Node, got, story.writes)
+						t.Errorf("%s has %d of %d entries", n.name, got, story.writes)
 					}
 					for _, m := range n.Members() {
 						for _, l := range leave {
-							if m.Node == l.config.Node && m.State != "left" {
-								t.Errorf("for %s %s is %s, want left", n.config.Node, m.Node, m.State)
+							if m.Node == l.name && m.State != "left" {
+								t.Errorf("for %s %s is %s, want left", n.name, m.Node, m.State)
 							}
 						}
 					}

@@ -78,14 +78,14 @@ func TestOnePortOnTwoQuietHosts(t *testing.T) {
 				t.Helper()
 				forward, _ := natKeys(uint32(1 + client))
 				if got, _ := h.reverse.Get(port); !bytes.Equal(got, forward) {
-					t.Fatalf("on %s, the port leads to %x, want %x", h.config.Node, got, forward)
+					t.Fatalf("on %s, the port leads to %x, want %x", h.name, got, forward)
 				}
 			}
 			pass(natTimeout / 2)
 			for i, h := range hosts {
 				wantClient(h, i)
 				if s, err := h.Status(t.Context()); err != nil || s.InSync || !s.Ready || h.m.Len() != 1 {
-					t.Errorf("%s has %d connections; want 1, ready and not in sync: %+v, %v", h.config.Node, h.m.Len(), s, err)
+					t.Errorf("%s has %d connections; want 1, ready and not in sync: %+v, %v", h.name, h.m.Len(), s, err)
 				}
 			}
 			hosts[winner].packet(t, uint32(1+winner))

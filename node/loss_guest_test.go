@@ -119,7 +119,7 @@ func TestKernelLossDropped(t *testing.T) {
 	addsUp := p.startCounting()
 	release := make(chan struct{})
 	held := make(chan error, 1)
-	go func() { held <- p.here.call(t.Context(), func() { <-release }) }()
+	go func() { held <- p.here.Call(t.Context(), func() { <-release }) }()
 	writes := uint64(0)
 	for ; writes%1000 != 0 || p.records.watch.Counts(0).Dropped == 0; writes++ {
 		if writes == 20_000_000 {

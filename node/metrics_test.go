@@ -15,16 +15,16 @@ func TestObserveStuckOwner(t *testing.T) {
 		a, _ := r.add(), r.add()
 		pass(5 * time.Second)
 		stuck, held := make(chan struct{}), make(chan struct{})
-		go a.call(t.Context(), func() { close(held); <-stuck })
+		go a.Call(t.Context(), func() { close(held); <-stuck })
 		<-held
 		for range loop.QueuedCalls { // more than that the owner's queue does not take
-			go a.call(t.Context(), func() {})
+			go a.Call(t.Context(), func() {})
 		}
 		synctest.Wait()
 		for range 3 {
 			begin := time.Now()
 			o := a.Observe(t.Context())
-			if took := time.Since(begin); took > observeTimeout {
+			if took := time.Since(begin); took > ObserveTimeout {
 				t.Fatalf("an observation took %v", took)
 			}
 			if o.Answered || o.Maps != nil || o.Lags != nil || len(o.Members) != 2 {

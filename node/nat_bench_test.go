@@ -92,7 +92,7 @@ func (b natBench) start(name string, kernel mapwatch.Kernel, maps []MapConfig, j
 func (b natBench) await(n *Node, entries int) {
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		all := true
-		b.must(n.call(b.Context(), func() {
+		b.must(n.Call(b.Context(), func() {
 			for _, m := range n.maps.all {
 				has, _ := m.State.Store.Len()
 				filled, _ := n.cluster.Filled(m.Name)

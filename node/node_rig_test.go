@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -38,6 +39,7 @@ type rigNode struct {
 	*Node
 	kernel *fake.Kernel
 	m      *fake.Map
+	name   string
 	addr   string
 	stop   context.CancelFunc
 	ended  chan error
@@ -52,7 +54,7 @@ func newRig(t *testing.T, seed uint64, link simnet.Link) *rig {
 		}
 		for _, n := range r.nodes {
 			if err := <-n.ended; err != nil {
-				t.Errorf("%s: %v", n.config.Node, err)
+				t.Errorf("%s: %v", n.name, err)
 			}
 			n.kernel.Close()
 		}
@@ -103,7 +105,7 @@ func (r *rig) open(c Config) *Node {
 
 func (r *rig) run(node *Node, c Config, kernel *fake.Kernel, m *fake.Map) *rigNode {
 	ctx, stop := context.WithCancel(context.Background())
-	n := &rigNode{Node: node, kernel: kernel, m: m, addr: c.Bind.String(), stop: stop, ended: make(chan error, 1)}
+	n := &rigNode{Node: node, kernel: kernel, m: m, name: c.Node, addr: c.Bind.String(), stop: stop, ended: make(chan error, 1)}
 	go func() { n.ended <- node.Run(ctx) }()
 	r.nodes = append(r.nodes, n)
 	return n
@@ -154,18 +156,18 @@ func (r *rig) differ(t *testing.T) string {
 	for _, n := range r.nodes {
 		s := n.state(t)
 		if s.Digest != digest {
-			return fmt.Sprintf("%s has digest %s, %s has %s", n.config.Node, s.Digest, first.config.Node, digest)
+			return fmt.Sprintf("%s has digest %s, %s has %s", n.name, s.Digest, first.name, digest)
 		}
 		if s.Unsettled != 0 || s.PendingApply != 0 {
-			return fmt.Sprintf("%s has %d unsettled keys and %d entries to apply: %s", n.config.Node, s.Unsettled, s.PendingApply, s.Error)
+			return fmt.Sprintf("%s has %d unsettled keys and %d entries to apply: %s", n.name, s.Unsettled, s.PendingApply, s.Error)
 		}
 		got := n.m.Content()
 		if len(got) != len(want) || s.Entries != len(got) {
-			return fmt.Sprintf("%s has %d elements and %d entries, %s has %d elements", n.config.Node, len(got), s.Entries, first.config.Node, len(want))
+			return fmt.Sprintf("%s has %d elements and %d entries, %s has %d elements", n.name, len(got), s.Entries, first.name, len(want))
 		}
 		for k, v := range want {
 			if got[k] != v {
-				return fmt.Sprintf("%s has %x at %x, %s has %x", n.config.Node, got[k], k, first.config.Node, v)
+				return fmt.Sprintf("%s has %x at %x, %s has %x", n.name, got[k], k, first.name, v)
 			}
 		}
 	}
@@ -186,5 +188,12 @@ func (r *rig) converge(t *testing.T, within time.Duration) time.Duration {
 	}
 }
 
-// call runs f on the event loop.
-func (n *Node) call(ctx context.Context, f func()) error { return n.loop.Call(ctx, f) }
+// network returns the counters of what the member has sent and received.
+func (n *rigNode) network(t *testing.T) gossip.Stats {
+	t.Helper()
+	s, err := n.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.Network
+}

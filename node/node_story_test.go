@@ -100,7 +100,7 @@ func TestLastWriteWins(t *testing.T) {
 				for key, v := range last {
 					for i, x := range r.nodes {
 						if got := x.at(key); got != v {
-							t.Fatalf("seed %d, round %d, key %d: node %d has %d, %s wrote %d", seed, round, key, i, got, n.config.Node, v)
+							t.Fatalf("seed %d, round %d, key %d: node %d has %d, %s wrote %d", seed, round, key, i, got, n.name, v)
 						}
 					}
 				}

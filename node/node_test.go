@@ -244,7 +244,7 @@ func TestDirections(t *testing.T) {
 
 func entryOf(t *testing.T, n *rigNode, key int) (e crdt.Entry) {
 	t.Helper()
-	err := replica{rp: n.replicator}.Read(t.Context(), "flows", func(s *crdt.Store) {
+	err := n.Read(t.Context(), "flows", func(s *crdt.Store) {
 		e, _ = s.Get(number(key))
 		e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
 	})

@@ -418,7 +418,7 @@ func TestHardwareAddress(t *testing.T) {
 			pass(2 * time.Minute)
 			for flow, address := range addresses {
 				if got, _ := h.m.Get(number(flow)); !bytes.Equal(bytes.TrimSuffix(got, []byte{1, 1}), address) {
-					t.Errorf("flow %d of %s has %x, want %x", flow, h.config.Node, got, address)
+					t.Errorf("flow %d of %s has %x, want %x", flow, h.name, got, address)
 				}
 			}
 		}

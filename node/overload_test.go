@@ -33,7 +33,7 @@ func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *rig {
 		}
 		n := r.open(c)
 		if i == 0 {
-			subscribe(n.replicator.on)
+			subscribe(n.Hooks())
 		}
 		r.run(n, c, kernel, first)
 	}
@@ -70,7 +70,7 @@ func TestComparisonOnBusyLoop(t *testing.T) {
 		defer stop()
 		for range 2 {
 			go func() {
-				for r.nodes[0].loop.Call(busy, func() { time.Sleep(100 * time.Millisecond) }) == nil { // synctest's clock
+				for r.nodes[0].Call(busy, func() { time.Sleep(100 * time.Millisecond) }) == nil { // synctest's clock
 				}
 			}()
 		}
@@ -92,7 +92,7 @@ func TestComparisonIsLinear(t *testing.T) {
 		pass(10 * time.Second)
 		ends.Store(0)
 		for _, n := range r.nodes {
-			if err := n.cluster.Sync(t.Context()); err != nil {
+			if err := n.Cluster().Sync(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -86,7 +86,7 @@ func cleanupWithoutOwner(t *testing.T, how string, state bool, away time.Duratio
 		wantHalves(t, "while the owner is expected back", true, true, b.natHost)
 	}
 	if how == "removed" {
-		if err := b.Remove(t.Context(), a.config.Node); err != nil {
+		if err := b.Remove(t.Context(), a.name); err != nil {
 			t.Fatal(err)
 		}
 	} else if how != "left" {

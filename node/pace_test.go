@@ -106,7 +106,7 @@ func TestRefusedFollowAtOnce(t *testing.T) {
 				pass(10 * time.Second)
 				before := b.state(t).Counters.ApplyErrors
 				pass(10 * time.Second)
-				if tries := b.state(t).Counters.ApplyErrors - before; tries == 0 || tries > 11*retryLeast {
+				if tries := b.state(t).Counters.ApplyErrors - before; tries == 0 || tries > 11*RetryLeast {
 					t.Errorf("%d writes to a full map in 10 s", tries)
 				}
 			},

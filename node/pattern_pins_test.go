@@ -297,7 +297,7 @@ func TestPatternForgetsGlobals(t *testing.T) {
 		a.config.Kernel = loader
 		a.up()
 		pass(10 * time.Second)
-		if err := a.call(t.Context(), func() {
+		if err := a.Call(t.Context(), func() {
 			loader.pin = func() {
 				x = add(a, "lb.bss")
 				if err := x.Write(key, number(1), 0); err != nil {

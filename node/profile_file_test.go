@@ -28,8 +28,8 @@ func TestProfileFileLocal(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		if found := n.patterns.found; len(found.skipped) != 2 || !found.intended[dir+"flow_stats"] || found.intended[dir+"other"] {
-			t.Errorf("skipped %q, on purpose %v", found.skipped, found.intended)
+		if skipped, intended := n.LeftOut(); len(skipped) != 2 || !intended[dir+"flow_stats"] || intended[dir+"other"] {
+			t.Errorf("skipped %q, on purpose %v", skipped, intended)
 		}
 	})
 }

@@ -52,13 +52,14 @@ func TestProfile(t *testing.T) {
 		}
 		defer n.Close()
 		fields := make(map[string]string)
-		for _, b := range n.maps.all {
+		for _, b := range n.Bindings() {
 			fields[b.Name] = b.Fields
 		}
 		if len(fields) != 2 || fields["qer_map"] != placed || fields["far_map"] != "" {
 			t.Errorf("the pattern stands for %q", fields)
 		}
-		if why := n.patterns.found.skipped["/sys/fs/bpf/upf/other"]; !strings.Contains(why, "profile eupf knows no map other") {
+		skipped, _ := n.LeftOut()
+		if why := skipped["/sys/fs/bpf/upf/other"]; !strings.Contains(why, "profile eupf knows no map other") {
 			t.Errorf("the other map was skipped because %q", why)
 		}
 	})

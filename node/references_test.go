@@ -90,7 +90,7 @@ func TestReferences(t *testing.T) {
 			t.Helper()
 			for _, h := range hosts {
 				if got := h.references(); got != n {
-					t.Fatalf("%s, %s counts %d references, want %d", when, h.config.Node, got, n)
+					t.Fatalf("%s, %s counts %d references, want %d", when, h.name, got, n)
 				}
 			}
 		}

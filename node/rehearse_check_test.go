@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -72,10 +73,10 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 					test.program(b)
 				}
 				var warnings []string
-				if err := b.call(t.Context(), func() { warnings, _ = b.Unsaid(t.Context()) }); err != nil {
+				if err := b.Read(t.Context(), "flows", func(*crdt.Store) { warnings, _ = b.Unsaid(t.Context()) }); err != nil {
 					t.Fatal(err)
 				}
-				if warnings = append(warnings, b.config.Warnings()...); len(warnings) != 1 || !strings.Contains(warnings[0], test.check) {
+				if warnings = append(warnings, b.Config().Warnings()...); len(warnings) != 1 || !strings.Contains(warnings[0], test.check) {
 					t.Fatalf("--check says %q", warnings)
 				}
 				wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries; "+test.obstacle)

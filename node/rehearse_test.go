@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -129,13 +130,13 @@ func TestAddUnnamedFree(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		elsewhere, named := slices.Clone(bound), slices.Clone(b.config.Maps)
+		elsewhere, named := slices.Clone(bound), slices.Clone(b.Config().Maps)
 		elsewhere[0].ID++
 		named[0].Free = portsPin + "=key[0:4] from 1024 to 65535"
 		add := func(configured []MapConfig, bound []MapStatus) bool {
 			return AddUnnamedFree(t.Context(), b.kernel, configured, bound, hosts)
 		}
-		if add(b.config.Maps, elsewhere) || add(named, bound) || !add(b.config.Maps, bound) || add(b.config.Maps, bound) || hosts[0].OK {
+		if add(b.Config().Maps, elsewhere) || add(named, bound) || !add(b.Config().Maps, bound) || add(b.Config().Maps, bound) || hosts[0].OK {
 			t.Errorf("%+v", hosts)
 		}
 		wantRehearsal(t, hosts[0], "10 of 10 entries; 0 free")
@@ -179,7 +180,7 @@ func TestRehearseNothing(t *testing.T) {
 				pass(3 * time.Second)
 				if _, err := b.kernel.Describe(portsPin); err == nil { // nothing shows what the map is for
 					wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries; ? unshared ports")
-					c := b.config
+					c := b.Config()
 					c.Local = []string{portsPin}
 					if err := b.Reload(t.Context(), c); err != nil {
 						t.Fatal(err)
@@ -409,11 +410,11 @@ func TestRehearseLate(t *testing.T) {
 		pass(5 * time.Second)
 		a.write(t, 1, 1)
 		pass(time.Second)
-		if err := a.call(t.Context(), func() {
+		if err := a.Read(t.Context(), "flows", func(store *crdt.Store) {
 			for key := range 2 { // These never arrive, because the other member refuses timestamps from the future.
 				e := otherEntry(key+2, time.Now().Add(24*time.Hour).UnixNano())
 				e.Version.Member = "n0"
-				if _, _, err := a.maps.byName["flows"].State.Store.Merge(e); err != nil {
+				if _, _, err := store.Merge(e); err != nil {
 					t.Error(err)
 				}
 			}
@@ -511,7 +512,7 @@ func TestRehearseUnsaidTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := rehearsed(t, nil, mapwatch.Shape{})
 		b.m.SetUses(code.Use{Member: code.Member{Bytes: 8}, Does: code.ComparesClock, Unit: code.Unit{By: 1}})
-		if r := b.rehearse(t, a.config.Node); r.OK || len(r.Questions) != 1 || !strings.Contains(r.Questions[0].Text, "value[0:8]: time") {
+		if r := b.rehearse(t, a.name); r.OK || len(r.Questions) != 1 || !strings.Contains(r.Questions[0].Text, "value[0:8]: time") {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -524,7 +525,7 @@ func TestSurveyNamesDaemonsMaps(t *testing.T) {
 		a, b := r.addNATWith(MapOptions{}, MapOptions{}), r.addNATWith(MapOptions{}, MapOptions{})
 		pass(5 * time.Second)
 		b.kernel.Unload(b.reverse.Shape().Target)
-		if s, err := a.Survey(t.Context(), b.config.Node, "", ""); err != nil || len(s.Suspects) != 1 || s.Suspects[0].Map != "reverse" {
+		if s, err := a.Survey(t.Context(), b.name, "", ""); err != nil || len(s.Suspects) != 1 || s.Suspects[0].Map != "reverse" {
 			t.Errorf("got %+v, %v", s, err)
 		}
 	})

@@ -92,7 +92,7 @@ func openReleased(t *testing.T, name string, dump []Entry, prepare func(*Config,
 
 // metaOf reads what a state directory has besides entries. It fails if today's agent would ignore
 // any of it.
-func metaOf(t *testing.T, dir string) (kept stateMeta) {
+func metaOf(t *testing.T, dir string) (kept StateMeta) {
 	t.Helper()
 	copied := t.TempDir()
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
@@ -293,7 +293,7 @@ func TestMixedStates(t *testing.T) {
 
 // TestSavedTypes: no directory above has a map with types of its own.
 func TestSavedTypes(t *testing.T) {
-	var kept stateMeta
+	var kept StateMeta
 	if err := json.Unmarshal([]byte(`{"maps":{"flows":{"types":"/usr/lib/nat/nat.o"}}}`), &kept); err != nil || kept.Maps["flows"].Types == "" {
 		t.Errorf("%+v, %v", kept, err)
 	}

@@ -26,10 +26,7 @@ const otherPin = "/sys/fs/bpf/other"
 // reload changes the configuration of a running Node.
 func (n *rigNode) reload(t *testing.T, change func(*Config)) {
 	t.Helper()
-	c := n.config
-	if err := n.call(t.Context(), func() { c.Maps = n.maps.configured.Configs() }); err != nil {
-		t.Fatal(err)
-	}
+	c := n.Config()
 	change(&c)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel() // The daemon's context ends with the call, too, and the work that follows must go on.
@@ -130,7 +127,7 @@ func TestReloadMaps(t *testing.T) {
 			}
 			a.reload(t, func(c *Config) { c.Maps = c.Maps[:1] })
 			until(t, "a lets it go", func() (gone bool) {
-				if err := a.call(t.Context(), func() { gone = len(a.maps.all) == 1 }); err != nil {
+				if err := a.Call(t.Context(), func() { gone = len(a.Bindings()) == 1 }); err != nil {
 					t.Fatal(err)
 				}
 				return gone
@@ -176,7 +173,7 @@ func TestReloadRefused(t *testing.T) {
 				c.Maps = []MapConfig{{Name: "flows", Target: rigPin, MapOptions: MapOptions{Evict: EvictLocal}}}
 			},
 		} {
-			c := a.config
+			c := a.Config()
 			c.Maps = slices.Clone(c.Maps)
 			change(&c)
 			if err := a.Reload(t.Context(), c); !strings.Contains(fmt.Sprint(err), want) {
@@ -189,7 +186,7 @@ func TestReloadRefused(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errMoody)
-		if err := a.Reload(ctx, a.config); !errors.Is(err, errMoody) {
+		if err := a.Reload(ctx, a.Config()); !errors.Is(err, errMoody) {
 			t.Errorf("after the end of its context: %v", err)
 		}
 	})
@@ -278,7 +275,7 @@ func TestFollowEndsWithTheMap(t *testing.T) {
 		go func() { ended <- a.Follow(t.Context(), "flows", func(Change) error { return nil }) }()
 		pass(time.Second)
 		a.reload(t, func(c *Config) { c.Maps = []MapConfig{{Name: "other", Target: otherPin}} })
-		if err := <-ended; !errors.Is(err, errRemoved) {
+		if err := <-ended; !errors.Is(err, ErrRemoved) {
 			t.Errorf("follow: %v", err)
 		}
 		until(t, "the other map", func() bool { return names(t, a) == "other true;" })
@@ -321,9 +318,9 @@ func TestReloadWithoutAlarm(t *testing.T) {
 		c.Maps = append(c.Maps, MapConfig{Name: "other", Target: otherPin})
 		b := r.start(c, kernel, m)
 		pass(5 * time.Second)
-		if err := b.call(t.Context(), func() { // the hand-over takes a while
-			b.binder.drop(t.Context(), b.maps.byName["other"], errRemoved)
-			b.replicator.housekeep(t.Context())
+		if err := b.Call(t.Context(), func() { // the hand-over takes a while
+			b.Drop(t.Context(), "other")
+			b.Housekeep(t.Context())
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -365,7 +362,7 @@ func TestReloadDuringScan(t *testing.T) {
 		pass(3 * time.Second)
 
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].Kernel = b.maps.all[0].Kernel, held }); err != nil {
+		if err := b.Call(t.Context(), func() { held.Map, b.Bindings()[0].Kernel = b.Bindings()[0].Kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		until(t, "a scan runs", held.held.Load)
@@ -394,7 +391,7 @@ func TestReloadKeepsChanges(t *testing.T) {
 		pass(time.Minute)
 		for _, n := range []*rigNode{a, b} {
 			if v, _ := n.m.Get(number(1)); !bytes.Equal(v, number(2)) {
-				t.Errorf("%s has %x", n.config.Node, v)
+				t.Errorf("%s has %x", n.name, v)
 			}
 		}
 	})

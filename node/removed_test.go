@@ -71,13 +71,13 @@ func TestSharedAsItEnds(t *testing.T) {
 				want, reverse := natKeys(1)
 				for _, h := range []*natHost{owner, other} {
 					if got, _ := h.reverse.Get(reverse); !bytes.Equal(got, want) {
-						t.Fatalf("%s has %x in the shared element, want %x", h.config.Node, got, want)
+						t.Fatalf("%s has %x in the shared element, want %x", h.name, got, want)
 					}
 				}
 				pass(3 * time.Minute)
 				for _, h := range []*natHost{owner, other} {
 					if n := len(h.m.Content()) + len(h.reverse.Content()); n > 0 {
-						t.Errorf("both connections have ended, and %s has %d elements", h.config.Node, n)
+						t.Errorf("both connections have ended, and %s has %d elements", h.name, n)
 					}
 				}
 			})
@@ -107,7 +107,7 @@ func TestRemovedElementStaysAway(t *testing.T) {
 					pass(11 * time.Second)
 					for _, h := range []*natHost{owner, other} {
 						if got, _ := h.reverse.Get(reverse); !bytes.Equal(got, want) {
-							t.Errorf("%s has %x in the reverse element, want %x", h.config.Node, got, want)
+							t.Errorf("%s has %x in the reverse element, want %x", h.name, got, want)
 						}
 					}
 				})

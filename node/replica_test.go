@@ -24,7 +24,7 @@ func TestMergeLargeBatch(t *testing.T) {
 		for i := range entries {
 			entries[i] = otherEntry(i, time.Now().UnixNano())
 		}
-		if _, err := (replica{rp: n.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
+		if _, err := n.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
 			t.Fatal(err)
 		}
 		for i := range entries {

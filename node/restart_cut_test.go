@@ -108,7 +108,7 @@ func TestRestartTwiceAfterKill(t *testing.T) {
 		pass(time.Second)
 		a.edit(func(dir *state.Dir) {
 			dir.AllApplied()
-			dir.Append(a.maps.all[0].entries, crdt.Entry{Key: number(1), Deleted: true,
+			dir.Append(a.EntriesName("flows"), crdt.Entry{Key: number(1), Deleted: true,
 				Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().UnixNano()}, Member: "n9"}}, state.Applied)
 		})
 		a.upAndDown()
@@ -175,25 +175,25 @@ func TestRestartAmidToldDelete(t *testing.T) {
 		a.write(t, 1, 1)
 		pass(10 * time.Second)
 		var version crdt.Version
-		var kept mapMeta
-		if err := a.call(t.Context(), func() {
-			b := a.maps.all[0]
+		var kept MapMeta
+		if err := a.Call(t.Context(), func() {
+			b := a.Bindings()[0]
 			e, _ := b.State.Store.Get(number(1))
 			version = e.Version
-			kept = mapMeta{Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Entries: &b.entries,
+			kept = MapMeta{Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Entries: new(a.EntriesName("flows")),
 				Boot: a.kernel.Boot(), ID: b.Shape.ID, Progress: crdt.Report{Floor: version.Time.Wall}}
 		}); err != nil {
 			t.Fatal(err)
 		}
 		a.down(true)
 		a.edit(func(dir *state.Dir) {
-			text, err := json.Marshal(stateMeta{Maps: map[string]mapMeta{"flows": kept}})
+			text, err := json.Marshal(StateMeta{Maps: map[string]MapMeta{"flows": kept}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			dir.Meta(text)
 			dir.AllApplied()
-			dir.Append(a.maps.all[0].entries, crdt.Entry{Key: number(1), Deleted: true, Version: version}, state.Applied)
+			dir.Append(a.EntriesName("flows"), crdt.Entry{Key: number(1), Deleted: true, Version: version}, state.Applied)
 		})
 		a.up()
 		pass(5 * time.Second)
@@ -208,7 +208,7 @@ func TestRestartAmidToldDelete(t *testing.T) {
 func TestRestartWithStrangeState(t *testing.T) {
 	for name, write := range map[string]func(l *lasting, dir *state.Dir){
 		"entry of another shape": func(l *lasting, dir *state.Dir) {
-			dir.Append(l.maps.all[0].entries, crdt.Entry{Key: []byte("four"), Value: []byte("four"),
+			dir.Append(l.EntriesName("flows"), crdt.Entry{Key: []byte("four"), Value: []byte("four"),
 				Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().UnixNano()}, Member: "n0"}}, state.Applied)
 		},
 		"note that is none": func(_ *lasting, dir *state.Dir) { dir.Meta([]byte("{")) },
@@ -244,7 +244,7 @@ func TestCrowdedStart(t *testing.T) {
 					Version: crdt.Version{Time: crdt.Timestamp{Wall: now - 1}, Member: "n1"}}, state.Applied)
 			}
 			shape := a.m.Shape()
-			text, err := json.Marshal(stateMeta{Maps: map[string]mapMeta{"flows": {Type: shape.Type, KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, Entries: new("flows"),
+			text, err := json.Marshal(StateMeta{Maps: map[string]MapMeta{"flows": {Type: shape.Type, KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, Entries: new("flows"),
 				Boot: a.kernel.Boot(), ID: shape.ID, Progress: crdt.Report{Marks: []crdt.Mark{{Member: "n1", Seen: now, Has: now}}}}}})
 			if err != nil {
 				t.Fatal(err)
@@ -253,8 +253,8 @@ func TestCrowdedStart(t *testing.T) {
 		})
 		a.up()
 		waits := func() (yes bool) {
-			if err := a.call(t.Context(), func() {
-				yes = a.maps.all[0].State.Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
+			if err := a.Call(t.Context(), func() {
+				yes = a.Bindings()[0].State.Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
 			}); err != nil {
 				t.Fatal(err)
 			}
@@ -264,7 +264,7 @@ func TestCrowdedStart(t *testing.T) {
 		if !waits() {
 			t.Error("n1 is given up on at the start")
 		}
-		pass(2 * crowdedAge)
+		pass(2 * CrowdedAge)
 		if waits() {
 			t.Error("n1 is waited for although there are too many tombstones")
 		}

@@ -143,7 +143,7 @@ func (n *rigNode) wantValue(t *testing.T, key, value int) {
 // TestPinsKeepOverwrittenWrite: the agent puts an older entry over a write whose record it has not
 // handled, and is killed. Only the ring has that write.
 func TestPinsKeepOverwrittenWrite(t *testing.T) {
-	for _, takeOver := range []time.Duration{0, 2 * firstWatchWait} {
+	for _, takeOver := range []time.Duration{0, 2 * FirstWatchWait} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: 10 * time.Millisecond})
 			a := r.add()

@@ -199,7 +199,7 @@ func TestPinnedCapture(t *testing.T) {
 			r.converge(t, time.Minute)
 			for key, value := range map[int]int{1: 1001, 2: 2002} {
 				var e crdt.Entry
-				if err := b.call(t.Context(), func() { e, _ = b.maps.all[0].State.Store.Get(number(key)) }); err != nil {
+				if err := b.Read(t.Context(), "flows", func(s *crdt.Store) { e, _ = s.Get(number(key)) }); err != nil {
 					t.Fatal(err)
 				}
 				if at := time.Unix(0, e.Version.Time.Wall); at.Sub(written).Abs() > time.Millisecond || string(e.Value) != string(number(value)) {

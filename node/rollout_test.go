@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -176,10 +175,7 @@ func TestParkedMapSurvivesSnapshot(t *testing.T) {
 		pass(10 * time.Second)
 		before := a.state(t).Digest
 		a.withTargets(t, "/sys/fs/bpf/flwos")
-		state := a.Node.disk
-		if err := a.loop.Call(t.Context(), func() {
-			state.dir.Snapshot(func(part *disk.Batch, write func()) bool { return state.copyAll(t.Context(), part, write) })
-		}); err != nil {
+		if err := a.Call(t.Context(), func() { a.Snapshot(t.Context()) }); err != nil {
 			t.Fatal(err)
 		}
 		pass(10 * time.Second)

@@ -32,7 +32,7 @@ func TestRoom(t *testing.T) {
 					want = Room{Map: "flows", MaxEntries: 50, Waiting: 30}
 				}
 				if !o.Self && (len(o.Room) != 1 || o.Room[0] != want) {
-					t.Errorf("%s knows of %s: %+v, want %+v", n.config.Node, o.Node, o.Room, want)
+					t.Errorf("%s knows of %s: %+v, want %+v", n.name, o.Node, o.Room, want)
 				}
 			}
 		}

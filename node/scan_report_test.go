@@ -91,7 +91,7 @@ func TestScanWaits(t *testing.T) {
 		pass(5 * time.Second)
 		k.reading.Store(int64(100 * time.Millisecond))
 		for scanning := false; !scanning; pass(10 * time.Millisecond) {
-			if err := a.call(t.Context(), func() { scanning = a.maps.all[0].scan.Scanning() }); err != nil {
+			if err := a.Call(t.Context(), func() { scanning = a.Scanning("flows") }); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -19,7 +19,7 @@ func TestKernelSilentHooks(t *testing.T) {
 	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/ftrace_enabled"
 	p := newKernelPair(t, kernelMaps()[0], mapwatch.ModeFexit)
-	must(t, p.here.call(t.Context(), func() { p.here.capture.mode, p.here.capture.scanEvery = mapwatch.ModeAuto, 0 }))
+	must(t, p.here.Call(t.Context(), func() { p.here.capture.mode, p.here.capture.scanEvery = mapwatch.ModeAuto, 0 }))
 	if err := os.WriteFile(sysctl, []byte("0"), 0); err != nil {
 		t.Log(err)
 		return

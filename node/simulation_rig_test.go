@@ -71,7 +71,7 @@ func (s *simulation) formed(t *testing.T, living int, within time.Duration) (too
 			continue
 		}
 		if time.Since(begin) > within {
-			t.Fatalf("after %v: %s sees %v, want %d living members", within, n.config.Node, states, living)
+			t.Fatalf("after %v: %s sees %v, want %d living members", within, n.name, states, living)
 		}
 		ready = 0
 		pass(100 * time.Millisecond)
@@ -124,7 +124,7 @@ type totals struct {
 func (s *simulation) totals() (sum totals) {
 	sum.at = time.Now()
 	for _, n := range s.nodes {
-		sum.entries += n.cluster.Stats().EntriesIn
+		sum.entries += n.network(s.t).EntriesIn
 		sum.bytes += s.net.Traffic(n.addr).BytesOut()
 	}
 	return sum

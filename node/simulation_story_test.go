@@ -51,7 +51,7 @@ func TestSimulatedPartition(t *testing.T) {
 			}
 			for _, n := range side {
 				if got := n.state(t); got.Digest != want.Digest {
-					t.Errorf("%s differs from its own side: %d entries", n.config.Node, got.Entries)
+					t.Errorf("%s differs from its own side: %d entries", n.name, got.Entries)
 				}
 			}
 		}
@@ -105,7 +105,7 @@ func TestSimulatedStall(t *testing.T) {
 			}
 			slowest = max(slowest, took)
 			for _, n := range others {
-				waiting = max(waiting, n.cluster.Stats().RumorsWaiting)
+				waiting = max(waiting, n.network(t).RumorsWaiting)
 			}
 			unread = max(unread, s.unread()-atRest)
 		}
@@ -197,7 +197,7 @@ func TestSimulatedJoinUnderLoad(t *testing.T) {
 		size := float64(entries+writes) * float64(s.shape.KeyBytes+s.shape.ValueBytes+version)
 		share := float64(s.net.Traffic(c.addr).BytesIn()) / size
 		t.Logf("%d entries, %d writes meanwhile: ready after %v, equal %v later, received %.2f times the size of keys, values and versions, %d entries by anti-entropy",
-			entries, writes, ready, took, share, c.cluster.Stats().SyncEntriesIn)
+			entries, writes, ready, took, share, c.network(t).SyncEntriesIn)
 		if share > 1.3 {
 			t.Errorf("received %.2f times the size of keys, values and versions, want at most 1.3", share)
 		}

@@ -103,7 +103,7 @@ func measure(t *testing.T, members, zones int, link simnet.Link) (m measured) {
 	m.copies = float64(end.entries-begin.entries) / float64(writes) / float64(members-1)
 	m.loaded, m.resting = s.rate(begin, end), s.rate(resting, begin)
 	for _, n := range s.nodes { // if a thousand leave in order, that takes longer than all else
-		if err := n.cluster.Close(); err != nil {
+		if err := n.Close(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -144,7 +144,7 @@ func TestSimulationCounts(t *testing.T) {
 			for _, key := range keys {
 				value, _ := n.m.Get(key)
 				if binary.NativeEndian.Uint64(value) != uint64(seconds*members) {
-					t.Errorf("%s has counted %x, want %d", n.config.Node, value, seconds*members)
+					t.Errorf("%s has counted %x, want %d", n.name, value, seconds*members)
 				}
 			}
 		}

@@ -103,7 +103,7 @@ func TestFailoverWhileKeyringStalls(t *testing.T) {
 		p.failsOverPromptly(t)
 		resume()
 		synctest.Wait()
-		if own := p.b.cluster.Keys(); !own.Kept || saved.Load() != 3 {
+		if own := p.b.Cluster().Keys(); !own.Kept || saved.Load() != 3 {
 			t.Errorf("after the stall, the file has %d of 3 keys: %+v", saved.Load(), own)
 		}
 	})

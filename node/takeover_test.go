@@ -39,10 +39,10 @@ func (n *rigNode) give(t *testing.T, role Role) RoleReport {
 	t.Helper()
 	reports, err := n.SetRole(t.Context(), role)
 	if err != nil || len(reports) != 1 || reports[0].Error != "" || reports[0].Role != role {
-		t.Fatalf("%s becomes %s: %+v, %v", n.config.Node, role, reports, err)
+		t.Fatalf("%s becomes %s: %+v, %v", n.name, role, reports, err)
 	}
 	if s := n.state(t); s.Role != role {
-		t.Fatalf("%s is %s, want %s", n.config.Node, s.Role, role)
+		t.Fatalf("%s is %s, want %s", n.name, s.Role, role)
 	}
 	return reports[0]
 }

@@ -229,7 +229,7 @@ func TestTimersWithoutMemory(t *testing.T) {
 		var of *hostmap.Timers
 		due := func(want int) {
 			t.Helper()
-			if err := b.call(t.Context(), func() {
+			if err := b.Call(t.Context(), func() {
 				if len(of.Due) != want || (of.Err == nil) != (want == 0) {
 					t.Errorf("%d elements wait for a timer, want %d: %v", len(of.Due), want, of.Err)
 				}
@@ -237,8 +237,8 @@ func TestTimersWithoutMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := b.call(t.Context(), func() {
-			of = b.maps.byName["flows"].Translation().ManagedTimers()
+		if err := b.Call(t.Context(), func() {
+			of = b.Binding("flows").Translation().ManagedTimers()
 			of.Timers = busyTimers{of.Timers}
 		}); err != nil {
 			t.Fatal(err)

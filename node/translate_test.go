@@ -269,7 +269,7 @@ func TestOtherFields(t *testing.T) {
 		if said := b.state(t).Layouts; b.m.Len() != 0 || strings.Count(said, "hash with fields") != 2 {
 			t.Errorf("b has %d elements and says %q; want 0, and both members' fields", b.m.Len(), said)
 		}
-		c := b.config
+		c := b.Config()
 		c.Maps = []MapConfig{c.Maps[0]}
 		c.Maps[0].Fields = conntrackFields
 		if err := b.Reload(t.Context(), c); err != nil {

@@ -20,7 +20,7 @@ func TestPanicInTurn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRig(t, 1, lan).add()
 			pass(5 * time.Second)
-			_ = n.call(context.Background(), func() { panic(text) })
+			_ = n.Call(context.Background(), func() { panic(text) })
 		})
 		return
 	}
@@ -50,7 +50,7 @@ func killWhileBehind(t *testing.T) {
 	b.up()
 	pass(5300 * time.Millisecond) // nothing else is due until the next second
 	kernel.written.Store(int64(time.Second))
-	go func() { _ = b.call(t.Context(), func() { time.Sleep(300 * time.Millisecond) }) }() // synctest's clock
+	go func() { _ = b.Call(t.Context(), func() { time.Sleep(300 * time.Millisecond) }) }() // synctest's clock
 	pass(time.Millisecond)
 	for key := range keys {
 		a.write(t, key, 1)

@@ -54,10 +54,10 @@ func TestSlowRefusalAtStart(t *testing.T) {
 			c, kernel, m := r.prepare(1, mapwatch.Shape{})
 			k := &moody{Kernel: kernel, refusal: refusal}
 			k.refuse.Store(true)
-			k.refusing.Store(int64(4 * firstWatchWait))
+			k.refusing.Store(int64(4 * FirstWatchWait))
 			c.Kernel = k
 			b := r.start(c, kernel, m)
-			pass(3*firstWatchWait - time.Millisecond)
+			pass(3*FirstWatchWait - time.Millisecond)
 			b.write(t, 1, 1)
 			k.refuse.Store(false)
 			pass(time.Minute)

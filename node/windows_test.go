@@ -109,12 +109,12 @@ func TestClockBoundsBeforeProbes(t *testing.T) {
 		}
 		pass(5 * time.Second)
 		for _, l := range hosts {
-			bounds := l.cluster.ClockBounds()
+			bounds := l.Cluster().ClockBounds()
 			if len(bounds) != len(hosts)-1 {
 				t.Errorf("%s has measured %d clocks", l.config.Node, len(bounds))
 			}
 			for member, bound := range bounds {
-				if ahead := time.Duration(bound + l.kernel.Now() - time.Now().UnixNano()); ahead < 0 || ahead > windowStep {
+				if ahead := time.Duration(bound + l.kernel.Now() - time.Now().UnixNano()); ahead < 0 || ahead > WindowStep {
 					t.Errorf("%s: the bound for %s is %v ahead", l.config.Node, member, ahead)
 				}
 			}

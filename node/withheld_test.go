@@ -269,7 +269,7 @@ func TestRestartRestoresNoHalves(t *testing.T) {
 		}
 		for _, h := range []lastingNAT{a, b} {
 			if f, r := h.has(1); f != r {
-				t.Errorf("%s has forward %t, reverse %t", h.config.Node, f, r)
+				t.Errorf("%s has forward %t, reverse %t", h.name, f, r)
 			}
 		}
 	})
