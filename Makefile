@@ -60,12 +60,12 @@ release: ## COMMIT=HEAD: dist/ with programs, .deb and .rpm, an image, the chart
 demo: ## three hosts with kernel hooks keep one map the same, before your eyes
 	@$(GO) run ./test/cmd/demo
 
-# The packages below test/ run emulators, earlier releases or thousands of stories, so they belong to the gate.
+# Except for test/sim, the packages below test/ run emulators, earlier releases or thousands of stories, so they belong to the gate.
 # More packages run at a time than there are cores, because many tests wait for processes.
 test: ## the quick tests, which need only Go; as root, also those with real maps and agents
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; status=0; \
 	packages=$$($(GO) list ./... | grep -vE '/test(/|$$)'); \
-	MAPGOSSIP_SKIPPED=$$skipped $(GOTEST) -p 4 -short $$packages || status=$$?; \
+	MAPGOSSIP_SKIPPED=$$skipped $(GOTEST) -p 4 -short $$packages ./test/sim || status=$$?; \
 	printf '\nSkipped tests, by reason:\n'; sort "$$skipped" | uniq -c | sort -rn; \
 	echo "'make check' installs what they need, and also tests the packages below test/."; exit $$status
 
@@ -101,7 +101,7 @@ test-chaos:
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
 test-race:
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -short ./node ./gossip/... ./mapwatch ./mapwatch/internal/... ./api ./internal/...
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -short ./node ./node/internal/... ./node/profile ./test/sim ./gossip/... ./mapwatch ./mapwatch/internal/... ./api ./internal/...
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full

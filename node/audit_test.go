@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -13,24 +13,21 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// useOf is what a program does with a member of 8 bytes.
-func useOf(at int, does code.Doing) code.Use {
-	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
-}
-
 // newRelease has a program with another time, a lifetime that the fields take for one, and another map.
-func newRelease(t *testing.T) (r *rig, h *fieldHost, config Config, kernel *fake.Kernel, m *fake.Map) {
-	r = newRig(t, 1, simnet.Link{})
-	config, kernel, m = r.prepare(0, mapwatch.Shape{ValueBytes: 24})
-	h = newFieldHost(&config, 100*time.Hour, nil)
+func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config node.Config, kernel *fake.Kernel, m *fake.Map) {
+	r = nodetest.New(t, 1, simnet.Link{})
+	config, kernel, m = r.Prepare(0, mapwatch.Shape{ValueBytes: 24})
+	h = nodetest.NewFieldHost(&config, 100*time.Hour, nil)
 	config.Maps[0].Fields = "value[0:8]: time\nvalue[16:24]: time"
-	m.SetUses(useOf(0, code.StoresClock), useOf(0, code.ComparesClock), useOf(8, code.StoresClock), useOf(8, code.ComparesClock), useOf(16, code.IsDuration))
+	m.SetUses(nodetest.UseOf(0, code.StoresClock), nodetest.UseOf(0, code.ComparesClock), nodetest.UseOf(8, code.StoresClock), nodetest.UseOf(8, code.ComparesClock), nodetest.UseOf(16, code.IsDuration))
 	inserts, ofFlows := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: m.Shape().ID, Bytes: 4}}
-	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, useOf(0, code.Reads))
-	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, useOf(0, code.Adds), useOf(0, code.Inert)) // for people
-	kernel.AddMap(mapwatch.Shape{Target: "id:3", Name: "settings"}).SetUses(useOf(0, code.Reads))
+	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Reads))
+	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Adds), nodetest.UseOf(0, code.Inert)) // for people
+	kernel.AddMap(mapwatch.Shape{Target: "id:3", Name: "settings"}).SetUses(nodetest.UseOf(0, code.Reads))
 	return r, h, config, kernel, m
 }
 
@@ -38,7 +35,7 @@ func newRelease(t *testing.T) (r *rig, h *fieldHost, config Config, kernel *fake
 func TestUnsaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
-		n, err := New(config)
+		n, err := node.New(config)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +66,7 @@ func TestUnsaidOfAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
 		config.Kernel = twoPrograms{config.Kernel}
-		n, err := New(config)
+		n, err := node.New(config)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,17 +93,17 @@ func (k byNumber) Open(target string) (mapwatch.Map, error) {
 // TestUnsaidInto: a map with the option into is compared, too, and the one that it names is part of the configuration.
 func TestUnsaidInto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{})
-		config, kernel, m := r.prepare(0, mapwatch.Shape{Type: mapwatch.TypeLRUHash, ValueBytes: 16})
-		newFieldHost(&config, 100*time.Hour, nil)
+		r := nodetest.New(t, 1, simnet.Link{})
+		config, kernel, m := r.Prepare(0, mapwatch.Shape{Type: mapwatch.TypeLRUHash, ValueBytes: 16})
+		nodetest.NewFieldHost(&config, 100*time.Hour, nil)
 		inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
 		index := code.Use{Member: code.Member{At: 8, Bytes: 4}, Does: code.StoresInterface}
 		const fallback = "/sys/fs/bpf/fallback"
-		m.SetUses(inserts, useOf(0, code.StoresClock), index)
-		kernel.AddMap(mapwatch.Shape{Target: fallback, Name: "fallback", ValueBytes: 16}).SetUses(inserts, useOf(0, code.StoresClock), index)
+		m.SetUses(inserts, nodetest.UseOf(0, code.StoresClock), index)
+		kernel.AddMap(mapwatch.Shape{Target: fallback, Name: "fallback", ValueBytes: 16}).SetUses(inserts, nodetest.UseOf(0, code.StoresClock), index)
 		config.Maps[0].Fields, config.Maps[0].Into = "value[0:8]: time", fallback
 		config.Kernel = byNumber{config.Kernel, "id:2", fallback}
-		n, err := New(config)
+		n, err := node.New(config)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,16 +118,16 @@ func TestUnsaidInto(t *testing.T) {
 func TestNeedsMoreFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
-		h.rigNode = r.start(config, kernel, m)
+		h.Member = r.Start(config, kernel, m)
 		for flow := range 2 * advisor.SampledScans { // the agent reads maps that change
 			for i := range 5 {
-				if err := m.Write(number(5*flow+i), conntrack{}.bytes(), 0); err != nil {
+				if err := m.Write(nodetest.Number(5*flow+i), nodetest.Conntrack{}.Bytes(), 0); err != nil {
 					t.Fatal(err)
 				}
 			}
-			pass(DefaultScanInterval)
+			nodetest.Pass(node.DefaultScanInterval)
 		}
-		if s := h.state(t); s.NeedsFields != "value[8:16]: time" {
+		if s := h.MapStatus(t); s.NeedsFields != "value[8:16]: time" {
 			t.Errorf("it seems to need %q", s.NeedsFields)
 		}
 		if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != 2 || !strings.Contains(s.Unshared[0], "as a duration") || !strings.Contains(s.Unshared[1], "map reverse ") {
@@ -140,7 +137,7 @@ func TestNeedsMoreFields(t *testing.T) {
 }
 
 // unsharedMaps counts the maps with state that a status names.
-func unsharedMaps(s Status) int {
+func unsharedMaps(s node.Status) int {
 	return strings.Count(strings.Join(s.Unshared, "\n"), "is not replicated")
 }
 
@@ -163,12 +160,12 @@ func TestQuietHost(t *testing.T) {
 					config.Maps[0].Name, config.Maps[0].Fields = "far_map", ""
 				}
 				for i := range test.elements {
-					if err := m.Write(number(i), conntrack{}.bytes(), 0); err != nil {
+					if err := m.Write(nodetest.Number(i), nodetest.Conntrack{}.Bytes(), 0); err != nil {
 						t.Fatal(err)
 					}
 				}
-				h.rigNode = r.start(config, kernel, m)
-				pass(2 * advisor.SampledScans * DefaultScanInterval)
+				h.Member = r.Start(config, kernel, m)
+				nodetest.Pass(2 * advisor.SampledScans * node.DefaultScanInterval)
 				check := func(when string, unshared int) {
 					t.Helper()
 					s, err := h.Status(t.Context())
@@ -177,16 +174,16 @@ func TestQuietHost(t *testing.T) {
 					}
 				}
 				check("at first", 1)
-				kernel.Unpin(rigPin)
+				kernel.Unpin(nodetest.Pin)
 				again := kernel.AddMap(m.Shape())
 				inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
-				again.SetUses(inserts, useOf(8, code.StoresClock), useOf(8, code.ComparesClock))
-				clock := useOf(0, code.StoresClock)
+				again.SetUses(inserts, nodetest.UseOf(8, code.StoresClock), nodetest.UseOf(8, code.ComparesClock))
+				clock := nodetest.UseOf(0, code.StoresClock)
 				clock.InPlace = true
 				for _, name := range []string{"doors", "bans"} {
-					kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name}).SetUses(inserts, useOf(0, code.Reads), clock)
+					kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name}).SetUses(inserts, nodetest.UseOf(0, code.Reads), clock)
 				}
-				pass(2 * advisor.SampledScans * DefaultScanInterval)
+				nodetest.Pass(2 * advisor.SampledScans * node.DefaultScanInterval)
 				check("with another release of the program", 3) // programs still write to reverse
 			})
 		})
@@ -197,16 +194,16 @@ func TestQuietHost(t *testing.T) {
 func TestUnsharedAfterReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
-		h.rigNode = r.start(config, kernel, m)
+		h.Member = r.Start(config, kernel, m)
 		scans := 0
 		scan := func(most int) {
 			for ; scans < most; scans++ { // the agent reads maps that change
 				for i := range 5 {
-					if err := m.Write(number(5*scans+i), conntrack{}.bytes(), 0); err != nil {
+					if err := m.Write(nodetest.Number(5*scans+i), nodetest.Conntrack{}.Bytes(), 0); err != nil {
 						t.Fatal(err)
 					}
 				}
-				pass(DefaultScanInterval)
+				nodetest.Pass(node.DefaultScanInterval)
 			}
 		}
 		check := func(when string, want int) {
@@ -220,11 +217,11 @@ func TestUnsharedAfterReload(t *testing.T) {
 			if err := h.Reload(t.Context(), config); err != nil {
 				t.Fatal(err)
 			}
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 		}
 		scan(2)
 		without := config.Maps
-		config.Maps = append(config.Maps[:1:1], MapConfig{Name: "reverse", Target: "id:2"})
+		config.Maps = append(config.Maps[:1:1], node.MapConfig{Name: "reverse", Target: "id:2"})
 		reload()
 		scan(2 * advisor.SampledScans)
 		check("with the map", 0)

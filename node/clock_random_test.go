@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"math/rand/v2"
@@ -8,7 +8,9 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestClocksAtRandom: clocks of three to five members are wrong, drift, are set
@@ -18,7 +20,7 @@ import (
 func TestClocksAtRandom(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	for seed := range seeds(24) {
+	for seed := range nodetest.Seeds(24) {
 		synctest.Test(t, func(t *testing.T) {
 			dice := rand.New(rand.NewPCG(seed, 18))
 			between := func(d time.Duration) time.Duration { return time.Duration(dice.Int64N(int64(2*d))) - d }
@@ -26,9 +28,9 @@ func TestClocksAtRandom(t *testing.T) {
 			for range 3 + dice.IntN(3) {
 				r.join(between(time.Second))
 			}
-			drift := make([]time.Duration, len(r.nodes)) // a round
+			drift := make([]time.Duration, len(r.Members)) // a round
 			for range 60 {
-				i := dice.IntN(len(r.nodes))
+				i := dice.IntN(len(r.Members))
 				switch dice.IntN(12) {
 				case 0:
 					r.clocks[i].step(between(time.Minute))
@@ -38,20 +40,20 @@ func TestClocksAtRandom(t *testing.T) {
 					r.clocks[i].mend()
 					drift[i] = 0
 				case 3:
-					r.net.Stall(r.nodes[i].addr)
+					r.Net.Stall(r.Members[i].Addr)
 					r.clocks[i].sleep()
-					pass(between(10*time.Second) + 10*time.Second)
+					nodetest.Pass(between(10*time.Second) + 10*time.Second)
 					r.clocks[i].wake()
-					r.net.Resume(r.nodes[i].addr)
+					r.Net.Resume(r.Members[i].Addr)
 				case 4:
-					r.nodes[i].m.Lose(1, fake.Dropped)
+					r.Members[i].Map.Lose(1, fake.Dropped)
 				}
 				for range dice.IntN(4) {
-					n, key := r.nodes[dice.IntN(len(r.nodes))], dice.IntN(5)
+					n, key := r.Members[dice.IntN(len(r.Members))], dice.IntN(5)
 					if dice.IntN(4) == 0 {
-						_ = n.m.Remove(number(key), 0) // absent is fine
+						_ = n.Map.Remove(nodetest.Number(key), 0) // absent is fine
 					} else {
-						n.write(t, key, dice.IntN(1000))
+						n.Write(t, key, dice.IntN(1000))
 					}
 				}
 				r.live(t, time.Duration(dice.IntN(2000))*time.Millisecond)
@@ -63,15 +65,15 @@ func TestClocksAtRandom(t *testing.T) {
 				c.mend()
 			}
 			r.live(t, 90*time.Second) // no clock was further ahead for as long as others believed it
-			r.converge(t, time.Minute)
-			for i, n := range r.nodes {
+			r.Converge(t, time.Minute)
+			for i, n := range r.Members {
 				if said := complaint(t, n); said != "" {
-					t.Errorf("mended, %s says %q, told %q", n.name, said, r.logs[i])
+					t.Errorf("mended, %s says %q, told %q", n.Name, said, r.logs[i])
 				}
 			}
 			for i := range 10 {
-				n := r.nodes[dice.IntN(len(r.nodes))]
-				n.write(t, i%5, 2000+i)
+				n := r.Members[dice.IntN(len(r.Members))]
+				n.Write(t, i%5, 2000+i)
 				r.live(t, 2*time.Second)
 				r.want(t, i%5, 2000+i)
 			}
@@ -85,14 +87,14 @@ func TestClocksAtRandom(t *testing.T) {
 // TestScanAfterAStepBack: scans come at their interval whatever the wall clock says.
 func TestScanAfterAStepBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newClockRig(t, 1, lan, 0, 0)
+		r := newClockRig(t, 1, nodetest.LAN, 0, 0)
 		r.live(t, 5*time.Second)
 		for i, c := range r.clocks {
 			c.step(-time.Hour)
-			r.nodes[i].m.Lose(1, fake.Silent)
-			r.nodes[i].write(t, i, 1)
+			r.Members[i].Map.Lose(1, fake.Silent)
+			r.Members[i].Write(t, i, 1)
 		}
-		r.live(t, DefaultScanInterval+2*time.Second)
+		r.live(t, node.DefaultScanInterval+2*time.Second)
 		r.want(t, 0, 1)
 		r.want(t, 1, 1)
 	})
@@ -106,12 +108,12 @@ func TestPromiseOfAMendedClock(t *testing.T) {
 	for _, off := range []time.Duration{-10 * year, 20 * time.Minute} {
 		t.Run(off.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newClockRig(t, 1, lan, 0, 0, off)
-				n := r.nodes[2]
+				r := newClockRig(t, 1, nodetest.LAN, 0, 0, off)
+				n := r.Members[2]
 				r.live(t, 10*time.Second)
 				r.clocks[2].mend()
 				r.live(t, 10*time.Second)
-				n.write(t, 1, 1)
+				n.Write(t, 1, 1)
 				r.live(t, time.Second)
 				r.want(t, 1, 1)
 				if got := ahead(t, n, 1); got > 0 || got < -10*time.Second {
@@ -121,8 +123,8 @@ func TestPromiseOfAMendedClock(t *testing.T) {
 				if err := n.Call(t.Context(), func() { promise = n.Promise() }); err != nil {
 					t.Fatal(err)
 				}
-				if late := time.Duration(time.Now().UnixNano() - promise); late > DefaultTombstoneMinAge {
-					t.Errorf("its promise is %v old, and deletes are to be remembered for %v", late, DefaultTombstoneMinAge)
+				if late := time.Duration(time.Now().UnixNano() - promise); late > node.DefaultTombstoneMinAge {
+					t.Errorf("its promise is %v old, and deletes are to be remembered for %v", late, node.DefaultTombstoneMinAge)
 				}
 			})
 		})

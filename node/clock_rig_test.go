@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // hostClock is the wall clock and the boot clock of one host. Its readings have
@@ -76,7 +77,7 @@ func (c *hostClock) wake() {
 
 // clockRig is a rig whose hosts have clocks of their own.
 type clockRig struct {
-	*rig
+	*nodetest.Rig
 	clocks   []*hostClock
 	logs     []*clockLog
 	versions []map[string]crdt.Version // by node, by key: the latest seen
@@ -85,30 +86,30 @@ type clockRig struct {
 // newClockRig starts one node for each offset, whose clock is ahead by it. Must
 // run inside a synctest bubble.
 func newClockRig(t *testing.T, seed uint64, link simnet.Link, ahead ...time.Duration) *clockRig {
-	r := &clockRig{rig: newRig(t, seed, link)}
+	r := &clockRig{Rig: nodetest.New(t, seed, link)}
 	for _, d := range ahead {
 		r.join(d)
 	}
 	return r
 }
 
-func (r *clockRig) join(ahead time.Duration) *rigNode {
-	c, kernel, _ := r.prepare(len(r.nodes), mapwatch.Shape{})
+func (r *clockRig) join(ahead time.Duration) *nodetest.Member {
+	c, kernel, _ := r.Prepare(len(r.Members), mapwatch.Shape{})
 	kernel.Close()
 	clock, log := &hostClock{ahead: ahead}, &clockLog{}
 	kernel = fake.NewKernel(clock.Boot)
-	m := kernel.AddMap(mapwatch.Shape{Target: rigPin})
+	m := kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin})
 	c.Kernel, c.Now, c.Logger = kernel, clock.Wall, slog.New(log)
 	r.clocks, r.logs = append(r.clocks, clock), append(r.logs, log)
 	r.versions = append(r.versions, map[string]crdt.Version{})
-	return r.start(c, kernel, m)
+	return r.Start(c, kernel, m)
 }
 
 // live lets time pass and checks on the way that no version goes back.
 func (r *clockRig) live(t *testing.T, d time.Duration) {
 	t.Helper()
 	for step := min(d, 250*time.Millisecond); d > 0; d -= step {
-		pass(min(d, step))
+		nodetest.Pass(min(d, step))
 		r.check(t)
 	}
 }
@@ -116,13 +117,13 @@ func (r *clockRig) live(t *testing.T, d time.Duration) {
 // check fails if the version of some key is older than it was.
 func (r *clockRig) check(t *testing.T) {
 	t.Helper()
-	for i, n := range r.nodes {
+	for i, n := range r.Members {
 		seen := r.versions[i]
 		err := n.Read(t.Context(), "flows", func(s *crdt.Store) {
 			for e := range s.All() {
 				last := seen[string(e.Key)]
 				if e.Version.Compare(last) < 0 {
-					t.Errorf("%s: the version of key %x went back from %v to %v", n.name, e.Key, last, e.Version)
+					t.Errorf("%s: the version of key %x went back from %v to %v", n.Name, e.Key, last, e.Version)
 				}
 				seen[string(e.Key)] = e.Version
 			}
@@ -136,21 +137,21 @@ func (r *clockRig) check(t *testing.T) {
 // want fails unless all nodes have the value at the key.
 func (r *clockRig) want(t *testing.T, key, value int) {
 	t.Helper()
-	for _, n := range r.nodes {
-		if got := n.at(key); got != value {
-			t.Errorf("%s has %d at key %d, want %d", n.name, got, key, value)
+	for _, n := range r.Members {
+		if got := n.At(key); got != value {
+			t.Errorf("%s has %d at key %d, want %d", n.Name, got, key, value)
 		}
 	}
 }
 
 // ahead is how far ahead of the true time the entry of a key is stamped.
-func ahead(t *testing.T, n *rigNode, key int) time.Duration {
+func ahead(t *testing.T, n *nodetest.Member, key int) time.Duration {
 	t.Helper()
 	return time.Duration(entryOf(t, n, key).Version.Time.Wall - time.Now().UnixNano())
 }
 
 // complaint is what a node says of its own clock in Healthy; empty: nothing.
-func complaint(t *testing.T, n *rigNode) string {
+func complaint(t *testing.T, n *nodetest.Member) string {
 	t.Helper()
 	healthy, reasons := n.Healthy(t.Context())
 	if healthy != (len(reasons) == 0) {
@@ -165,7 +166,7 @@ func complaint(t *testing.T, n *rigNode) string {
 }
 
 // offset is what a node's status says of its own clock.
-func offset(t *testing.T, n *rigNode) time.Duration {
+func offset(t *testing.T, n *nodetest.Member) time.Duration {
 	t.Helper()
 	s, err := n.Status(t.Context())
 	if err != nil {
@@ -181,8 +182,10 @@ type clockLog struct {
 }
 
 func (l *clockLog) Enabled(context.Context, slog.Level) bool { return true }
-func (l *clockLog) WithAttrs([]slog.Attr) slog.Handler       { return l }
-func (l *clockLog) WithGroup(string) slog.Handler            { return l }
+
+func (l *clockLog) WithAttrs([]slog.Attr) slog.Handler { return l }
+
+func (l *clockLog) WithGroup(string) slog.Handler { return l }
 
 func (l *clockLog) Handle(_ context.Context, r slog.Record) error {
 	if strings.HasPrefix(r.Message, "clock ") {

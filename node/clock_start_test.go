@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -8,6 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestClockAheadAtStart: a host that starts with a clock far ahead, and is set
@@ -20,21 +21,21 @@ func TestClockAheadAtStart(t *testing.T) {
 				r.join(0)
 			}
 			late := r.join(1000 * time.Hour)
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 			r.clocks[members-1].mend()
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 			if members == 1 {
 				r.join(0)
 			}
-			late.write(t, 1, 1)
-			pass(10 * time.Second)
+			late.Write(t, 1, 1)
+			nodetest.Pass(10 * time.Second)
 			r.want(t, 1, 1)
 			if by := ahead(t, late, 1); by > time.Second {
 				t.Errorf("%s: stamped %v ahead", name, by)
 			}
-			for _, n := range r.nodes {
-				if floor := n.state(t).Floor; floor.After(time.Now()) {
-					t.Errorf("%s: %s has a floor at %v", name, n.name, floor)
+			for _, n := range r.Members {
+				if floor := n.MapStatus(t).Floor; floor.After(time.Now()) {
+					t.Errorf("%s: %s has a floor at %v", name, n.Name, floor)
 				}
 			}
 		})
@@ -48,41 +49,41 @@ func TestReportOfTheFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := forgetful(t, 3)
 		for key := range 100 {
-			r.nodes[key%3].write(t, key, key)
+			r.Members[key%3].Write(t, key, key)
 		}
-		r.converge(t, time.Minute)
-		pass(2 * time.Minute)
+		r.Converge(t, time.Minute)
+		nodetest.Pass(2 * time.Minute)
 		const far = 1<<63 - 1
 		report := crdt.Report{Floor: far}
-		for _, n := range r.nodes {
-			report.Marks = append(report.Marks, crdt.Mark{Member: n.name, Has: far, Stable: far, Told: far, Seen: far, Out: far, Fence: far})
+		for _, n := range r.Members {
+			report.Marks = append(report.Marks, crdt.Mark{Member: n.Name, Has: far, Stable: far, Told: far, Seen: far, Out: far, Fence: far})
 		}
 		for _, complete := range []bool{false, true} {
-			if err := r.nodes[0].Replica().Learn(t.Context(), "flows", report, complete); err != nil {
+			if err := r.Members[0].Replica().Learn(t.Context(), "flows", report, complete); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.nodes[0].write(t, 1, 1001)
-		r.nodes[1].write(t, 2, 2002)
-		r.nodes[0].write(t, 500, 500)
-		r.nodes[1].write(t, 501, 501)
-		pass(30 * time.Second)
-		r.converge(t, time.Minute)
-		content := r.nodes[2].m.Content()
+		r.Members[0].Write(t, 1, 1001)
+		r.Members[1].Write(t, 2, 2002)
+		r.Members[0].Write(t, 500, 500)
+		r.Members[1].Write(t, 501, 501)
+		nodetest.Pass(30 * time.Second)
+		r.Converge(t, time.Minute)
+		content := r.Members[2].Map.Content()
 		for key, value := range map[int]int{1: 1001, 2: 2002, 500: 500, 501: 501} {
-			if content[string(number(key))] != string(number(value)) {
-				t.Errorf("key %d is %x, want %d", key, content[string(number(key))], value)
+			if content[string(nodetest.Number(key))] != string(nodetest.Number(value)) {
+				t.Errorf("key %d is %x, want %d", key, content[string(nodetest.Number(key))], value)
 			}
 		}
 		if len(content) != 102 {
 			t.Errorf("%d keys, want 102", len(content))
 		}
-		pass(3 * time.Minute)
-		r.converge(t, time.Minute)
-		r.nodes[0].remove(t, 0, 50)
-		pass(3 * time.Minute)
-		r.converge(t, time.Minute)
-		if s := r.nodes[1].state(t); s.Entries != 52 || s.Tombstones != 0 {
+		nodetest.Pass(3 * time.Minute)
+		r.Converge(t, time.Minute)
+		r.Members[0].RemoveKeys(t, 0, 50)
+		nodetest.Pass(3 * time.Minute)
+		r.Converge(t, time.Minute)
+		if s := r.Members[1].MapStatus(t); s.Entries != 52 || s.Tombstones != 0 {
 			t.Errorf("%d entries and %d tombstones, want 52 and none", s.Entries, s.Tombstones)
 		}
 	})

@@ -1,8 +1,11 @@
-package node
+package node_test
 
 import (
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestContradictions: options that make no sense together are refused, and the fault names
@@ -33,14 +36,14 @@ func TestContradictions(t *testing.T) {
 		{"expire=1m,refresh=20s", fields, ""},
 		{"expire=1m,direction=send", "", "direction=send"},
 	} {
-		m, err := ParseMap("flows=" + rigPin + "," + test.options)
+		m, err := node.ParseMap("flows=" + nodetest.Pin + "," + test.options)
 		if err != nil {
 			t.Errorf("%s: %v", test.options, err)
 			continue
 		}
 		m.Fields = test.fields
-		c := DefaultConfig()
-		c.Node, c.Maps = "n", []MapConfig{m}
+		c := node.DefaultConfig()
+		c.Node, c.Maps = "n", []node.MapConfig{m}
 		err = c.Validate()
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v, want %q", test.options, err, test.want)

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"encoding/binary"
@@ -12,8 +12,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -29,12 +31,12 @@ func counted(packets uint64, bytes, state uint32) []byte {
 }
 
 // prepareCounting returns a member whose map has countedFields.
-func (r *rig) prepareCounting(i int, mapType string) *lasting {
-	l := r.prepareLasting(i)
-	l.m = l.kernel.AddMap(mapwatch.Shape{Target: rigPin, Type: mapType, KeyBytes: 4, ValueBytes: 16, MaxEntries: 64})
-	l.config.Maps[0].Fields = countedFields
-	if l.m.Shape().IsPerCPU() {
-		l.config.Maps[0].PerCPU = PerCPUSum
+func prepareCounting(r *nodetest.Rig, i int, mapType string) *nodetest.Host {
+	l := r.PrepareHost(i)
+	l.Map = l.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin, Type: mapType, KeyBytes: 4, ValueBytes: 16, MaxEntries: 64})
+	l.Config.Maps[0].Fields = countedFields
+	if l.Map.Shape().IsPerCPU() {
+		l.Config.Maps[0].PerCPU = node.PerCPUSum
 	}
 	return l
 }
@@ -42,22 +44,22 @@ func (r *rig) prepareCounting(i int, mapType string) *lasting {
 func countedKey(i int) []byte { return binary.NativeEndian.AppendUint32(nil, uint32(i)) }
 
 // count is a program that counts a packet of 1500 bytes, on any CPU.
-func (l *lasting) count(t *testing.T, key int) {
+func count(t *testing.T, l *nodetest.Host, key int) {
 	t.Helper()
-	cpu := rand.New(rand.NewPCG(seed.Base(), l.r.packets.Add(1))).Uint32N(uint32(max(l.m.Shape().CPUs, 1)))
-	if err := l.m.Add(countedKey(key), 0, 8, 1, cpu); err != nil {
+	cpu := rand.New(rand.NewPCG(seed.Base(), l.Rig.Packets.Add(1))).Uint32N(uint32(max(l.Map.Shape().CPUs, 1)))
+	if err := l.Map.Add(countedKey(key), 0, 8, 1, cpu); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.m.Add(countedKey(key), 8, 4, 1500, cpu); err != nil {
+	if err := l.Map.Add(countedKey(key), 8, 4, 1500, cpu); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// counted returns a value as counted makes it, with what all CPUs have counted. All of them must
+// readCounted returns a value as counted makes it, with what all CPUs have counted. All of them must
 // have the same state.
-func (l *lasting) counted(key int) []byte {
-	element, there := l.m.Get(countedKey(key))
-	shape := l.m.Shape()
+func readCounted(l *nodetest.Host, key int) []byte {
+	element, there := l.Map.Get(countedKey(key))
+	shape := l.Map.Shape()
 	if !there || shape.CPUs == 0 {
 		return element
 	}
@@ -76,13 +78,13 @@ func (l *lasting) counted(key int) []byte {
 }
 
 // wantCounted waits until each host has this value at a key.
-func wantCounted(t *testing.T, hosts []*lasting, key int, want []byte) {
+func wantCounted(t *testing.T, hosts []*nodetest.Host, key int, want []byte) {
 	t.Helper()
-	for begin := time.Now(); ; pass(100 * time.Millisecond) {
+	for begin := time.Now(); ; nodetest.Pass(100 * time.Millisecond) {
 		wrong := ""
 		for _, l := range hosts {
-			if got := l.counted(key); string(got) != string(want) {
-				wrong += fmt.Sprintf("\n%s has %x", l.config.Node, got)
+			if got := readCounted(l, key); string(got) != string(want) {
+				wrong += fmt.Sprintf("\n%s has %x", l.Config.Node, got)
 			}
 		}
 		if wrong == "" {
@@ -102,55 +104,55 @@ func TestCountFields(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeArray, mapwatch.TypePerCPUHash, mapwatch.TypePerCPUArray} {
 		t.Run(mapType, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond, Loss: 0.1})
-				var hosts []*lasting
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond, Loss: 0.1})
+				var hosts []*nodetest.Host
 				for i := range 3 {
-					hosts = append(hosts, r.prepareCounting(i, mapType))
+					hosts = append(hosts, prepareCounting(r, i, mapType))
 				}
-				if err := hosts[0].m.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil { // before there was an agent
+				if err := hosts[0].Map.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil { // before there was an agent
 					t.Fatal(err)
 				}
 				for _, l := range hosts {
-					l.up()
+					l.Up()
 				}
 				wantCounted(t, hosts, 1, counted(10, 15000, 7))
 				packets := 10
 				for round := range 60 {
 					for i, l := range hosts {
 						for range i + 1 {
-							l.count(t, 1)
+							count(t, l, 1)
 							packets++
 						}
 					}
 					switch l := hosts[round%3]; round % 20 {
 					case 3:
-						l.down(true)
+						l.Down(true)
 					case 6:
-						hosts[(round-3)%3].up()
+						hosts[(round-3)%3].Up()
 					case 10:
-						cut := []string{l.config.Bind.String()}
+						cut := []string{l.Config.Bind.String()}
 						var rest []string
 						for _, other := range hosts {
 							if other != l {
-								rest = append(rest, other.config.Bind.String())
+								rest = append(rest, other.Config.Bind.String())
 							}
 						}
-						r.net.Partition(cut, rest)
+						r.Net.Partition(cut, rest)
 					case 14:
-						r.net.Heal()
+						r.Net.Heal()
 					case 18:
-						l.down(false)
-						l.up()
+						l.Down(false)
+						l.Up()
 					}
-					pass(300 * time.Millisecond)
+					nodetest.Pass(300 * time.Millisecond)
 				}
 				sum := counted(uint64(packets), uint32(1500*packets), 7)
 				wantCounted(t, hosts, 1, sum)
-				hosts[2].down(false)
+				hosts[2].Down(false)
 				hosts = hosts[:2]
-				hosts[0].down(true)
-				hosts[0].up()
-				hosts[1].count(t, 1)
+				hosts[0].Down(true)
+				hosts[0].Up()
+				count(t, hosts[1], 1)
 				wantCounted(t, hosts, 1, counted(uint64(packets+1), uint32(1500*(packets+1)), 7))
 			})
 		})
@@ -161,50 +163,50 @@ func TestCountFields(t *testing.T) {
 // the delete is undone, they stay.
 func TestCountsOfDeleted(t *testing.T) {
 	need.Long(t)
-	for _, deletes := range []Deletes{DeletesAll, DeletesNone} {
+	for _, deletes := range []node.Deletes{node.DeletesAll, node.DeletesNone} {
 		t.Run(string(deletes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-				var hosts []*lasting
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+				var hosts []*nodetest.Host
 				for i := range 3 {
-					l := r.prepareCounting(i, mapwatch.TypeHash)
-					l.config.Maps[0].Deletes = deletes
-					l.up()
+					l := prepareCounting(r, i, mapwatch.TypeHash)
+					l.Config.Maps[0].Deletes = deletes
+					l.Up()
 					hosts = append(hosts, l)
 				}
-				pass(5 * time.Second)
-				insert := func(l *lasting) {
+				nodetest.Pass(5 * time.Second)
+				insert := func(l *nodetest.Host) {
 					t.Helper()
-					if err := l.m.Insert(countedKey(1), counted(1, 1500, 7), 0); err != nil {
+					if err := l.Map.Insert(countedKey(1), counted(1, 1500, 7), 0); err != nil {
 						t.Fatal(err)
 					}
 				}
 				insert(hosts[0])
-				pass(time.Second)
+				nodetest.Pass(time.Second)
 				for _, l := range hosts {
-					l.count(t, 1)
+					count(t, l, 1)
 				}
 				wantCounted(t, hosts, 1, counted(4, 6000, 7))
 				for i, l := range hosts {
-					if err := l.m.Remove(countedKey(1), 0); err != nil {
+					if err := l.Map.Remove(countedKey(1), 0); err != nil {
 						t.Fatal(err)
 					}
-					pass(5 * time.Second)
-					if deletes == DeletesNone {
-						l.count(t, 1)
+					nodetest.Pass(5 * time.Second)
+					if deletes == node.DeletesNone {
+						count(t, l, 1)
 						wantCounted(t, hosts, 1, counted(uint64(5+i), uint32(1500*(5+i)), 7))
 						continue
 					}
 					wantCounted(t, hosts, 1, nil)
 					insert(hosts[(i+1)%3])
-					pass(3 * time.Second)
-					l.count(t, 1)
+					nodetest.Pass(3 * time.Second)
+					count(t, l, 1)
 					wantCounted(t, hosts, 1, counted(2, 3000, 7))
 				}
-				pass(5 * time.Minute) // tombstones go
+				nodetest.Pass(5 * time.Minute) // tombstones go
 				for _, l := range hosts {
 					if n, tombstones := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); n > 3 || tombstones > 0 {
-						t.Errorf("%s still has %d counts and %d deletes of counts", l.config.Node, n, tombstones)
+						t.Errorf("%s still has %d counts and %d deletes of counts", l.Config.Node, n, tombstones)
 					}
 				}
 			})
@@ -215,26 +217,26 @@ func TestCountsOfDeleted(t *testing.T) {
 // TestCountsSetToZero: programs on two hosts set a counter to zero at once. It never falls below.
 func TestCountsSetToZero(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		hosts := []*lasting{r.prepareCounting(0, mapwatch.TypeHash), r.prepareCounting(1, mapwatch.TypeHash)}
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		hosts := []*nodetest.Host{prepareCounting(r, 0, mapwatch.TypeHash), prepareCounting(r, 1, mapwatch.TypeHash)}
 		for _, l := range hosts {
-			l.up()
+			l.Up()
 		}
-		pass(5 * time.Second)
-		if err := hosts[0].m.Write(countedKey(1), counted(100, 0, 7), 0); err != nil {
+		nodetest.Pass(5 * time.Second)
+		if err := hosts[0].Map.Write(countedKey(1), counted(100, 0, 7), 0); err != nil {
 			t.Fatal(err)
 		}
 		wantCounted(t, hosts, 1, counted(100, 0, 7))
 		for _, l := range hosts {
-			if err := l.m.Poke(countedKey(1), counted(0, 0, 7)); err != nil {
+			if err := l.Map.Poke(countedKey(1), counted(0, 0, 7)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for range 50 {
-			pass(100 * time.Millisecond)
+			nodetest.Pass(100 * time.Millisecond)
 			for _, l := range hosts {
-				if got := int64(binary.NativeEndian.Uint64(l.counted(1))); got < 0 {
-					t.Fatalf("%s counts %d packets", l.config.Node, got)
+				if got := int64(binary.NativeEndian.Uint64(readCounted(l, 1))); got < 0 {
+					t.Fatalf("%s counts %d packets", l.Config.Node, got)
 				}
 			}
 		}
@@ -246,21 +248,21 @@ func TestCountsSetToZero(t *testing.T) {
 // back, and what the new map had counted by then is added.
 func TestCountsInNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		hosts := []*lasting{r.prepareCounting(0, mapwatch.TypeHash), r.prepareCounting(1, mapwatch.TypeHash)}
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		hosts := []*nodetest.Host{prepareCounting(r, 0, mapwatch.TypeHash), prepareCounting(r, 1, mapwatch.TypeHash)}
 		for _, l := range hosts {
-			l.up()
+			l.Up()
 		}
-		pass(5 * time.Second)
-		if err := hosts[0].m.Write(countedKey(1), counted(100, 150000, 7), 0); err != nil {
+		nodetest.Pass(5 * time.Second)
+		if err := hosts[0].Map.Write(countedKey(1), counted(100, 150000, 7), 0); err != nil {
 			t.Fatal(err)
 		}
 		wantCounted(t, hosts, 1, counted(100, 150000, 7))
-		hosts[1].count(t, 1)
+		count(t, hosts[1], 1)
 		wantCounted(t, hosts, 1, counted(101, 151500, 7))
 		for i, l := range hosts {
-			l.m = l.kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 4, ValueBytes: 16, MaxEntries: 64})
-			if err := l.m.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil {
+			l.Map = l.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin, KeyBytes: 4, ValueBytes: 16, MaxEntries: 64})
+			if err := l.Map.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil {
 				t.Fatal(err)
 			}
 			packets := 101 + 10*(i+1)
@@ -274,24 +276,24 @@ func TestCountsInNewMap(t *testing.T) {
 func TestCountsWithoutState(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		hosts := []*lasting{r.prepareCounting(0, mapwatch.TypeArray), r.prepareCounting(1, mapwatch.TypeArray)}
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		hosts := []*nodetest.Host{prepareCounting(r, 0, mapwatch.TypeArray), prepareCounting(r, 1, mapwatch.TypeArray)}
 		for _, l := range hosts {
-			l.up()
+			l.Up()
 		}
 		packets := 0
 		for round := range 20 {
 			for _, l := range hosts {
-				l.count(t, 1)
+				count(t, l, 1)
 				packets++
 			}
 			l := hosts[round%2]
-			l.down(true)
-			l.count(t, 1)
+			l.Down(true)
+			count(t, l, 1)
 			packets++
-			l.disk = fakefs.New()
-			l.up()
-			pass(7 * time.Second)
+			l.Disk = fakefs.New()
+			l.Up()
+			nodetest.Pass(7 * time.Second)
 		}
 		wantCounted(t, hosts, 1, counted(uint64(packets), uint32(1500*packets), 0))
 	})
@@ -301,25 +303,25 @@ func TestCountsWithoutState(t *testing.T) {
 func TestCountsShown(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeArray} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-			hosts := []*lasting{r.prepareCounting(0, mapType), r.prepareCounting(1, mapType)}
+			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+			hosts := []*nodetest.Host{prepareCounting(r, 0, mapType), prepareCounting(r, 1, mapType)}
 			for _, l := range hosts {
-				l.up()
+				l.Up()
 			}
-			pass(5 * time.Second)
-			if err := hosts[0].m.Write(countedKey(1), counted(5, 7500, 0), 0); err != nil {
+			nodetest.Pass(5 * time.Second)
+			if err := hosts[0].Map.Write(countedKey(1), counted(5, 7500, 0), 0); err != nil {
 				t.Fatal(err)
 			}
-			pass(3 * time.Second)
-			hosts[1].count(t, 1)
+			nodetest.Pass(3 * time.Second)
+			count(t, hosts[1], 1)
 			sum := counted(6, 9000, 0)
 			wantCounted(t, hosts, 1, sum)
 			for _, l := range hosts {
-				if s := l.state(t); s.Entries != 1 || s.Error != "" {
-					t.Errorf("%s, %s: %d entries, error %q", mapType, l.config.Node, s.Entries, s.Error)
+				if s := l.MapStatus(t); s.Entries != 1 || s.Error != "" {
+					t.Errorf("%s, %s: %d entries, error %q", mapType, l.Config.Node, s.Entries, s.Error)
 				}
-				var all []Entry
-				if err := l.Entries(t.Context(), "flows", false, func(some []Entry) error { all = append(all, some...); return nil }); err != nil {
+				var all []node.Entry
+				if err := l.Entries(t.Context(), "flows", false, func(some []node.Entry) error { all = append(all, some...); return nil }); err != nil {
 					t.Fatal(err)
 				}
 				one, err := l.Entry(t.Context(), "flows", countedKey(1))
@@ -328,11 +330,11 @@ func TestCountsShown(t *testing.T) {
 				}
 				want := hex.EncodeToString(sum)
 				if len(all) != 1 || all[0].Value != want || one.Value != want || one.Kernel.Value != want {
-					t.Errorf("%s, %s: want the value %s, have %+v and %+v", mapType, l.config.Node, want, all, one)
+					t.Errorf("%s, %s: want the value %s, have %+v and %+v", mapType, l.Config.Node, want, all, one)
 				}
 				status, err := l.Status(t.Context())
 				if err != nil || !status.InSync || len(status.Maps) != 1 {
-					t.Errorf("%s, %s: in sync %v, %d maps (%v)", mapType, l.config.Node, status.InSync, len(status.Maps), err)
+					t.Errorf("%s, %s: in sync %v, %d maps (%v)", mapType, l.Config.Node, status.InSync, len(status.Maps), err)
 				}
 			}
 		})
@@ -343,35 +345,35 @@ func TestCountsShown(t *testing.T) {
 // with their sums, also those that had been there and that a program has removed since.
 func TestCountsTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		hosts := []*lasting{r.prepareCounting(0, mapwatch.TypeHash), r.prepareCounting(1, mapwatch.TypeHash)}
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		hosts := []*nodetest.Host{prepareCounting(r, 0, mapwatch.TypeHash), prepareCounting(r, 1, mapwatch.TypeHash)}
 		for _, l := range hosts {
-			l.config.Maps[0].Apply = ApplyTakeover
-			l.up()
+			l.Config.Maps[0].Apply = node.ApplyTakeover
+			l.Up()
 		}
-		pass(3 * time.Second)
-		hosts[0].give(t, RoleActive)
-		if err := hosts[0].m.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil {
+		nodetest.Pass(3 * time.Second)
+		hosts[0].GiveRole(t, node.RoleActive)
+		if err := hosts[0].Map.Write(countedKey(1), counted(10, 15000, 7), 0); err != nil {
 			t.Fatal(err)
 		}
-		pass(3 * time.Second)
+		nodetest.Pass(3 * time.Second)
 		packets := 10
 		for round := range 4 {
 			from, to := hosts[round%2], hosts[(round+1)%2]
-			from.count(t, 1)
+			count(t, from, 1)
 			packets++
-			pass(3 * time.Second)
-			if _, there := to.m.Get(countedKey(1)); there {
+			nodetest.Pass(3 * time.Second)
+			if _, there := to.Map.Get(countedKey(1)); there {
 				t.Fatalf("round %d: the host on standby has the element", round)
 			}
-			from.give(t, RoleStandby)
-			to.give(t, RoleActive)
-			pass(3 * time.Second)
-			wantCounted(t, []*lasting{to}, 1, counted(uint64(packets), uint32(1500*packets), 7))
-			if err := from.m.Remove(countedKey(1), 0); err != nil { // it sees no packets
+			from.GiveRole(t, node.RoleStandby)
+			to.GiveRole(t, node.RoleActive)
+			nodetest.Pass(3 * time.Second)
+			wantCounted(t, []*nodetest.Host{to}, 1, counted(uint64(packets), uint32(1500*packets), 7))
+			if err := from.Map.Remove(countedKey(1), 0); err != nil { // it sees no packets
 				t.Fatal(err)
 			}
-			pass(3 * time.Second)
+			nodetest.Pass(3 * time.Second)
 		}
 	})
 }
@@ -382,33 +384,33 @@ func TestCountsExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		var hosts []*lasting
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		var hosts []*nodetest.Host
 		for i := range 3 {
-			l := r.prepareCounting(i, mapwatch.TypeHash)
-			l.config.Maps[0].Refresh, l.config.Maps[0].Expire = 15*time.Second, time.Minute
-			l.up()
+			l := prepareCounting(r, i, mapwatch.TypeHash)
+			l.Config.Maps[0].Refresh, l.Config.Maps[0].Expire = 15*time.Second, time.Minute
+			l.Up()
 			hosts = append(hosts, l)
 		}
-		pass(5 * time.Second)
-		if err := hosts[0].m.Write(countedKey(1), counted(1, 1500, 7), 0); err != nil {
+		nodetest.Pass(5 * time.Second)
+		if err := hosts[0].Map.Write(countedKey(1), counted(1, 1500, 7), 0); err != nil {
 			t.Fatal(err)
 		}
-		pass(3 * time.Second)
+		nodetest.Pass(3 * time.Second)
 		packets := 1
 		for range 60 {
-			hosts[2].count(t, 1)
+			count(t, hosts[2], 1)
 			packets++
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 		}
 		wantCounted(t, hosts, 1, counted(uint64(packets), uint32(1500*packets), 7))
-		hosts[2].down(true)
+		hosts[2].Down(true)
 		hosts = hosts[:2]
-		pass(5 * time.Minute)
+		nodetest.Pass(5 * time.Minute)
 		wantCounted(t, hosts, 1, nil)
 		for _, l := range hosts {
 			if entries, _ := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); entries != 0 {
-				t.Errorf("%s still has %d counts", l.config.Node, entries)
+				t.Errorf("%s still has %d counts", l.Config.Node, entries)
 			}
 		}
 	})

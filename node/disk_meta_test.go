@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -11,22 +11,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/state"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
-
-// TestMetaHasVersion: every release finds the version under this key.
-func TestMetaHasVersion(t *testing.T) {
-	text, err := stateMeta{}.encode()
-	if err != nil || !strings.HasPrefix(string(text), `{"version":1,`) {
-		t.Errorf("%s, %v", text, err)
-	}
-}
 
 // TestLaterMeta: a Node refuses the state of a later version, and changes no file.
 func TestLaterMeta(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _, _ := newRig(t, 1, simnet.Link{}).prepare(0, mapwatch.Shape{})
+		c, _, _ := nodetest.New(t, 1, simnet.Link{}).Prepare(0, mapwatch.Shape{})
 		disk, id, log := fakefs.New(), state.Identity{Node: c.Node, Cluster: c.Cluster}, slog.New(slog.DiscardHandler)
 		dir, _, err := state.Open(disk.Mount(), id, log)
 		if err != nil {
@@ -41,11 +35,11 @@ func TestLaterMeta(t *testing.T) {
 		before := disk.Files()
 
 		c.StateFS = disk.Mount()
-		n, err := New(c)
+		n, err := node.New(c)
 		if err == nil {
 			n.Close()
 		}
-		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a later release") || !strings.Contains(err.Error(), "version 3") {
+		if !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "a later release") || !strings.Contains(err.Error(), "version 3") {
 			t.Errorf("New: %v", err)
 		}
 		if after := disk.Files(); !reflect.DeepEqual(before, after) {

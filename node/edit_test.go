@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -17,28 +17,61 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
+func TestRefusedListRenews(t *testing.T) {
+	for name, test := range map[string]struct {
+		file   func() io.Reader
+		dryRun bool
+		left   int
+	}{
+		"too long":   {func() io.Reader { return io.MultiReader(keyList(100, 120), keyList(1, 8)) }, false, 8},
+		"turnover":   {func() io.Reader { return keyList(4, 12) }, false, 5},
+		"a bad line": {func() io.Reader { return io.MultiReader(keyList(1, 2), strings.NewReader("x\n"), keyList(3, 9)) }, false, 8},
+		"a dry run":  {func() io.Reader { return keyList(1, 20) }, true, 0},
+	} {
+		editPair(t, name, mapwatch.Shape{MaxEntries: 10}, node.MapOptions{Expire: time.Minute}, func(t *testing.T, a, b *nodetest.Member) {
+			o := node.LoadOptions{Value: "0x" + strings.Repeat("01", a.Map.Shape().ValueBytes)}
+			wrote(t, "added=8")(a.Load(t.Context(), "flows", keyList(1, 8), o))
+			nodetest.Pass(50 * time.Second)
+			o.DryRun = test.dryRun
+			if _, err := a.Load(t.Context(), "flows", test.file(), o); !errors.Is(err, node.ErrInput) {
+				t.Fatalf("the load is not refused: %v", err)
+			}
+			if a.MapStatus(t).LoadRefused.IsZero() != test.dryRun {
+				t.Errorf("the status has a refusal at %s", a.MapStatus(t).LoadRefused)
+			}
+			wantLenAfter(t, 45*time.Second, test.left, a, b)
+			o.DryRun = false
+			if wrote(t, "added=1")(a.Load(t.Context(), "flows", keyList(50, 50), o)); !a.MapStatus(t).LoadRefused.IsZero() {
+				t.Error("the status keeps the refusal after a good load")
+			}
+		})
+	}
+}
+
 // editPair runs f with two members whose maps have that shape and these options, once for each kind of capture.
-func editPair(t *testing.T, name string, shape mapwatch.Shape, o MapOptions, f func(t *testing.T, a, b *rigNode)) {
-	for _, mode := range []mapwatch.Mode{DefaultConfig().Capture, mapwatch.ModeScan} {
+func editPair(t *testing.T, name string, shape mapwatch.Shape, o node.MapOptions, f func(t *testing.T, a, b *nodetest.Member)) {
+	for _, mode := range []mapwatch.Mode{node.DefaultConfig().Capture, mapwatch.ModeScan} {
 		t.Run(fmt.Sprint(name, " ", mode), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 				for i := range 2 {
-					c, kernel, m := r.prepare(i, shape)
+					c, kernel, m := r.Prepare(i, shape)
 					c.Maps[0].MapOptions, c.Capture = o, mode
-					r.start(c, kernel, m)
+					r.Start(c, kernel, m)
 				}
-				pass(5 * time.Second)
-				f(t, r.nodes[0], r.nodes[1])
+				nodetest.Pass(5 * time.Second)
+				f(t, r.Members[0], r.Members[1])
 			})
 		})
 	}
 }
 
-func hexNumber(n int) string { return hex.EncodeToString(number(n)) }
+func hexNumber(n int) string { return hex.EncodeToString(nodetest.Number(n)) }
 
 // keyList returns a list of the keys from first to last.
 func keyList(first, last int) io.Reader {
@@ -50,8 +83,8 @@ func keyList(first, last int) io.Reader {
 }
 
 // wrote returns a check that the counts or the error of a write contain want.
-func wrote(t *testing.T, want string) func(WriteReport, error) {
-	return func(r WriteReport, err error) {
+func wrote(t *testing.T, want string) func(node.WriteReport, error) {
+	return func(r node.WriteReport, err error) {
 		t.Helper()
 		got := fmt.Sprintf("added=%d renewed=%d changed=%d deleted=%d pending=%d", r.Added, r.Renewed, r.Changed, r.Deleted, r.Pending)
 		if err != nil {
@@ -64,19 +97,19 @@ func wrote(t *testing.T, want string) func(WriteReport, error) {
 }
 
 // wantLenAfter lets time pass, and checks how many elements each kernel map has.
-func wantLenAfter(t *testing.T, d time.Duration, want int, nodes ...*rigNode) {
+func wantLenAfter(t *testing.T, d time.Duration, want int, nodes ...*nodetest.Member) {
 	t.Helper()
-	pass(d)
+	nodetest.Pass(d)
 	for _, n := range nodes {
-		if got := n.m.Len(); got != want {
-			t.Errorf("%s has %d elements, want %d", n.name, got, want)
+		if got := n.Map.Len(); got != want {
+			t.Errorf("%s has %d elements, want %d", n.Name, got, want)
 		}
 	}
 }
 
-func jsonDump(t *testing.T, n *rigNode) string {
+func jsonDump(t *testing.T, n *nodetest.Member) string {
 	var dump strings.Builder
-	if err := n.Entries(t.Context(), "flows", true, func(entries []Entry) error {
+	if err := n.Entries(t.Context(), "flows", true, func(entries []node.Entry) error {
 		for _, e := range entries {
 			if err := json.NewEncoder(&dump).Encode(e); err != nil {
 				t.Fatal(err)
@@ -91,23 +124,23 @@ func jsonDump(t *testing.T, n *rigNode) string {
 
 func TestEditWhoeverOwns(t *testing.T) {
 	need.Long(t)
-	for name, o := range map[string]MapOptions{
+	for name, o := range map[string]node.MapOptions{
 		"plain":             {},
-		"newest":            {Deletes: DeletesNewest},
-		"newest and expire": {Deletes: DeletesNewest, Expire: time.Hour},
+		"newest":            {Deletes: node.DeletesNewest},
+		"newest and expire": {Deletes: node.DeletesNewest, Expire: time.Hour},
 		"idle":              {IdleTimeout: time.Minute},
 		"idle with local":   {IdleTimeout: time.Minute, Fields: "value[0:4]: local"},
 		"idle with time":    {IdleTimeout: time.Minute, Fields: "value[0:4]: time s"},
 		"count":             {Fields: "value[0:4]: count"},
 	} {
-		editPair(t, name, mapwatch.Shape{}, o, func(t *testing.T, a, b *rigNode) {
-			a.write(t, 1, 1)
-			a.write(t, 2, 1)
-			pass(3 * time.Second)
+		editPair(t, name, mapwatch.Shape{}, o, func(t *testing.T, a, b *nodetest.Member) {
+			a.Write(t, 1, 1)
+			a.Write(t, 2, 1)
+			nodetest.Pass(3 * time.Second)
 			wrote(t, "deleted=1")(b.Delete(t.Context(), "flows", hexNumber(1)))
 			wrote(t, "changed=1")(b.Put(t.Context(), "flows", hexNumber(2), hexNumber(7)))
 			wantLenAfter(t, 20*time.Second, 1, a, b)
-			if value, _ := a.m.Get(number(2)); !bytes.Equal(value, number(7)) {
+			if value, _ := a.Map.Get(nodetest.Number(2)); !bytes.Equal(value, nodetest.Number(7)) {
 				t.Errorf("the first owner has %x", value)
 			}
 			wrote(t, "added=1")(a.Put(t.Context(), "flows", hexNumber(1), hexNumber(1)))
@@ -119,29 +152,29 @@ func TestEditWhoeverOwns(t *testing.T) {
 
 // TestEditAfterUnnoticedChange: an operator's write wins over an earlier change that the agent has not seen yet.
 func TestEditAfterUnnoticedChange(t *testing.T) {
-	editPair(t, "hash", mapwatch.Shape{}, MapOptions{}, func(t *testing.T, a, b *rigNode) {
-		a.write(t, 1, 1)
-		pass(3 * time.Second)
-		if err := a.m.Remove(number(1), 0); err != nil {
+	editPair(t, "hash", mapwatch.Shape{}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
+		a.Write(t, 1, 1)
+		nodetest.Pass(3 * time.Second)
+		if err := a.Map.Remove(nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		a.write(t, 2, 1)
-		pass(time.Microsecond)
+		a.Write(t, 2, 1)
+		nodetest.Pass(time.Microsecond)
 		wrote(t, "changed=0")(a.Put(t.Context(), "flows", hexNumber(1), hexNumber(1)))
 		wrote(t, "changed=0")(a.Delete(t.Context(), "flows", hexNumber(2)))
 		wantLenAfter(t, 3*time.Second, 1, a, b)
-		if _, has := b.m.Get(number(1)); !has {
+		if _, has := b.Map.Get(nodetest.Number(1)); !has {
 			t.Error("the program's delete has won")
 		}
 	})
 }
 
 func TestEditRenews(t *testing.T) {
-	editPair(t, "expire", mapwatch.Shape{}, MapOptions{Expire: 12 * time.Second}, func(t *testing.T, a, b *rigNode) {
-		o := LoadOptions{Value: hexNumber(1)}
+	editPair(t, "expire", mapwatch.Shape{}, node.MapOptions{Expire: 12 * time.Second}, func(t *testing.T, a, b *nodetest.Member) {
+		o := node.LoadOptions{Value: hexNumber(1)}
 		wrote(t, "added=3")(a.Load(t.Context(), "flows", keyList(1, 3), o))
 		for range 6 {
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 			wrote(t, "added=0 renewed=2")(a.Load(t.Context(), "flows", keyList(1, 2), o))
 		}
 		wantLenAfter(t, 0, 2, a, b)
@@ -149,17 +182,17 @@ func TestEditRenews(t *testing.T) {
 }
 
 func TestEditFullMap(t *testing.T) {
-	editPair(t, "hash", mapwatch.Shape{MaxEntries: 1200}, MapOptions{}, func(t *testing.T, a, b *rigNode) {
+	editPair(t, "hash", mapwatch.Shape{MaxEntries: 1200}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		o := LoadOptions{Value: hexNumber(1), Progress: func(WriteReport) { cancel() }}
+		o := node.LoadOptions{Value: hexNumber(1), Progress: func(node.WriteReport) { cancel() }}
 		if r, err := a.Load(ctx, "flows", keyList(1, 1200), o); !errors.Is(err, context.Canceled) || !r.Partial {
 			t.Errorf("an interrupted load: %+v, %v", r, err)
 		}
 		ctx = t.Context()
 		wrote(t, "added=688 renewed=512")(a.Load(ctx, "flows", keyList(1, 1200), o))
 		wantLenAfter(t, time.Second, 1200, a, b)
-		digest := b.state(t).Digest
+		digest := b.MapStatus(t).Digest
 		wrote(t, "line 601: the key does not fit")(b.Load(ctx, "flows", keyList(601, 1800), o))
 		wrote(t, "does not fit")(b.Put(ctx, "flows", hexNumber(0), o.Value))
 		o.Replace = true
@@ -168,52 +201,52 @@ func TestEditFullMap(t *testing.T) {
 		const counts = "added=600 renewed=600 changed=0 deleted=600"
 		o.DryRun = true
 		wrote(t, counts)(b.Load(ctx, "flows", keyList(601, 1800), o))
-		if b.state(t).Digest != digest {
+		if b.MapStatus(t).Digest != digest {
 			t.Error("a refused load or a dry run has changed the map")
 		}
-		o.DryRun, o.Progress = false, func(WriteReport) {
-			pass(100 * time.Millisecond)
-			b.state(t) // The event loop is free between two chunks.
+		o.DryRun, o.Progress = false, func(node.WriteReport) {
+			nodetest.Pass(100 * time.Millisecond)
+			b.MapStatus(t) // The event loop is free between two chunks.
 			for key := 601; key <= 1200; key++ {
-				if _, has := a.m.Get(number(key)); !has {
+				if _, has := a.Map.Get(nodetest.Number(key)); !has {
 					t.Fatalf("key %d is in both lists, and absent", key)
 				}
 			}
 		}
 		wrote(t, counts)(b.Load(ctx, "flows", keyList(601, 1800), o))
 		wantLenAfter(t, time.Second, 1200, a, b)
-		wrote(t, "deleted=1200")(a.Load(ctx, "flows", keyList(1, 0), LoadOptions{Replace: true, Force: true}))
+		wrote(t, "deleted=1200")(a.Load(ctx, "flows", keyList(1, 0), node.LoadOptions{Replace: true, Force: true}))
 		wantLenAfter(t, time.Second, 0, a, b)
 
-		a.m.FailApply(1, mapwatch.ErrFull)
+		a.Map.FailApply(1, mapwatch.ErrFull)
 		wrote(t, "pending=1")(a.Put(ctx, "flows", hexNumber(1), o.Value))
 		wantLenAfter(t, 3*time.Second, 1, a, b)
 	})
-	editPair(t, "LRU", mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 10}, MapOptions{}, func(t *testing.T, a, b *rigNode) {
-		o := LoadOptions{Value: hexNumber(1)}
+	editPair(t, "LRU", mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 10}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
+		o := node.LoadOptions{Value: hexNumber(1)}
 		wrote(t, "line 11")(a.Load(t.Context(), "flows", keyList(1, 11), o))
 		wrote(t, "added=10")(a.Load(t.Context(), "flows", keyList(1, 10), o))
-		pass(3 * time.Second)
+		nodetest.Pass(3 * time.Second)
 		wrote(t, "added=1")(a.Put(t.Context(), "flows", hexNumber(11), o.Value))
-		pass(3 * time.Second)
-		if _, has := b.m.Get(number(11)); !has {
+		nodetest.Pass(3 * time.Second)
+		if _, has := b.Map.Get(nodetest.Number(11)); !has {
 			t.Error("the new key is missing")
 		}
 	})
 }
 
 func TestEditPerCPUArray(t *testing.T) {
-	editPair(t, "same", mapwatch.Shape{Type: mapwatch.TypePerCPUArray, MaxEntries: 4}, MapOptions{PerCPU: PerCPUSame}, func(t *testing.T, a, b *rigNode) {
+	editPair(t, "same", mapwatch.Shape{Type: mapwatch.TypePerCPUArray, MaxEntries: 4}, node.MapOptions{PerCPU: node.PerCPUSame}, func(t *testing.T, a, b *nodetest.Member) {
 		for _, c := range []struct {
 			value uint64
 			want  string
 		}{{1, "added=1"}, {1, "renewed=1"}, {0, "deleted=1"}} {
-			wrote(t, c.want)(a.Put(t.Context(), "flows", "3", hex.EncodeToString(everywhere(a.m, c.value)[:8])))
-			pass(3 * time.Second)
-			for _, n := range []*rigNode{a, b} {
-				got := valuesOf(n.m, perCPUKey(n.m, 3))
+			wrote(t, c.want)(a.Put(t.Context(), "flows", "3", hex.EncodeToString(nodetest.Everywhere(a.Map, c.value)[:8])))
+			nodetest.Pass(3 * time.Second)
+			for _, n := range []*nodetest.Member{a, b} {
+				got := nodetest.ValuesOf(n.Map, nodetest.PerCPUKey(n.Map, 3))
 				if got == nil && c.value != 0 || slices.ContainsFunc(got, func(v uint64) bool { return v != c.value }) {
-					t.Errorf("%s has %v, want %d on each CPU", n.name, got, c.value)
+					t.Errorf("%s has %v, want %d on each CPU", n.Name, got, c.value)
 				}
 			}
 		}
@@ -222,26 +255,26 @@ func TestEditPerCPUArray(t *testing.T) {
 
 func TestEditForbidden(t *testing.T) {
 	for _, c := range []struct {
-		options     MapOptions
+		options     node.MapOptions
 		put, delete string
 	}{
-		{MapOptions{Direction: DirectionSend}, "direction=send", "direction=send"},
-		{MapOptions{Direction: DirectionReceive}, "direction=receive", "direction=receive"},
-		{MapOptions{Events: EventsDelete}, "events=delete", "deleted=0"},
-		{MapOptions{Events: EventsUpdate}, "added=1", "events=update"},
-		{MapOptions{Deletes: DeletesNone}, "added=1", "deletes=none"},
-		{MapOptions{Only: "key[7:8]=2"}, "option only", "option only"},
-		{MapOptions{Only: "value[7:8]=2"}, "option only", "deleted=0"},
+		{node.MapOptions{Direction: node.DirectionSend}, "direction=send", "direction=send"},
+		{node.MapOptions{Direction: node.DirectionReceive}, "direction=receive", "direction=receive"},
+		{node.MapOptions{Events: node.EventsDelete}, "events=delete", "deleted=0"},
+		{node.MapOptions{Events: node.EventsUpdate}, "added=1", "events=update"},
+		{node.MapOptions{Deletes: node.DeletesNone}, "added=1", "deletes=none"},
+		{node.MapOptions{Only: "key[7:8]=2"}, "option only", "option only"},
+		{node.MapOptions{Only: "value[7:8]=2"}, "option only", "deleted=0"},
 	} {
-		editPair(t, c.put, mapwatch.Shape{}, c.options, func(t *testing.T, a, _ *rigNode) {
+		editPair(t, c.put, mapwatch.Shape{}, c.options, func(t *testing.T, a, _ *nodetest.Member) {
 			wrote(t, c.put)(a.Put(t.Context(), "flows", hexNumber(1), hexNumber(1)))
 			wrote(t, c.delete)(a.Delete(t.Context(), "flows", hexNumber(1)))
 		})
 	}
-	editPair(t, "private", mapwatch.Shape{}, MapOptions{Only: "value[7:8]=2"}, func(t *testing.T, a, _ *rigNode) {
-		a.write(t, 1, 1)
+	editPair(t, "private", mapwatch.Shape{}, node.MapOptions{Only: "value[7:8]=2"}, func(t *testing.T, a, _ *nodetest.Member) {
+		a.Write(t, 1, 1)
 		wrote(t, "option only")(a.Put(t.Context(), "flows", hexNumber(1), hexNumber(2)))
-		wrote(t, "added=1")(a.Load(t.Context(), "flows", keyList(2, 2), LoadOptions{Value: hexNumber(2), Replace: true}))
+		wrote(t, "added=1")(a.Load(t.Context(), "flows", keyList(2, 2), node.LoadOptions{Value: hexNumber(2), Replace: true}))
 		wantLenAfter(t, time.Second, 2, a)
 	})
 }
@@ -249,17 +282,17 @@ func TestEditForbidden(t *testing.T) {
 func TestEditOnStandby(t *testing.T) {
 	need.Long(t)
 	for _, timeout := range []time.Duration{0, time.Minute} {
-		editPair(t, timeout.String(), mapwatch.Shape{}, MapOptions{Apply: ApplyTakeover, IdleTimeout: timeout}, func(t *testing.T, a, b *rigNode) {
-			_, err := a.SetRole(t.Context(), RoleActive)
+		editPair(t, timeout.String(), mapwatch.Shape{}, node.MapOptions{Apply: node.ApplyTakeover, IdleTimeout: timeout}, func(t *testing.T, a, b *nodetest.Member) {
+			_, err := a.SetRole(t.Context(), node.RoleActive)
 			if err != nil {
 				t.Fatal(err)
 			}
-			a.write(t, 1, 1)
-			pass(3 * time.Second)
-			wrote(t, "added=2 renewed=0 changed=0 deleted=1")(b.Load(t.Context(), "flows", keyList(2, 3), LoadOptions{Value: hexNumber(1), Replace: true}))
+			a.Write(t, 1, 1)
+			nodetest.Pass(3 * time.Second)
+			wrote(t, "added=2 renewed=0 changed=0 deleted=1")(b.Load(t.Context(), "flows", keyList(2, 3), node.LoadOptions{Value: hexNumber(1), Replace: true}))
 			wantLenAfter(t, 3*time.Minute, 2, a)
 			wantLenAfter(t, 0, 0, b)
-			_, err = b.SetRole(t.Context(), RoleActive)
+			_, err = b.SetRole(t.Context(), node.RoleActive)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -270,38 +303,38 @@ func TestEditOnStandby(t *testing.T) {
 
 func TestEditStartsTimer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{})
-		a, b := r.addTimed(time.Hour), r.addTimed(2*time.Hour)
-		pass(5 * time.Second)
-		value := conntrack{lastSeen: uint64(a.uptime()), ifindex: 2, state: 1}
-		wrote(t, "added=1")(a.Put(t.Context(), "flows", hex.EncodeToString(conntrackKey(1, 2)), hex.EncodeToString(value.bytes())))
-		wantLenAfter(t, 30*time.Second, 1, a.rigNode, b.rigNode)
-		wantLenAfter(t, 2*time.Minute, 0, a.rigNode, b.rigNode)
+		r := nodetest.New(t, 1, simnet.Link{})
+		a, b := r.AddTimedTracker(time.Hour), r.AddTimedTracker(2*time.Hour)
+		nodetest.Pass(5 * time.Second)
+		value := nodetest.Conntrack{LastSeen: uint64(a.Uptime()), Ifindex: 2, State: 1}
+		wrote(t, "added=1")(a.Put(t.Context(), "flows", hex.EncodeToString(nodetest.ConntrackKey(1, 2)), hex.EncodeToString(value.Bytes())))
+		wantLenAfter(t, 30*time.Second, 1, a.Member, b.Member)
+		wantLenAfter(t, 2*time.Minute, 0, a.Member, b.Member)
 	})
 }
 
 // TestEditRestoresFields: a dump keeps its times and interfaces on a host with another uptime and other indexes.
 func TestEditRestoresFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{})
-		a := r.addFieldHost(100*time.Hour, map[string]int{"eth0": 2, "wan0": 3})
-		b := r.addFieldHost(time.Hour, map[string]int{"eth0": 7, "wan0": 2})
-		pass(5 * time.Second)
-		key, value := hex.EncodeToString(conntrackKey(1, 2)), hex.EncodeToString(conntrack{lastSeen: uint64(a.uptime()), ifindex: 3, state: 1}.bytes())
-		wrote(t, "has no name")(a.Put(t.Context(), "flows", hex.EncodeToString(conntrackKey(1, 9)), value))
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(100*time.Hour, map[string]int{"eth0": 2, "wan0": 3})
+		b := r.AddFieldHost(time.Hour, map[string]int{"eth0": 7, "wan0": 2})
+		nodetest.Pass(5 * time.Second)
+		key, value := hex.EncodeToString(nodetest.ConntrackKey(1, 2)), hex.EncodeToString(nodetest.Conntrack{LastSeen: uint64(a.Uptime()), Ifindex: 3, State: 1}.Bytes())
+		wrote(t, "has no name")(a.Put(t.Context(), "flows", hex.EncodeToString(nodetest.ConntrackKey(1, 9)), value))
 		wrote(t, "added=1")(a.Put(t.Context(), "flows", key, value))
-		dump := jsonDump(t, a.rigNode)
+		dump := jsonDump(t, a.Member)
 		wrote(t, "deleted=1")(a.Delete(t.Context(), "flows", key))
-		pass(10 * time.Second)
+		nodetest.Pass(10 * time.Second)
 		for want, file := range map[string]string{
 			"make a new dump with": regexp.MustCompile(`,"shared_\w+":"\w+"`).ReplaceAllString(dump, ""),
 			"other settings":       strings.Replace(dump, `"shared_fields":"`, `"shared_fields":"0`, 1),
 			"added=1":              dump,
 		} {
-			wrote(t, want)(b.Load(t.Context(), "flows", strings.NewReader(file), LoadOptions{}))
+			wrote(t, want)(b.Load(t.Context(), "flows", strings.NewReader(file), node.LoadOptions{}))
 		}
-		if got, has := b.sees(1, 7); !has || got.ifindex != 2 || b.uptime()-time.Duration(got.lastSeen) != 10*time.Second {
-			t.Errorf("restored %+v (%t) at an uptime of %s", got, has, b.uptime())
+		if got, has := b.Sees(1, 7); !has || got.Ifindex != 2 || b.Uptime()-time.Duration(got.LastSeen) != 10*time.Second {
+			t.Errorf("restored %+v (%t) at an uptime of %s", got, has, b.Uptime())
 		}
 	})
 }
@@ -309,21 +342,50 @@ func TestEditRestoresFields(t *testing.T) {
 // TestEditRestoresWideTime: a time of eight bytes is translated, too, although both of its forms have the same size.
 func TestEditRestoresWideTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{})
-		onlyTime := func(c *Config) { c.Maps[0].Fields = "value[0:8]: time" }
-		a, b := r.addFieldHost(100*time.Hour, nil, onlyTime), r.addFieldHost(time.Hour, nil, onlyTime)
-		plain := r.addFieldHost(time.Hour, nil, func(c *Config) { c.Maps[0].Fields = "" })
-		pass(5 * time.Second)
-		key, value := hex.EncodeToString(conntrackKey(1, 2)), hex.EncodeToString(conntrack{lastSeen: uint64(a.uptime())}.bytes())
+		r := nodetest.New(t, 1, simnet.Link{})
+		onlyTime := func(c *node.Config) { c.Maps[0].Fields = "value[0:8]: time" }
+		a, b := r.AddFieldHost(100*time.Hour, nil, onlyTime), r.AddFieldHost(time.Hour, nil, onlyTime)
+		plain := r.AddFieldHost(time.Hour, nil, func(c *node.Config) { c.Maps[0].Fields = "" })
+		nodetest.Pass(5 * time.Second)
+		key, value := hex.EncodeToString(nodetest.ConntrackKey(1, 2)), hex.EncodeToString(nodetest.Conntrack{LastSeen: uint64(a.Uptime())}.Bytes())
 		wrote(t, "added=1")(a.Put(t.Context(), "flows", key, value))
-		dump := jsonDump(t, a.rigNode)
+		dump := jsonDump(t, a.Member)
 		older := regexp.MustCompile(`,"shared_\w+":"\w+"`).ReplaceAllString(dump, "")
-		pass(10 * time.Second)
-		wrote(t, "other settings")(plain.Load(t.Context(), "flows", strings.NewReader(dump), LoadOptions{}))
-		wrote(t, "make a new dump with")(b.Load(t.Context(), "flows", strings.NewReader(older), LoadOptions{}))
-		wrote(t, "renewed=1")(b.Load(t.Context(), "flows", strings.NewReader(dump), LoadOptions{}))
-		if got, has := b.sees(1, 2); !has || b.uptime()-time.Duration(got.lastSeen) != 10*time.Second {
-			t.Errorf("restored %+v (%t) at an uptime of %s", got, has, b.uptime())
+		nodetest.Pass(10 * time.Second)
+		wrote(t, "other settings")(plain.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{}))
+		wrote(t, "make a new dump with")(b.Load(t.Context(), "flows", strings.NewReader(older), node.LoadOptions{}))
+		wrote(t, "renewed=1")(b.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{}))
+		if got, has := b.Sees(1, 2); !has || b.Uptime()-time.Duration(got.LastSeen) != 10*time.Second {
+			t.Errorf("restored %+v (%t) at an uptime of %s", got, has, b.Uptime())
+		}
+	})
+}
+
+// TestDeleteIdleConnection: the end of a connection has the time of its last use. If that was long ago,
+// members forget such deletes at once, and the others must still hear of it first.
+func TestDeleteIdleConnection(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		interfaces := map[string]int{"eth0": 2}
+		set := func(c *node.Config) { c.Maps[0].Deletes, c.Maps[0].Refresh = node.DeletesNewest, 15*time.Second }
+		a, b := r.AddFieldHost(time.Hour, interfaces, set), r.AddFieldHost(2*time.Hour, interfaces, set)
+		nodetest.Pass(5 * time.Second)
+		key, now := nodetest.ConntrackKey(1, 2), a.Uptime()
+		value := nodetest.Conntrack{LastSeen: uint64(now), Seconds: uint32(now.Seconds()), Ifindex: 2}
+		if err := a.Map.Write(key, value.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(5 * time.Minute)
+		if b.Map.Len() != 1 {
+			t.Fatal("the other host does not have it")
+		}
+		if err := a.Map.Remove(key, 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(100 * time.Millisecond)
+		if b.Map.Len() != 0 {
+			t.Error("the other host still has it")
 		}
 	})
 }

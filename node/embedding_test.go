@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -10,14 +10,15 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestWaitReady: a member whose seed is down says so when the wait times out, and becomes ready with the seed.
 func TestWaitReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		n := r.start(r.prepare(1, mapwatch.Shape{}))
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		n := r.Start(r.Prepare(1, mapwatch.Shape{}))
 		wait := func(limit time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
@@ -26,7 +27,7 @@ func TestWaitReady(t *testing.T) {
 		if err := wait(2 * time.Second); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "seed") {
 			t.Errorf("without the seed: %v", err)
 		}
-		r.start(r.prepare(0, mapwatch.Shape{}))
+		r.Start(r.Prepare(0, mapwatch.Shape{}))
 		if err := wait(time.Minute); err != nil {
 			t.Errorf("with the seed: %v", err)
 		}

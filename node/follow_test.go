@@ -1,13 +1,9 @@
-// What a follower is told is one story, from the capture to the queue that overflows, with
-// one set of tools: it stays in one file.
-
-package node
+package node_test
 
 import (
 	"context"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"reflect"
 	"testing"
 	"testing/synctest"
@@ -16,12 +12,11 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // writer is who made a captured change, as in mapwatch.Change.
@@ -33,18 +28,18 @@ type writer struct {
 
 // viewer follows a map of a node from a goroutine of its own.
 type viewer struct {
-	changes chan Change
+	changes chan node.Change
 	stop    context.CancelFunc
 	ended   chan error
 }
 
-// view returns once the node has taken up the follower.
-func (n *rigNode) view(t *testing.T, mapName string) *viewer {
+// viewOf returns once the node has taken up the follower.
+func viewOf(t *testing.T, n *nodetest.Member, mapName string) *viewer {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
-	v := &viewer{make(chan Change, 1<<16), stop, make(chan error, 1)}
+	v := &viewer{make(chan node.Change, 1<<16), stop, make(chan error, 1)}
 	go func() {
-		v.ended <- n.Follow(ctx, mapName, func(c Change) error {
+		v.ended <- n.Follow(ctx, mapName, func(c node.Change) error {
 			v.changes <- c
 			return nil
 		})
@@ -54,7 +49,7 @@ func (n *rigNode) view(t *testing.T, mapName string) *viewer {
 }
 
 // got returns the changes that have come so far.
-func (v *viewer) got() (changes []Change) {
+func (v *viewer) got() (changes []node.Change) {
 	synctest.Wait()
 	for {
 		select {
@@ -76,37 +71,37 @@ func (v *viewer) end(t *testing.T) {
 	synctest.Wait()
 }
 
-func hexOf(n int) string { return hex.EncodeToString(number(n)) }
+func hexOf(n int) string { return hex.EncodeToString(nodetest.Number(n)) }
 
 // TestFollow: each change comes once, with who made it and how late it is, at the
 // member that captured it and at the others.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, k := r.addWitness(false)
-		b := r.add()
-		pass(5 * time.Second)
-		here, there := a.view(t, "flows"), b.view(t, "flows")
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, k := addWitness(r, false)
+		b := r.Add()
+		nodetest.Pass(5 * time.Second)
+		here, there := viewOf(t, a, "flows"), viewOf(t, b, "flows")
 		k.wrote(writer{mapwatch.SourceSyscall, 77, 3, [16]byte{'b', 'p', 'f', 't', 'o', 'o', 'l'}})
-		a.write(t, 1, 10)
-		a.write(t, 1, 11) // in the same batch, and yet a change of its own
-		if err := a.m.Remove(number(1), 0); err != nil {
+		a.Write(t, 1, 10)
+		a.Write(t, 1, 11) // in the same batch, and yet a change of its own
+		if err := a.Map.Remove(nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		pass(time.Second)
+		nodetest.Pass(time.Second)
 		local := here.got()
 		if len(local) != 3 {
 			t.Fatalf("%d local changes: %+v", len(local), local)
 		}
 		for i, want := range []string{hexOf(10), hexOf(11), ""} {
 			c := local[i]
-			if c.Map != "flows" || c.Key != hexOf(1) || c.Value != want || c.Deleted != (want == "") || c.Origin != OriginLocal || c.From != "" || c.Node != "n0" {
+			if c.Map != "flows" || c.Key != hexOf(1) || c.Value != want || c.Deleted != (want == "") || c.Origin != node.OriginLocal || c.From != "" || c.Node != "n0" {
 				t.Errorf("local change %d: %+v", i, c)
 			}
 			if c.LagMS < 0 || c.LagMS > 10 || c.Lost != 0 || c.Pending || c.Kernel != nil {
 				t.Errorf("local change %d: %+v", i, c)
 			}
-			if want := (Writer{Source: "syscall", PID: 77, Process: "bpftool", CPU: 3}); c.Writer == nil || *c.Writer != want {
+			if want := (node.Writer{Source: "syscall", PID: 77, Process: "bpftool", CPU: 3}); c.Writer == nil || *c.Writer != want {
 				t.Errorf("local change %d is by %+v, want %+v", i, c.Writer, want)
 			}
 		}
@@ -115,18 +110,18 @@ func TestFollow(t *testing.T) {
 			t.Fatal("no remote change")
 		}
 		last := remote[len(remote)-1] // those before it may have been overtaken
-		if last.Key != hexOf(1) || !last.Deleted || last.Origin != OriginRemote || last.From != "n0" || last.Node != "n0" || last.Writer != nil || last.Pending {
+		if last.Key != hexOf(1) || !last.Deleted || last.Origin != node.OriginRemote || last.From != "n0" || last.Node != "n0" || last.Writer != nil || last.Pending {
 			t.Errorf("remote change: %+v", last)
 		}
 		if last.LagMS < 1 || last.LagMS > 100 || !last.Time.Equal(local[2].Time) || last.Logical != local[2].Logical {
 			t.Errorf("remote change: %+v, local %+v", last, local[2])
 		}
 		// What lost is not told.
-		old := crdt.Entry{Key: number(1), Value: number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
+		old := crdt.Entry{Key: nodetest.Number(1), Value: nodetest.Number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
 		if _, err := a.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
 			t.Fatal(err)
 		}
-		pass(10 * time.Second)
+		nodetest.Pass(10 * time.Second)
 		if more := here.got(); len(more) != 0 {
 			t.Errorf("%+v", more)
 		}
@@ -139,27 +134,27 @@ func TestFollow(t *testing.T) {
 // what a map held when it was bound is of no known time.
 func TestFollowWhatNoHookSaw(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, _ := r.addWitness(false)
-		pass(5 * time.Second)
-		v := a.view(t, "flows")
-		a.write(t, 1, 10)
-		a.m.Lose(1, fake.Silent)
-		a.write(t, 1, 11)
-		pass(2 * DefaultScanInterval)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, _ := addWitness(r, false)
+		nodetest.Pass(5 * time.Second)
+		v := viewOf(t, a, "flows")
+		a.Write(t, 1, 10)
+		a.Map.Lose(1, fake.Silent)
+		a.Write(t, 1, 11)
+		nodetest.Pass(2 * node.DefaultScanInterval)
 		changes := v.got()
-		if len(changes) != 2 || changes[1].Value != hexOf(11) || changes[1].Origin != OriginLocal || changes[1].Writer != nil || changes[1].Node != "n0" {
+		if len(changes) != 2 || changes[1].Value != hexOf(11) || changes[1].Origin != node.OriginLocal || changes[1].Writer != nil || changes[1].Node != "n0" {
 			t.Fatalf("%+v", changes)
 		}
-		next := a.kernel.AddMap(mapwatch.Shape{Target: rigPin}) // a loader has started again
+		next := a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin}) // a loader has started again
 		for i := range 3 {
-			if err := next.Write(number(100+i), number(i), 0); err != nil {
+			if err := next.Write(nodetest.Number(100+i), nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		pass(5 * time.Second)
+		nodetest.Pass(5 * time.Second)
 		changes = v.got()
-		if len(changes) != 3 || changes[0].Writer != nil || changes[0].Origin != OriginLocal {
+		if len(changes) != 3 || changes[0].Writer != nil || changes[0].Origin != node.OriginLocal {
 			t.Fatalf("%+v", changes)
 		}
 		v.end(t)
@@ -170,24 +165,24 @@ func TestFollowWhatNoHookSaw(t *testing.T) {
 // long ago is told.
 func TestFollowExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.addLRU("")
-		pass(5 * time.Second)
-		v := a.view(t, "flows")
-		for i := range 2*lruEntries + 5 {
-			a.write(t, i, i)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.AddLRU("")
+		nodetest.Pass(5 * time.Second)
+		v := viewOf(t, a, "flows")
+		for i := range 2*nodetest.LRUEntries + 5 {
+			a.Write(t, i, i)
 		}
-		pass(10 * time.Second)
+		nodetest.Pass(10 * time.Second)
 		expired := 0
 		for _, c := range v.got() {
 			if c.Deleted {
 				expired++
-				if c.Origin != OriginLocal || c.Writer != nil {
+				if c.Origin != node.OriginLocal || c.Writer != nil {
 					t.Errorf("%+v", c)
 				}
 			}
 		}
-		if want := lruEntries/2 + 5; expired != want { // the store keeps one and a half times the map
+		if want := nodetest.LRUEntries/2 + 5; expired != want { // the store keeps one and a half times the map
 			t.Errorf("%d deletes are told, want %d", expired, want)
 		}
 		v.end(t)
@@ -197,15 +192,15 @@ func TestFollowExpired(t *testing.T) {
 // TestFollowRefused: an entry that the kernel refuses is pending when it is told.
 func TestFollowRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.add()
-		c, kernel, m := r.prepare(1, mapwatch.Shape{MaxEntries: 2})
-		b := r.start(c, kernel, m)
-		pass(5 * time.Second)
-		v := b.view(t, "flows")
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.Add()
+		c, kernel, m := r.Prepare(1, mapwatch.Shape{MaxEntries: 2})
+		b := r.Start(c, kernel, m)
+		nodetest.Pass(5 * time.Second)
+		v := viewOf(t, b, "flows")
 		for i := range 3 {
-			a.write(t, i, i)
-			pass(time.Second)
+			a.Write(t, i, i)
+			nodetest.Pass(time.Second)
 		}
 		changes := v.got()
 		if len(changes) != 3 || changes[1].Pending || !changes[2].Pending {
@@ -219,9 +214,9 @@ func TestFollowRefused(t *testing.T) {
 // is told how many, where they are missing; the latest comes. Nobody waits for it.
 func TestFollowSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.add()
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.Add()
+		nodetest.Pass(5 * time.Second)
 		const count = 3 * inspect.QueueChanges
 		held, letGo := make(chan struct{}), make(chan struct{})
 		var seen []int // the value of each change
@@ -229,7 +224,7 @@ func TestFollowSlowly(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- a.Follow(ctx, "flows", func(c Change) error {
+			ended <- a.Follow(ctx, "flows", func(c node.Change) error {
 				if len(seen) == 0 {
 					close(held)
 					<-letGo
@@ -246,20 +241,20 @@ func TestFollowSlowly(t *testing.T) {
 				return nil
 			})
 		}()
-		quick := a.view(t, "flows")
-		a.write(t, 0, 0)
+		quick := viewOf(t, a, "flows")
+		a.Write(t, 0, 0)
 		<-held
 		for i := 1; i < count; i++ {
-			a.write(t, i%100, i)
+			a.Write(t, i%100, i)
 			if i%500 == 0 {
-				pass(10 * time.Millisecond)
+				nodetest.Pass(10 * time.Millisecond)
 			}
 		}
-		pass(time.Second)
+		nodetest.Pass(time.Second)
 		if n := len(quick.got()); n != count {
 			t.Errorf("a follower who is quick gets %d of %d changes", n, count)
 		}
-		if s := a.state(t); s.Counters.Local != count {
+		if s := a.MapStatus(t); s.Counters.Local != count {
 			t.Errorf("%d of %d changes are merged", s.Counters.Local, count)
 		}
 		close(letGo)
@@ -279,15 +274,15 @@ func TestFollowSlowly(t *testing.T) {
 // and the kernel names writers just then, also after another Watch was needed.
 func TestFollowNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, k := r.addWitness(true)
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, k := addWitness(r, true)
+		nodetest.Pass(5 * time.Second)
 		idle := func(when string) {
 			t.Helper()
 			for i := range 1000 {
-				a.write(t, i, i)
+				a.Write(t, i, i)
 			}
-			pass(time.Second)
+			nodetest.Pass(time.Second)
 			if err := a.Call(t.Context(), func() {
 				for _, b := range a.Bindings() {
 					if a.FollowedMaps() != 0 || len(b.Hooks.Won) != 0 {
@@ -307,19 +302,19 @@ func TestFollowNobody(t *testing.T) {
 		}
 		idle("before")
 		want("before", []bool{})
-		v, w := a.view(t, "flows"), a.view(t, "flows")
+		v, w := viewOf(t, a, "flows"), viewOf(t, a, "flows")
 		want("two follow", []bool{true})
 		v.end(t)
 		want("one follows", []bool{true})
-		a.kernel.AddMap(mapwatch.Shape{Target: latePin, ValueBytes: 64})
-		pass(5 * time.Second)
+		a.Kernel.AddMap(mapwatch.Shape{Target: latePin, ValueBytes: 64})
+		nodetest.Pass(5 * time.Second)
 		want("after another Watch", []bool{true}, []bool{true})
-		x := a.view(t, "late")
+		x := viewOf(t, a, "late")
 		want("another map", []bool{true}, []bool{true})
 		k.wrote(writer{source: mapwatch.SourceProgram, pid: 5, comm: [16]byte{'x'}})
-		a.write(t, 5000, 1)
-		pass(time.Second)
-		if changes := w.got(); len(changes) != 1 || changes[0].Writer == nil || *changes[0].Writer != (Writer{Source: "program", PID: 5, Process: "x"}) {
+		a.Write(t, 5000, 1)
+		nodetest.Pass(time.Second)
+		if changes := w.got(); len(changes) != 1 || changes[0].Writer == nil || *changes[0].Writer != (node.Writer{Source: "program", PID: 5, Process: "x"}) {
 			t.Errorf("%+v", changes)
 		}
 		if changes := x.got(); len(changes) != 0 {
@@ -336,17 +331,17 @@ func TestFollowNobody(t *testing.T) {
 // another leaves the names as they should be.
 func TestFollowDuringRewatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		c, kernel, m := r.prepare(0, mapwatch.Shape{})
-		k := &witness{Kernel: &delayedWatch{kernel}}
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		c, kernel, m := r.Prepare(0, mapwatch.Shape{})
+		k := &witness{Kernel: &nodetest.DelayedWatch{Kernel: kernel}}
 		c.Kernel = k
-		c.Maps = append(c.Maps, MapConfig{Name: "late", Target: latePin})
+		c.Maps = append(c.Maps, node.MapConfig{Name: "late", Target: latePin})
 		began := time.Now()
-		a := r.start(c, kernel, m)
-		pass(5 * time.Second)
-		leaver := a.view(t, "flows")
+		a := r.Start(c, kernel, m)
+		nodetest.Pass(5 * time.Second)
+		leaver := viewOf(t, a, "flows")
 		kernel.AddMap(mapwatch.Shape{Target: latePin})
-		for rewatching := false; !rewatching; pass(10 * time.Millisecond) {
+		for rewatching := false; !rewatching; nodetest.Pass(10 * time.Millisecond) {
 			if time.Since(began) > time.Minute {
 				t.Fatal("no other Watch is made")
 			}
@@ -355,11 +350,11 @@ func TestFollowDuringRewatch(t *testing.T) {
 			}
 		}
 		leaver.end(t)
-		comer := a.view(t, "flows")
+		comer := viewOf(t, a, "flows")
 		if asked := k.named(); !reflect.DeepEqual(asked, [][]bool{{true}}) {
 			t.Errorf("meanwhile %v", asked)
 		}
-		pass(5 * time.Second)
+		nodetest.Pass(5 * time.Second)
 		if asked := k.named(); !reflect.DeepEqual(asked, [][]bool{{true}, {true}}) {
 			t.Errorf("afterwards %v", asked)
 		}
@@ -367,31 +362,23 @@ func TestFollowDuringRewatch(t *testing.T) {
 	})
 }
 
-// delayedWatch takes a second to make each Watch.
-type delayedWatch struct{ mapwatch.Kernel }
-
-func (k *delayedWatch) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
-	time.Sleep(time.Second) // synctest's clock
-	return k.Kernel.Watch(maps, options)
-}
-
 // TestFollowEnds: with ctx it ends without an error, with fn's error, and with the
 // Node; an unknown map is an error at once.
 func TestFollowEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, _ := r.addWitness(true)
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, _ := addWitness(r, true)
+		nodetest.Pass(5 * time.Second)
 		for _, name := range []string{"flow", "late", ""} {
-			if err := a.Follow(t.Context(), name, nil); !errors.Is(err, ErrUnknownMap) {
+			if err := a.Follow(t.Context(), name, nil); !errors.Is(err, node.ErrUnknownMap) {
 				t.Errorf("map %q: %v", name, err)
 			}
 		}
 		enough := errors.New("enough")
 		ended := make(chan error, 1)
-		go func() { ended <- a.Follow(t.Context(), "flows", func(Change) error { return enough }) }()
+		go func() { ended <- a.Follow(t.Context(), "flows", func(node.Change) error { return enough }) }()
 		synctest.Wait()
-		a.write(t, 1, 1)
+		a.Write(t, 1, 1)
 		if err := <-ended; err != enough {
 			t.Error(err)
 		}
@@ -400,50 +387,13 @@ func TestFollowEnds(t *testing.T) {
 		if err := a.Follow(over, "flows", nil); err != nil {
 			t.Error(err)
 		}
-		v := a.view(t, "flows")
-		a.stop()
-		if err := <-v.ended; !errors.Is(err, ErrStopped) {
+		v := viewOf(t, a, "flows")
+		a.Stop()
+		if err := <-v.ended; !errors.Is(err, node.ErrStopped) {
 			t.Error(err)
 		}
-		if err := a.Follow(t.Context(), "flows", nil); !errors.Is(err, ErrStopped) {
+		if err := a.Follow(t.Context(), "flows", nil); !errors.Is(err, node.ErrStopped) {
 			t.Error(err)
 		}
 	})
-}
-
-// BenchmarkFollowCaptured is what a follower costs the owner, and that none costs
-// nothing: batches of captured changes of a map with a million entries.
-func BenchmarkFollowCaptured(b *testing.B) {
-	for _, count := range []int{0, 1, 8} {
-		b.Run(fmt.Sprintf("%d followers", count), func(b *testing.B) {
-			bound := filledBinding(b)
-			clocks := &clocks{kernel: fake.NewKernel(nil), time: time.Now, keeper: clock.NewTimekeeper(time.Hour)}
-			clocks.read()
-			var on feature.Hooks
-			all := &followers{loop: loop.New(), now: clocks.now, wall: clocks.wall, nameWriters: func(bool) {}}
-			all.Subscribe(&on)
-			for range count {
-				all.add(bound, inspect.NewFollower())
-			}
-			at, changes := 0, 0
-			value := make([]byte, 64)
-			var c mapwatch.Change // as in a batch, on the heap
-			b.ReportAllocs()
-			for b.Loop() {
-				for range 512 {
-					c = mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: clocks.now()}
-					if slot, won := bound.State.Record(c, clocks.wall(c.Captured), c.Captured); won {
-						for _, f := range bound.Hooks.Won {
-							f(&bound.Map, slot, feature.Origin{Captured: &c})
-						}
-					}
-					at = (at + 1) % benchEntries
-					changes++
-				}
-				bound.State.Ready(0)
-				on.Flushed[0](&bound.Map)
-			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(changes), "ns/change")
-		})
-	}
 }

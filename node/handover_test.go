@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -13,54 +13,38 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 const someScans = 10 * time.Second
 
-// withHooksAndScans runs a story in a bubble, with records of changes and without.
-func withHooksAndScans(t *testing.T, story func(t *testing.T, mode func(*Config))) {
-	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
-		t.Run(string(mode), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { story(t, func(c *Config) { c.Capture, c.ScanInterval = mode, 3*time.Second }) })
-		})
-	}
-}
-
 // busyPair returns a pair whose first host is active and has the flows 0 to 3.
-func busyPair(t *testing.T, change func(*Config)) (pair, map[int]int) {
-	p, flows := newPair(t, change), make(map[int]int)
-	p.a.give(t, RoleActive)
+func busyPair(t *testing.T, change func(*node.Config)) (nodetest.Pair, map[int]int) {
+	p, flows := nodetest.NewPair(t, change), make(map[int]int)
+	p.A.GiveRole(t, node.RoleActive)
 	for i := range 4 {
 		flows[i] = i
-		p.a.write(t, i, i)
+		p.A.Write(t, i, i)
 	}
-	p.inSync(t)
+	p.InSync(t)
 	return p, flows
 }
 
-func (l *lasting) handOver(t *testing.T, to *lasting) HandoverReport {
+// pokeElement changes an element in place.
+func pokeElement(t *testing.T, l *nodetest.Host, key, value int) {
 	t.Helper()
-	report, err := l.Handover(t.Context(), to.config.Node)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return report
-}
-
-// poke changes an element in place.
-func (l *lasting) poke(t *testing.T, key, value int) {
-	t.Helper()
-	if err := l.m.Poke(number(key), number(value)); err != nil {
+	if err := l.Map.Poke(nodetest.Number(key), nodetest.Number(value)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// roles holds what both hosts say of the roles of both, and whether a handover is open.
-func (p pair) roles(t *testing.T, a, b Role, open bool) {
+// rolesOf holds what both hosts say of the roles of both, and whether a handover is open.
+func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	t.Helper()
-	want := map[string]Role{p.a.config.Node: a, p.b.config.Node: b}
-	for _, l := range []*lasting{p.a, p.b} {
+	want := map[string]node.Role{p.A.Config.Node: a, p.B.Config.Node: b}
+	for _, l := range []*nodetest.Host{p.A, p.B} {
 		s, err := l.Status(t.Context())
 		if err != nil || s.Maps[0].Role != want[s.Node] || (s.HandoverTo+s.HandoverFrom != "") != open {
 			t.Fatalf("%s is %s, hands over to %q and from %q: %v", s.Node, s.Maps[0].Role, s.HandoverTo, s.HandoverFrom, err)
@@ -77,49 +61,49 @@ func (p pair) roles(t *testing.T, a, b Role, open bool) {
 // also if that host wrote the flows in its last turn. Afterwards the cleanup ends them.
 func TestHandover(t *testing.T) {
 	need.Long(t)
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
 		for move := range 2 {
-			from, to, base := p.a, p.b, 100*(move+1)
+			from, to, base := p.A, p.B, 100*(move+1)
 			flows[base], flows[0] = 1, base
-			from.write(t, base, 1)
-			from.poke(t, 0, base)
-			from.handOver(t, to)
-			to.holds(t, flows)
-			if again := from.handOver(t, to); again.Written != 0 {
+			from.Write(t, base, 1)
+			pokeElement(t, from, 0, base)
+			from.HandOverTo(t, to)
+			to.Holds(t, flows)
+			if again := from.HandOverTo(t, to); again.Written != 0 {
 				t.Fatalf("the repeated handover: %+v", again)
 			}
-			p.roles(t, RoleStandby, RoleActive, true)
+			rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
 
 			flows[base+1], flows[1] = 1, base
-			from.write(t, base+1, 1)
-			from.poke(t, 1, base)
-			pass(someScans)
-			to.holds(t, flows)
+			from.Write(t, base+1, 1)
+			pokeElement(t, from, 1, base)
+			nodetest.Pass(someScans)
+			to.Holds(t, flows)
 			for key := range flows {
-				to.end(t, key)
+				endAgent(t, to, key)
 			}
-			pass(someScans)
-			from.holds(t, flows)
-			to.holds(t, flows)
+			nodetest.Pass(someScans)
+			from.Holds(t, flows)
+			to.Holds(t, flows)
 
 			for key := range flows { // the address leaves, and the NAT removes all flows
-				from.end(t, key)
+				endAgent(t, from, key)
 			}
-			to.end(t, 2) // it is not scanned yet
-			to.give(t, RoleActive)
-			from.give(t, RoleStandby)
-			to.holds(t, flows)
-			pass(someScans)
-			p.roles(t, RoleStandby, RoleActive, false)
-			to.end(t, base)
+			endAgent(t, to, 2) // it is not scanned yet
+			to.GiveRole(t, node.RoleActive)
+			from.GiveRole(t, node.RoleStandby)
+			to.Holds(t, flows)
+			nodetest.Pass(someScans)
+			rolesOf(t, p, node.RoleStandby, node.RoleActive, false)
+			endAgent(t, to, base)
 			delete(flows, base)
-			pass(someScans)
-			to.holds(t, flows)
-			if s := from.state(t); s.Entries != len(flows) {
+			nodetest.Pass(someScans)
+			to.Holds(t, flows)
+			if s := from.MapStatus(t); s.Entries != len(flows) {
 				t.Fatalf("%d entries, want %d", s.Entries, len(flows))
 			}
-			p.a, p.b = to, from
+			p.A, p.B = to, from
 		}
 	})
 }
@@ -127,68 +111,68 @@ func TestHandover(t *testing.T) {
 // TestHandoverWithoutFurtherCommand: a flow ends if the new host has used it, or if the programs of both hosts have removed it.
 func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	need.Long(t)
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, _ := busyPair(t, mode)
-		p.a.handOver(t, p.b)
-		p.b.write(t, 0, 100)
-		p.a.end(t, 1, 2)
-		pass(2 * someScans)
-		p.a.write(t, 2, 2) // a new flow, just like the old one
-		pass(someScans)
-		p.b.holds(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
-		p.b.end(t, 0, 1, 2, 3)
-		pass(someScans)
-		p.a.holds(t, map[int]int{2: 2, 3: 3})
-		p.b.holds(t, map[int]int{2: 2, 3: 3})
+		p.A.HandOverTo(t, p.B)
+		p.B.Write(t, 0, 100)
+		endAgent(t, p.A, 1, 2)
+		nodetest.Pass(2 * someScans)
+		p.A.Write(t, 2, 2) // a new flow, just like the old one
+		nodetest.Pass(someScans)
+		p.B.Holds(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
+		endAgent(t, p.B, 0, 1, 2, 3)
+		nodetest.Pass(someScans)
+		p.A.Holds(t, map[int]int{2: 2, 3: 3})
+		p.B.Holds(t, map[int]int{2: 2, 3: 3})
 	})
 }
 
 // TestHandoverLasts: agents restart before the address moves, and programs go on meanwhile.
 func TestHandoverLasts(t *testing.T) {
 	need.Long(t)
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
-		p.a.handOver(t, p.b)
-		for i, l := range []*lasting{p.a, p.b, p.a, p.b} {
-			l.down(i < 2)
+		p.A.HandOverTo(t, p.B)
+		for i, l := range []*nodetest.Host{p.A, p.B, p.A, p.B} {
+			l.Down(i < 2)
 			flows[10+i], flows[0] = 1, 10+i
-			p.a.write(t, 10+i, 1)
-			p.a.poke(t, 0, 10+i)
-			p.b.end(t, 1, 2)
-			pass(someScans)
-			l.up()
-			pass(someScans)
-			p.roles(t, RoleStandby, RoleActive, true)
-			p.a.holds(t, flows)
-			p.b.holds(t, flows)
+			p.A.Write(t, 10+i, 1)
+			pokeElement(t, p.A, 0, 10+i)
+			endAgent(t, p.B, 1, 2)
+			nodetest.Pass(someScans)
+			l.Up()
+			nodetest.Pass(someScans)
+			rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
+			p.A.Holds(t, flows)
+			p.B.Holds(t, flows)
 		}
-		p.a.give(t, RoleStandby) // says nothing of the address
-		pass(3 * time.Second)
-		p.roles(t, RoleStandby, RoleActive, true)
+		p.A.GiveRole(t, node.RoleStandby) // says nothing of the address
+		nodetest.Pass(3 * time.Second)
+		rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
 	})
 }
 
 // TestHandoverUndone: takeover on the old host puts the new one back on standby, at once or when its agent is back.
 func TestHandoverUndone(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
 		for i, down := range []bool{false, true} {
-			p.a.handOver(t, p.b)
-			p.b.end(t, 1)
+			p.A.HandOverTo(t, p.B)
+			endAgent(t, p.B, 1)
 			flows[0] = 10 + i
-			p.a.poke(t, 0, 10+i)
+			pokeElement(t, p.A, 0, 10+i)
 			if down {
-				p.b.down(true)
+				p.B.Down(true)
 			}
-			p.a.give(t, RoleActive)
+			p.A.GiveRole(t, node.RoleActive)
 			if down {
-				p.b.up()
+				p.B.Up()
 			} else {
-				p.roles(t, RoleActive, RoleStandby, false)
+				rolesOf(t, p, node.RoleActive, node.RoleStandby, false)
 			}
-			pass(someScans)
-			p.roles(t, RoleActive, RoleStandby, false)
-			p.a.holds(t, flows)
+			nodetest.Pass(someScans)
+			rolesOf(t, p, node.RoleActive, node.RoleStandby, false)
+			p.A.Holds(t, flows)
 		}
 	})
 }
@@ -199,77 +183,77 @@ func TestHandoverInterrupted(t *testing.T) {
 		p, flows := busyPair(t, nil)
 		for limit := time.Millisecond; ; limit += limit/8 + 5*time.Millisecond {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
-			_, err := p.a.Handover(ctx, p.b.config.Node)
+			_, err := p.A.Handover(ctx, p.B.Config.Node)
 			if cancel(); err == nil {
 				break
 			}
-			if !strings.Contains(err.Error(), p.a.config.Node+" is still active") || p.a.state(t).Role != RoleActive {
+			if !strings.Contains(err.Error(), p.A.Config.Node+" is still active") || p.A.MapStatus(t).Role != node.RoleActive {
 				t.Fatalf("after %s: %v", limit, err)
 			}
-			pass(5 * time.Second)
-			p.roles(t, RoleActive, RoleStandby, false)
+			nodetest.Pass(5 * time.Second)
+			rolesOf(t, p, node.RoleActive, node.RoleStandby, false)
 		}
-		p.b.holds(t, flows)
+		p.B.Holds(t, flows)
 	})
 }
 
 func TestHandoverRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, nil)
-		a, b := p.a.config.Node, p.b.config.Node
-		refused := func(from *lasting, to, why string) error {
+		a, b := p.A.Config.Node, p.B.Config.Node
+		refused := func(from *nodetest.Host, to, why string) error {
 			t.Helper()
 			_, err := from.Handover(t.Context(), to)
-			if err == nil || !strings.Contains(err.Error(), why) || p.a.state(t).Role != RoleActive {
+			if err == nil || !strings.Contains(err.Error(), why) || p.A.MapStatus(t).Role != node.RoleActive {
 				t.Fatalf("to %s: %v, want %q", to, err, why)
 			}
-			p.b.holds(t, nil)
+			p.B.Holds(t, nil)
 			return err
 		}
-		if err := refused(p.a, "nobody", "name one of "+b); !errors.Is(err, ErrUnknownMember) {
+		if err := refused(p.A, "nobody", "name one of "+b); !errors.Is(err, node.ErrUnknownMember) {
 			t.Errorf("%v is no ErrUnknownMember", err)
 		}
-		refused(p.a, a, "is this host")
-		refused(p.b, a, "not active: "+a+" is active")
+		refused(p.A, a, "is this host")
+		refused(p.B, a, "not active: "+a+" is active")
 
-		p.b.down(false)
-		refused(p.a, b, "has stopped")
-		p.b.config.Maps[0].Target += "-missing"
-		p.b.up()
-		pass(10 * time.Second)
-		refused(p.a, b, "not fit")
-		refused(p.a, b, "Nothing has changed")
-		p.b.down(true)
-		pass(time.Minute)
-		refused(p.a, b, "does not answer")
-		p.a.holds(t, flows)
+		p.B.Down(false)
+		refused(p.A, b, "has stopped")
+		p.B.Config.Maps[0].Target += "-missing"
+		p.B.Up()
+		nodetest.Pass(10 * time.Second)
+		refused(p.A, b, "not fit")
+		refused(p.A, b, "Nothing has changed")
+		p.B.Down(true)
+		nodetest.Pass(time.Minute)
+		refused(p.A, b, "does not answer")
+		p.A.Holds(t, flows)
 	})
 }
 
 // TestUnjoined: a host with apply=takeover is told about join, unless it has a seed or another host has joined it.
 func TestUnjoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		seed, other := r.prepareLasting(0), r.prepareLasting(1)
-		seed.config.Join = nil
-		seed.config.Maps[0].Apply, other.config.Maps[0].Apply = ApplyTakeover, ApplyTakeover
-		told := func(l *lasting, want bool) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		seed, other := r.PrepareHost(0), r.PrepareHost(1)
+		seed.Config.Join = nil
+		seed.Config.Maps[0].Apply, other.Config.Maps[0].Apply = node.ApplyTakeover, node.ApplyTakeover
+		told := func(l *nodetest.Host, want bool) {
 			t.Helper()
-			pass(5 * time.Second)
+			nodetest.Pass(5 * time.Second)
 			s, err := l.Status(t.Context())
 			advice := finding.Advice(s, time.Now())
 			if got := slices.ContainsFunc(advice, func(line string) bool { return strings.Contains(line, "'join'") }); err != nil || got != want {
 				t.Fatalf("%s: %q, %v", s.Node, advice, err)
 			}
 		}
-		seed.up()
+		seed.Up()
 		told(seed, true)
-		other.up()
+		other.Up()
 		told(seed, false)
 		told(other, false)
-		other.down(true)
-		seed.down(false)
-		seed.up()
+		other.Down(true)
+		seed.Down(false)
+		seed.Up()
 		told(seed, false)
 	})
 }
@@ -279,30 +263,30 @@ func TestUnjoined(t *testing.T) {
 func TestHandoverOfTimedFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		a, b := newTrackers(t, func(*Config) {})
-		a.give(t, RoleActive)
-		a.packet(t, 1)
-		pass(5 * time.Second)
-		if _, err := a.Handover(t.Context(), b.name); err != nil {
+		a, b := newTrackers(t, func(*node.Config) {})
+		a.GiveRole(t, node.RoleActive)
+		a.Packet(t, 1)
+		nodetest.Pass(5 * time.Second)
+		if _, err := a.Handover(t.Context(), b.Name); err != nil {
 			t.Fatal(err)
 		}
-		for _, carrier := range []*tracker{a, b, nil} {
+		for _, carrier := range []*nodetest.Tracker{a, b, nil} {
 			for range 60 {
 				if carrier != nil {
-					if _, known := carrier.sees(1, 2); !known {
-						t.Fatalf("%s has lost the flow", carrier.name)
+					if _, known := carrier.Sees(1, 2); !known {
+						t.Fatalf("%s has lost the flow", carrier.Name)
 					}
-					carrier.packet(t, 1)
+					carrier.Packet(t, 1)
 				}
-				a.collect(t)
-				b.collect(t)
-				pass(5 * time.Second)
+				a.Collect(t)
+				b.Collect(t)
+				nodetest.Pass(5 * time.Second)
 			}
-			if carrier == a && b.deleted > 0 {
+			if carrier == a && b.Deleted > 0 {
 				t.Fatal("the flow looked idle on the new host")
 			}
 		}
-		if n := a.state(t).Entries + len(a.m.Content()) + len(b.m.Content()); n > 0 {
+		if n := a.MapStatus(t).Entries + len(a.Map.Content()) + len(b.Map.Content()); n > 0 {
 			t.Errorf("%d flows are left", n)
 		}
 	})
@@ -313,35 +297,35 @@ func TestHandoverOfTimedFlows(t *testing.T) {
 func TestHandoverKeepsSharedElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		add := func() *natHost {
-			c, h := r.prepareNAT(time.Hour)
-			c.Maps[0].Apply, c.Maps[1].Apply, c.Maps[1].Expire = ApplyTakeover, ApplyTakeover, 0
-			h.rigNode = r.start(c, h.kernel, h.m)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		add := func() *nodetest.NAT {
+			c, h := r.PrepareNAT(time.Hour)
+			c.Maps[0].Apply, c.Maps[1].Apply, c.Maps[1].Expire = node.ApplyTakeover, node.ApplyTakeover, 0
+			h.Member = r.Start(c, h.Kernel, h.Map)
 			return h
 		}
 		a, b := add(), add()
-		pass(3 * time.Second)
-		if _, err := a.SetRole(t.Context(), RoleActive); err != nil {
+		nodetest.Pass(3 * time.Second)
+		if _, err := a.SetRole(t.Context(), node.RoleActive); err != nil {
 			t.Fatal(err)
 		}
-		a.packet(t, 1)
-		first, shared := natKeys(1)
-		second, _ := natKeys(2)
-		value, _ := a.m.Get(first)
-		err := a.m.Write(second, value, 0)
-		pass(someScans)
-		_, refused := a.Handover(t.Context(), b.name)
-		err = errors.Join(err, refused, a.m.Remove(second, 0))
-		pass(time.Minute)
-		if err := errors.Join(err, b.m.Remove(second, 0), b.reverse.Remove(shared, 0)); err != nil {
+		a.Packet(t, 1)
+		first, shared := nodetest.NATKeys(1)
+		second, _ := nodetest.NATKeys(2)
+		value, _ := a.Map.Get(first)
+		err := a.Map.Write(second, value, 0)
+		nodetest.Pass(someScans)
+		_, refused := a.Handover(t.Context(), b.Name)
+		err = errors.Join(err, refused, a.Map.Remove(second, 0))
+		nodetest.Pass(time.Minute)
+		if err := errors.Join(err, b.Map.Remove(second, 0), b.Reverse.Remove(shared, 0)); err != nil {
 			t.Fatal(err)
 		}
-		pass(someScans)
-		for _, h := range []*natHost{a, b} {
-			forward, reverse := h.has(1)
-			if ended, _ := h.has(2); !forward || !reverse || ended {
-				t.Errorf("%s has the open connection: %t, the shared element: %t, the ended connection: %t", h.name, forward, reverse, ended)
+		nodetest.Pass(someScans)
+		for _, h := range []*nodetest.NAT{a, b} {
+			forward, reverse := h.Has(1)
+			if ended, _ := h.Has(2); !forward || !reverse || ended {
+				t.Errorf("%s has the open connection: %t, the shared element: %t, the ended connection: %t", h.Name, forward, reverse, ended)
 			}
 		}
 	})
@@ -349,42 +333,42 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 
 // TestHandoverStraightBack: no takeover lies between two handovers, and the address may be on either host.
 func TestHandoverStraightBack(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
-		p.a.handOver(t, p.b)
+		p.A.HandOverTo(t, p.B)
 		flows[10], flows[11] = 1, 1
-		p.a.write(t, 10, 1)
-		p.b.write(t, 11, 1)
-		p.b.handOver(t, p.a)
-		p.a.holds(t, flows)
-		p.a.end(t, 0, 11)
-		pass(someScans)
-		p.roles(t, RoleActive, RoleStandby, true)
-		p.a.holds(t, flows)
-		p.b.holds(t, flows)
+		p.A.Write(t, 10, 1)
+		p.B.Write(t, 11, 1)
+		p.B.HandOverTo(t, p.A)
+		p.A.Holds(t, flows)
+		endAgent(t, p.A, 0, 11)
+		nodetest.Pass(someScans)
+		rolesOf(t, p, node.RoleActive, node.RoleStandby, true)
+		p.A.Holds(t, flows)
+		p.B.Holds(t, flows)
 	})
 }
 
 // TestHandoverBesideThirdHost: the address goes to another host than the named one, whose cleanup must not count then.
 func TestHandoverBesideThirdHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, flows := busyPair(t, func(c *Config) { c.ScanInterval = 3 * time.Second })
-		third := p.a.r.prepareLasting(2)
-		third.config.Maps[0].Apply = ApplyTakeover
-		third.up()
-		pass(someScans)
-		p.a.handOver(t, p.b)
-		p.a.end(t, 0, 1)
-		third.give(t, RoleActive)
-		pass(someScans)
-		p.b.end(t, 0, 1)
-		pass(someScans)
-		third.holds(t, flows)
-		if a, b := p.a.state(t).Role, p.b.state(t).Role; a != RoleStandby || b != RoleStandby {
+		p, flows := busyPair(t, func(c *node.Config) { c.ScanInterval = 3 * time.Second })
+		third := p.A.Rig.PrepareHost(2)
+		third.Config.Maps[0].Apply = node.ApplyTakeover
+		third.Up()
+		nodetest.Pass(someScans)
+		p.A.HandOverTo(t, p.B)
+		endAgent(t, p.A, 0, 1)
+		third.GiveRole(t, node.RoleActive)
+		nodetest.Pass(someScans)
+		endAgent(t, p.B, 0, 1)
+		nodetest.Pass(someScans)
+		third.Holds(t, flows)
+		if a, b := p.A.MapStatus(t).Role, p.B.MapStatus(t).Role; a != node.RoleStandby || b != node.RoleStandby {
 			t.Fatalf("the hosts of the handover are %s and %s", a, b)
 		}
-		p.a.give(t, RoleActive)
-		if _, err := p.a.Handover(t.Context(), p.b.config.Node); err == nil || !strings.Contains(err.Error(), third.config.Node+" is active, too") {
+		p.A.GiveRole(t, node.RoleActive)
+		if _, err := p.A.Handover(t.Context(), p.B.Config.Node); err == nil || !strings.Contains(err.Error(), third.Config.Node+" is active, too") {
 			t.Fatalf("with two active hosts: %v", err)
 		}
 	})
@@ -393,22 +377,22 @@ func TestHandoverBesideThirdHost(t *testing.T) {
 // TestHandoverSendsAllMaps: a connection may have a part in a map without a role.
 func TestHandoverSendsAllMaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		add := func() *natHost {
-			c, h := r.prepareNAT(time.Hour)
-			c.Capture, c.Maps[1].MapOptions = mapwatch.ModeScan, MapOptions{Apply: ApplyTakeover}
-			h.rigNode = r.start(c, h.kernel, h.m)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		add := func() *nodetest.NAT {
+			c, h := r.PrepareNAT(time.Hour)
+			c.Capture, c.Maps[1].MapOptions = mapwatch.ModeScan, node.MapOptions{Apply: node.ApplyTakeover}
+			h.Member = r.Start(c, h.Kernel, h.Map)
 			return h
 		}
 		a, b := add(), add()
-		pass(3 * time.Second)
-		if _, err := a.SetRole(t.Context(), RoleActive); err != nil {
+		nodetest.Pass(3 * time.Second)
+		if _, err := a.SetRole(t.Context(), node.RoleActive); err != nil {
 			t.Fatal(err)
 		}
-		pass(3 * time.Second)
-		a.packet(t, 1)
-		_, err := a.Handover(t.Context(), b.name)
-		if forward, reverse := b.has(1); err != nil || !forward || !reverse {
+		nodetest.Pass(3 * time.Second)
+		a.Packet(t, 1)
+		_, err := a.Handover(t.Context(), b.Name)
+		if forward, reverse := b.Has(1); err != nil || !forward || !reverse {
 			t.Fatalf("the new host has the halves: %t, %t; %v", forward, reverse, err)
 		}
 	})
@@ -418,65 +402,40 @@ func TestHandoverSendsAllMaps(t *testing.T) {
 // first flow before a scan has found the second.
 func TestHandoverOfReusedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, flows := busyPair(t, func(c *Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
-		p.a.handOver(t, p.b)
-		p.a.end(t, 0)
-		pass(someScans)
+		p, flows := busyPair(t, func(c *node.Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
+		p.A.HandOverTo(t, p.B)
+		endAgent(t, p.A, 0)
+		nodetest.Pass(someScans)
 		flows[0] = 100
-		p.a.write(t, 0, 100)
-		p.b.end(t, 0)
-		if _, err := p.b.Scan(t.Context(), "flows"); err != nil {
+		p.A.Write(t, 0, 100)
+		endAgent(t, p.B, 0)
+		if _, err := p.B.Scan(t.Context(), "flows"); err != nil {
 			t.Fatal(err)
 		}
-		pass(someScans)
-		p.a.holds(t, flows)
-		p.b.holds(t, flows)
-	})
-}
-
-// TestHandoverOfLongLivedFlow: new flows fill an LRU map several times before the address moves. A flow that only lookups use
-// stays in the new host's map.
-func TestHandoverOfLongLivedFlow(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-		c := newCaches(t)
-		a, b := c.host(lruEntries), c.host(lruEntries)
-		for _, l := range []*lasting{a, b} {
-			l.config.Maps[0].Apply = ApplyTakeover
-			if mode(&l.config); l.config.Capture == mapwatch.ModeScan {
-				l.config.ScanInterval = 200 * time.Millisecond
-			}
-			l.up()
-		}
-		pass(3 * time.Second)
-		a.give(t, RoleActive)
-		c.see(a, 10)
-		a.handOver(t, b)
-		c.see(a, 4*lruEntries, func() { a.m.Use(number(0)) })
-		b.give(t, RoleActive)
-		if _, there := b.m.Get(number(0)); !there {
-			t.Fatal("the new host lacks the flow")
-		}
+		nodetest.Pass(someScans)
+		p.A.Holds(t, flows)
+		p.B.Holds(t, flows)
 	})
 }
 
 // TestHandoverWhileAgentIsDown: the old host's program changes flows while its agent is down. The address moves, and the new
 // host changes one of them again. The old host's agent returns, and publishes only the other changes.
 func TestHandoverWhileAgentIsDown(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
-		p.a.handOver(t, p.b)
-		pass(someScans)
-		p.a.down(true)
-		p.a.poke(t, 0, 100)
-		p.a.poke(t, 1, 100)
-		pass(time.Second)
-		p.b.give(t, RoleActive)
+		p.A.HandOverTo(t, p.B)
+		nodetest.Pass(someScans)
+		p.A.Down(true)
+		pokeElement(t, p.A, 0, 100)
+		pokeElement(t, p.A, 1, 100)
+		nodetest.Pass(time.Second)
+		p.B.GiveRole(t, node.RoleActive)
 		flows[0], flows[1] = 200, 100
-		p.b.write(t, 0, 200)
-		pass(someScans)
-		p.a.up()
-		pass(2 * someScans)
-		p.b.holds(t, flows)
+		p.B.Write(t, 0, 200)
+		nodetest.Pass(someScans)
+		p.A.Up()
+		nodetest.Pass(2 * someScans)
+		p.B.Holds(t, flows)
 	})
 }
 
@@ -487,25 +446,25 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	t.Parallel()
 	for _, end := range []string{"undone", "completed"} {
 		t.Run(end, func(t *testing.T) {
-			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-				a, b := natPair(t, mode)
-				a.packet(t, 1)
-				a.agent.handOver(t, b.agent)
-				a.end()
-				pass(5 * time.Second)
-				a.connect(t, 2, 1)
-				first, port := natKeys(1)
-				second, _ := natKeys(2)
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				a, b := nodetest.NATPair(t, mode)
+				a.Packet(t, 1)
+				a.Agent.HandOverTo(t, b.Agent)
+				a.End()
+				nodetest.Pass(5 * time.Second)
+				a.Connect(t, 2, 1)
+				first, port := nodetest.NATKeys(1)
+				second, _ := nodetest.NATKeys(2)
 				active := a
 				if end == "completed" {
-					pass(5 * time.Second)
-					_, _ = a.reverse.Remove(port, 0), a.m.Remove(second, 0) // as the address leaves
+					nodetest.Pass(5 * time.Second)
+					_, _ = a.Reverse.Remove(port, 0), a.Map.Remove(second, 0) // as the address leaves
 					active = b
 				}
-				active.becomeActive(t)
-				pass(natTimeout / 2)
-				flows := active.m.Content()
-				if client, _ := active.reverse.Get(port); flows[string(first)] != "" || flows[string(second)] == "" || string(client) != string(second) {
+				active.BecomeActive(t)
+				nodetest.Pass(nodetest.NATTimeout / 2)
+				flows := active.Map.Content()
+				if client, _ := active.Reverse.Get(port); flows[string(first)] != "" || flows[string(second)] == "" || string(client) != string(second) {
 					t.Errorf("the flows are %x, and the port leads to %x; want only %x", flows, client, second)
 				}
 			})
@@ -524,27 +483,27 @@ func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 		restart bool
 	}{{"two connections", 1, false}, {"one connection", 3, false}, {"the agent is down", 1, true}} {
 		t.Run(test.name, func(t *testing.T) {
-			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-				a, b := natPair(t, mode)
-				a.connect(t, 1, 1)
-				a.connect(t, 2, 1)
-				a.connect(t, 3, 3)
-				a.agent.handOver(t, b.agent)
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				a, b := nodetest.NATPair(t, mode)
+				a.Connect(t, 1, 1)
+				a.Connect(t, 2, 1)
+				a.Connect(t, 3, 3)
+				a.Agent.HandOverTo(t, b.Agent)
 				if test.restart {
-					a.agent.down(true)
+					a.Agent.Down(true)
 				}
 				for id := range uint32(3) {
-					forward, reverse := natKeys(id + 1)
-					_, _ = a.reverse.Remove(reverse, 0), a.m.Remove(forward, 0)
+					forward, reverse := nodetest.NATKeys(id + 1)
+					_, _ = a.Reverse.Remove(reverse, 0), a.Map.Remove(forward, 0)
 				}
 				if test.restart {
-					a.up()
+					a.Up()
 				}
-				pass(5 * time.Second)
-				a.connect(t, 4, test.port)
-				pass(natTimeout / 2)
-				if b.m.Len() != 4 {
-					t.Errorf("the new host has %d of 4 connections", b.m.Len())
+				nodetest.Pass(5 * time.Second)
+				a.Connect(t, 4, test.port)
+				nodetest.Pass(nodetest.NATTimeout / 2)
+				if b.Map.Len() != 4 {
+					t.Errorf("the new host has %d of 4 connections", b.Map.Len())
 				}
 			})
 		})
@@ -554,50 +513,50 @@ func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 // TestHandoverOfElementThatMapsShare is TestHandoverOfRewrittenSharedElement for one connection in each of two maps.
 func TestHandoverOfElementThatMapsShare(t *testing.T) {
 	t.Parallel()
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-		r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
-		options.Apply = ApplyTakeover
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r, options := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), nodetest.IdleTimeout
+		options.Apply = node.ApplyTakeover
 		var udp *fake.Map
-		configure := func(c *Config, h *natHost) {
+		configure := func(c *node.Config, h *nodetest.NAT) {
 			mode(c)
-			udp = h.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/udp", KeyBytes: 4, ValueBytes: 16})
-			c.Maps = append(c.Maps, MapConfig{Name: "udp", Target: "/sys/fs/bpf/udp", MapOptions: options})
+			udp = h.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/udp", KeyBytes: 4, ValueBytes: 16})
+			c.Maps = append(c.Maps, node.MapConfig{Name: "udp", Target: "/sys/fs/bpf/udp", MapOptions: options})
 		}
-		b, a := r.addOwnedNAT(options, configure), r.addOwnedNAT(options, configure)
-		pass(5 * time.Second)
-		a.becomeActive(t)
-		a.connect(t, 1, 1)
-		key, _ := natKeys(1)
-		value, _ := a.m.Get(key)
+		b, a := r.AddOwnedNAT(options, configure), r.AddOwnedNAT(options, configure)
+		nodetest.Pass(5 * time.Second)
+		a.BecomeActive(t)
+		a.Connect(t, 1, 1)
+		key, _ := nodetest.NATKeys(1)
+		value, _ := a.Map.Get(key)
 		if err := udp.Write(key, value, 0); err != nil {
 			t.Fatal(err)
 		}
-		a.agent.handOver(t, b.agent)
-		a.end()
+		a.Agent.HandOverTo(t, b.Agent)
+		a.End()
 		_ = udp.Remove(key, 0)
-		pass(5 * time.Second)
-		a.connect(t, 2, 1)
-		pass(natTimeout / 2)
-		b.whole(t, "after the late connection", 1)
+		nodetest.Pass(5 * time.Second)
+		a.Connect(t, 2, 1)
+		nodetest.Pass(nodetest.NATTimeout / 2)
+		b.Whole(t, "after the late connection", 1)
 	})
 }
 
 // TestHandoverKeepsUsedConnection: the old host takes a connection for superseded, before a scan has seen its packet on the new host.
 func TestHandoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := natPair(t, func(*Config) {})
-		a.packet(t, 1)
-		a.agent.handOver(t, b.agent)
-		pass(2300 * time.Millisecond) // between two scans
-		a.end()
-		b.packet(t, 1)
-		a.connect(t, 2, 1)
-		pass(100 * time.Millisecond)
+		a, b := nodetest.NATPair(t, func(*node.Config) {})
+		a.Packet(t, 1)
+		a.Agent.HandOverTo(t, b.Agent)
+		nodetest.Pass(2300 * time.Millisecond) // between two scans
+		a.End()
+		b.Packet(t, 1)
+		a.Connect(t, 2, 1)
+		nodetest.Pass(100 * time.Millisecond)
 		if _, err := a.Scan(t.Context(), "flows"); err != nil {
 			t.Fatal(err)
 		}
-		pass(natTimeout / 2)
-		wantHalves(t, "after the move", true, true, b.natHost)
+		nodetest.Pass(nodetest.NATTimeout / 2)
+		nodetest.WantHalves(t, "after the move", true, true, b.NAT)
 	})
 }
 
@@ -605,18 +564,18 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-		a, b := natPair(t, mode)
-		a.packet(t, 1)
-		pass(5 * time.Second)
-		forward, _ := natKeys(1)
-		_ = a.m.Remove(forward, 0)
-		pass(5 * time.Second)
-		a.agent.handOver(t, b.agent)
-		a.end()
-		a.becomeActive(t)
-		pass(3 * natTimeout)
-		wantHalves(t, "after the takeover", false, true, a.natHost)
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		a, b := nodetest.NATPair(t, mode)
+		a.Packet(t, 1)
+		nodetest.Pass(5 * time.Second)
+		forward, _ := nodetest.NATKeys(1)
+		_ = a.Map.Remove(forward, 0)
+		nodetest.Pass(5 * time.Second)
+		a.Agent.HandOverTo(t, b.Agent)
+		a.End()
+		a.BecomeActive(t)
+		nodetest.Pass(3 * nodetest.NATTimeout)
+		nodetest.WantHalves(t, "after the takeover", false, true, a.NAT)
 	})
 }
 
@@ -624,26 +583,26 @@ func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 // seen yet that one of them had a packet on the new host.
 func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, _ := busyPair(t, func(c *Config) { c.ScanInterval, c.Maps[0].IdleTimeout = time.Minute, time.Hour })
-		p.b.give(t, RoleActive)
-		pass(someScans)
-		p.b.poke(t, 0, 100)
-		p.a.end(t, 0, 1)
-		pass(someScans)
-		p.b.holds(t, map[int]int{0: 100, 2: 2, 3: 3})
+		p, _ := busyPair(t, func(c *node.Config) { c.ScanInterval, c.Maps[0].IdleTimeout = time.Minute, time.Hour })
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(someScans)
+		pokeElement(t, p.B, 0, 100)
+		endAgent(t, p.A, 0, 1)
+		nodetest.Pass(someScans)
+		p.B.Holds(t, map[int]int{0: 100, 2: 2, 3: 3})
 	})
 }
 
 // TestHandoverBackAfterFlush: the first host has flushed its map, and gets the flows back while the address is still on the other host.
 func TestHandoverBackAfterFlush(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
-		p.a.handOver(t, p.b)
-		p.a.end(t, 0, 1, 2, 3)
-		pass(someScans)
-		p.b.handOver(t, p.a)
-		p.a.end(t, 0, 1)
-		pass(someScans)
-		p.b.holds(t, flows)
+		p.A.HandOverTo(t, p.B)
+		endAgent(t, p.A, 0, 1, 2, 3)
+		nodetest.Pass(someScans)
+		p.B.HandOverTo(t, p.A)
+		endAgent(t, p.A, 0, 1)
+		nodetest.Pass(someScans)
+		p.B.Holds(t, flows)
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"encoding/hex"
@@ -11,6 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestOneKey: of two readings, the one that the map has is meant. If it has both, the error names
@@ -33,23 +35,23 @@ func TestOneKey(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-				c, kernel, m := r.prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 1})
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+				c, kernel, m := r.Prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 1})
 				c.Kernel = &witness{Kernel: kernel, key: test.by}
-				a := r.start(c, kernel, m)
-				pass(5 * time.Second)
+				a := r.Start(c, kernel, m)
+				nodetest.Pass(5 * time.Second)
 				for _, step := range test.steps {
 					if digits, is := strings.CutPrefix(step, "+"); is {
 						key, _ := hex.DecodeString(digits)
 						if err := m.Write(key, []byte{1}, 0); err != nil {
 							t.Fatal(err)
 						}
-						pass(time.Second)
+						nodetest.Pass(time.Second)
 						continue
 					}
 					text, want, _ := strings.Cut(step, " ")
 					got, err := a.ParseKey(t.Context(), "flows", text)
-					if hex.EncodeToString(got) != want && (!errors.Is(err, ErrKey) || !strings.Contains(err.Error(), want)) {
+					if hex.EncodeToString(got) != want && (!errors.Is(err, node.ErrKey) || !strings.Contains(err.Error(), want)) {
 						t.Errorf("%s is %x, %v, want %s", text, got, err, want)
 					}
 				}

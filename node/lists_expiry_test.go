@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"encoding/binary"
@@ -10,19 +10,21 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		booted := time.Now().Add(-time.Hour)
-		a := newRig(t, 1, lan).changed(func(c *Config) {
-			c.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(booted)}, nil }
+		a := nodetest.New(t, 1, nodetest.LAN).Changed(func(c *node.Config) {
+			c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
 			c.Maps[0].Fields, c.Maps[0].Expire = "value[0:8]: time deadline", 10*time.Second
 		})
-		pass(5 * time.Second)
+		nodetest.Pass(5 * time.Second)
 		for key, deadline := range []uint64{0, math.MaxUint64, uint64(time.Since(booted) + time.Second)} {
-			writePadded(t, a.m, number(key), binary.NativeEndian.AppendUint64(nil, deadline))
+			nodetest.WritePadded(t, a.Map, nodetest.Number(key), binary.NativeEndian.AppendUint64(nil, deadline))
 		}
 		wantLenAfter(t, time.Minute, 2, a)
 	})
@@ -33,17 +35,17 @@ func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 func TestListExpiresBesideChangingList(t *testing.T) {
 	for valueBytes, left := range map[int]int{1: 0, 4: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			r, options := newRig(t, 1, lan), MapOptions{Expire: 10 * time.Second, Key: "ipv4"}
-			c, kernel, m := r.prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: valueBytes})
-			kernel.AddMap(mapwatch.Shape{Target: tracksPin, KeyBytes: 4, ValueBytes: valueBytes})
-			c.Maps = []MapConfig{{Name: "flows", Target: rigPin, MapOptions: options}, {Name: "other", Target: tracksPin, MapOptions: options}}
-			a := r.start(c, kernel, m)
+			r, options := nodetest.New(t, 1, nodetest.LAN), node.MapOptions{Expire: 10 * time.Second, Key: "ipv4"}
+			c, kernel, m := r.Prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: valueBytes})
+			kernel.AddMap(mapwatch.Shape{Target: nodetest.TracksPin, KeyBytes: 4, ValueBytes: valueBytes})
+			c.Maps = []node.MapConfig{{Name: "flows", Target: nodetest.Pin, MapOptions: options}, {Name: "other", Target: nodetest.TracksPin, MapOptions: options}}
+			a := r.Start(c, kernel, m)
 			value := func(n int) string { return fmt.Sprintf("0x%0*x", 2*valueBytes, n) }
-			pass(15 * time.Second)
+			nodetest.Pass(15 * time.Second)
 			wrote(t, "added=1")(a.Put(t.Context(), "flows", "192.0.2.1", value(1)))
 			for i := range 20 {
 				wrote(t, "deleted=0")(a.Put(t.Context(), "other", "192.0.2.2", value(i+1)))
-				pass(2 * time.Second)
+				nodetest.Pass(2 * time.Second)
 			}
 			wantLenAfter(t, 0, left, a)
 		})
@@ -52,19 +54,19 @@ func TestListExpiresBesideChangingList(t *testing.T) {
 
 func TestTombstonesWaitForBrokenDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, lan)
-		a, b := r.prepareLasting(0), r.prepareLasting(1)
-		for _, h := range []*lasting{a, b} {
-			h.config.TombstoneMinAge = 5 * time.Second
-			h.up()
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a, b := r.PrepareHost(0), r.PrepareHost(1)
+		for _, h := range []*nodetest.Host{a, b} {
+			h.Config.TombstoneMinAge = 5 * time.Second
+			h.Up()
 		}
-		pass(5 * time.Second)
-		b.disk.Fail(syscall.ENOSPC, fakefs.Create, fakefs.Write)
-		a.write(t, 1, 1)
-		pass(10 * time.Second)
-		b.down(false)
-		a.remove(t, 1, 2)
-		if pass(time.Minute); a.tombstones(t) != 1 {
+		nodetest.Pass(5 * time.Second)
+		b.Disk.Fail(syscall.ENOSPC, fakefs.Create, fakefs.Write)
+		a.Write(t, 1, 1)
+		nodetest.Pass(10 * time.Second)
+		b.Down(false)
+		a.RemoveKeys(t, 1, 2)
+		if nodetest.Pass(time.Minute); tombstonesOf(t, a.Member) != 1 {
 			t.Error("the delete is forgotten, although the stopped member could not save its state")
 		}
 	})

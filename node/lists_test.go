@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"log/slog"
@@ -10,13 +10,15 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // listHost is a host whose agent has no state, and whose log is kept.
 type listHost struct {
-	*lasting
+	*nodetest.Host
 	mu     sync.Mutex
 	logged strings.Builder
 }
@@ -44,21 +46,21 @@ func (h *listHost) wantWarning(t *testing.T, text string, want int) {
 }
 
 // listHosts starts a cluster in which the last host has written the keys 0 to 39.
-func listHosts(t *testing.T, count int, shape mapwatch.Shape, change func(*Config)) (hosts []*listHost) {
-	r := newRig(t, 1, lan)
+func listHosts(t *testing.T, count int, shape mapwatch.Shape, change func(*node.Config)) (hosts []*listHost) {
+	r := nodetest.New(t, 1, nodetest.LAN)
 	for i := range count {
-		h := &listHost{lasting: r.prepareLastingOf(r.prepare(i, shape))}
-		h.config.TombstoneMinAge, h.config.ForgetAfter = 5*time.Second, 2*time.Minute
-		h.config.Logger = slog.New(slog.NewTextHandler(h, nil))
-		change(&h.config)
-		h.rigNode = r.start(h.config, h.kernel, h.m)
+		h := &listHost{Host: r.HostOf(r.Prepare(i, shape))}
+		h.Config.TombstoneMinAge, h.Config.ForgetAfter = 5*time.Second, 2*time.Minute
+		h.Config.Logger = slog.New(slog.NewTextHandler(h, nil))
+		change(&h.Config)
+		h.Member = r.Start(h.Config, h.Kernel, h.Map)
 		hosts = append(hosts, h)
 	}
-	pass(3 * time.Second)
+	nodetest.Pass(3 * time.Second)
 	for key := range 40 {
-		hosts[count-1].write(t, key, key)
+		hosts[count-1].Member.Write(t, key, key)
 	}
-	pass(15 * time.Second)
+	nodetest.Pass(15 * time.Second)
 	return hosts
 }
 
@@ -68,7 +70,7 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 	for _, test := range []struct {
 		name                 string
 		shape                mapwatch.Shape
-		options              MapOptions
+		options              node.MapOptions
 		state, leave, remove bool
 		longer               time.Duration
 		tombstones, warnings int
@@ -78,12 +80,12 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 		{name: "left", leave: true, warnings: 1},
 		{name: "removed", remove: true, warnings: 1},
 		{name: "with state", state: true},
-		{name: "owners", options: MapOptions{Deletes: DeletesNewest}},
+		{name: "owners", options: node.MapOptions{Deletes: node.DeletesNewest}},
 		{name: "LRU", shape: mapwatch.Shape{Type: "lru_hash"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				hosts := listHosts(t, 3, test.shape, func(c *Config) {
+				hosts := listHosts(t, 3, test.shape, func(c *node.Config) {
 					if c.Maps[0].MapOptions = test.options; test.state {
 						c.StateDir = t.TempDir()
 					}
@@ -92,15 +94,15 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 				if test.leave {
 					away.Retire()
 				}
-				away.down(false)
-				pass(5 * time.Second)
-				a.remove(t, 0, 20)
+				away.Down(false)
+				nodetest.Pass(5 * time.Second)
+				a.RemoveKeys(t, 0, 20)
 				if test.remove {
 					if err := a.Remove(t.Context(), "n2"); err != nil {
 						t.Fatal(err)
 					}
 				}
-				pass(time.Minute + test.longer)
+				nodetest.Pass(time.Minute + test.longer)
 				s, err := b.Status(t.Context())
 				if err != nil {
 					t.Fatal(err)
@@ -112,20 +114,20 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 					t.Errorf("advice %q", advice)
 				}
 
-				away.write(t, 100, 100)
-				if away.config.Transport, err = a.r.net.Listen(away.addr); err != nil {
+				away.Member.Write(t, 100, 100)
+				if away.Config.Transport, err = a.Rig.Net.Listen(away.Addr); err != nil {
 					t.Fatal(err)
 				}
-				away.rigNode = a.r.start(away.config, away.kernel, away.m)
-				pass(30 * time.Second)
+				away.Member = a.Rig.Start(away.Config, away.Kernel, away.Map)
+				nodetest.Pass(30 * time.Second)
 				if got := away.logs("have forgotten the deletes"); got != test.warnings {
 					t.Errorf("%d warnings, want %d", got, test.warnings)
 				}
-				if test.tombstones > 0 && (b.m.Len() != 21 || away.m.Len() != 21 || b.tombstones(t) != 0) {
-					t.Errorf("%d and %d elements, want 21; %d tombstones", b.m.Len(), away.m.Len(), b.tombstones(t))
+				if test.tombstones > 0 && (b.Map.Len() != 21 || away.Map.Len() != 21 || tombstonesOf(t, b.Host.Member) != 0) {
+					t.Errorf("%d and %d elements, want 21; %d tombstones", b.Map.Len(), away.Map.Len(), tombstonesOf(t, b.Host.Member))
 				}
-				if test.warnings > 0 && away.m.Len() != 41 {
-					t.Errorf("the host has kept %d of 41 elements", away.m.Len())
+				if test.warnings > 0 && away.Map.Len() != 41 {
+					t.Errorf("the host has kept %d of 41 elements", away.Map.Len())
 				}
 			})
 		})
@@ -136,17 +138,17 @@ func TestBusyMapForgetsStateless(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		hosts := listHosts(t, 2, mapwatch.Shape{MaxEntries: 1000}, func(c *Config) { c.ForgetAfter = time.Hour })
+		hosts := listHosts(t, 2, mapwatch.Shape{MaxEntries: 1000}, func(c *node.Config) { c.ForgetAfter = time.Hour })
 		a := hosts[0]
-		hosts[1].down(false)
+		hosts[1].Down(false)
 		for key := 100; key < 101+feature.TombstoneLimit(1000); key++ {
-			a.write(t, key, key)
-			if a.remove(t, key, key+1); key%200 == 0 {
-				pass(10 * time.Millisecond)
+			a.Member.Write(t, key, key)
+			if a.RemoveKeys(t, key, key+1); key%200 == 0 {
+				nodetest.Pass(10 * time.Millisecond)
 			}
 		}
-		pass(2 * time.Minute)
-		if left, warnings := a.tombstones(t), a.logs("too many tombstones"); left != 0 || warnings != 1 {
+		nodetest.Pass(2 * time.Minute)
+		if left, warnings := tombstonesOf(t, a.Host.Member), a.logs("too many tombstones"); left != 0 || warnings != 1 {
 			t.Errorf("%d tombstones and %d warnings, want 0 and 1", left, warnings)
 		}
 	})
@@ -157,30 +159,30 @@ func TestPurgeIsReported(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name                    string
-		options                 MapOptions
+		options                 node.MapOptions
 		failover                bool
 		host, deletes, warnings int
 	}{
 		{name: "most", deletes: 21, warnings: 1},
 		{name: "half", deletes: 20},
 		{name: "own entries", host: 1, deletes: 40},
-		{name: "undone", options: MapOptions{Deletes: DeletesNewest}, deletes: 40},
-		{name: "connections", options: MapOptions{Deletes: DeletesAll, IdleTimeout: time.Hour}, deletes: 40},
+		{name: "undone", options: node.MapOptions{Deletes: node.DeletesNewest}, deletes: 40},
+		{name: "connections", options: node.MapOptions{Deletes: node.DeletesAll, IdleTimeout: time.Hour}, deletes: 40},
 		{name: "failover", failover: true, deletes: 40},
-		{name: "expiry", options: MapOptions{Expire: 20 * time.Second}},
+		{name: "expiry", options: node.MapOptions{Expire: 20 * time.Second}},
 	} {
 		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
 			t.Run(test.name+"/"+string(mode), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					hosts := listHosts(t, 2, mapwatch.Shape{}, func(c *Config) { c.Maps[0].MapOptions, c.Capture = test.options, mode })
+					hosts := listHosts(t, 2, mapwatch.Shape{}, func(c *node.Config) { c.Maps[0].MapOptions, c.Capture = test.options, mode })
 					if test.failover {
-						hosts[1].down(true)
-						pass(30 * time.Second)
+						hosts[1].Down(true)
+						nodetest.Pass(30 * time.Second)
 					}
 					h := hosts[test.host]
-					h.remove(t, 0, test.deletes)
-					pass(30 * time.Second)
-					h.wantWarning(t, "a program on "+h.config.Node+" deleted most", test.warnings)
+					h.RemoveKeys(t, 0, test.deletes)
+					nodetest.Pass(30 * time.Second)
+					h.wantWarning(t, "a program on "+h.Config.Node+" deleted most", test.warnings)
 				})
 			})
 		}
@@ -191,21 +193,21 @@ func TestPurgeIsReported(t *testing.T) {
 func TestMissedRenewalsAreReported(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
-		for name, options := range map[string]MapOptions{
+		for name, options := range map[string]node.MapOptions{
 			"no expire": {},
 			"plain":     {Expire: 30 * time.Second},
 			"local":     {Expire: 30 * time.Second, Fields: "value[0:4]: local"},
 		} {
 			t.Run(name+"/"+string(mode), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					h := listHosts(t, 1, mapwatch.Shape{}, func(c *Config) { c.Maps[0].MapOptions, c.Capture = options, mode })[0]
+					h := listHosts(t, 1, mapwatch.Shape{}, func(c *node.Config) { c.Maps[0].MapOptions, c.Capture = options, mode })[0]
 					for range 12 {
 						for key := range 40 {
-							h.write(t, key, key)
+							h.Member.Write(t, key, key)
 						}
-						pass(5 * time.Second)
+						nodetest.Pass(5 * time.Second)
 					}
-					h.wantWarning(t, "renew them with 'mapgossip load'", int(min(h.state(t).Counters.Expired, 1)))
+					h.wantWarning(t, "renew them with 'mapgossip load'", int(min(h.MapStatus(t).Counters.Expired, 1)))
 				})
 			})
 		}

@@ -1,17 +1,9 @@
-package node
+package node_test
 
 import (
-	"flag"
-	"runtime"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMain trades memory for time: most tests make much garbage and keep a few MB. A higher GOGC would
-// multiply the heaps of the large tests. Benchmarks pay for their garbage.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if flag.Lookup("test.bench").Value.String() == "" {
-		defer runtime.KeepAlive(make([]byte, 64<<20))
-	}
-	m.Run()
-}
+func TestMain(m *testing.M) { nodetest.Main(m) }

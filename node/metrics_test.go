@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -6,14 +6,16 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestObserveStuckOwner: an observation is over in time, and says what is missing.
 func TestObserveStuckOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, lan)
-		a, _ := r.add(), r.add()
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a, _ := r.Add(), r.Add()
+		nodetest.Pass(5 * time.Second)
 		stuck, held := make(chan struct{}), make(chan struct{})
 		go a.Call(t.Context(), func() { close(held); <-stuck })
 		<-held
@@ -24,7 +26,7 @@ func TestObserveStuckOwner(t *testing.T) {
 		for range 3 {
 			begin := time.Now()
 			o := a.Observe(t.Context())
-			if took := time.Since(begin); took > ObserveTimeout {
+			if took := time.Since(begin); took > node.ObserveTimeout {
 				t.Fatalf("an observation took %v", took)
 			}
 			if o.Answered || o.Maps != nil || o.Lags != nil || len(o.Members) != 2 {
@@ -32,7 +34,7 @@ func TestObserveStuckOwner(t *testing.T) {
 			}
 		}
 		close(stuck)
-		pass(time.Second)
+		nodetest.Pass(time.Second)
 		if o := a.Observe(t.Context()); !o.Answered || len(o.Maps) != 1 || len(o.Lags) != 1 {
 			t.Errorf("%+v, though the owner answers again", o)
 		}

@@ -1,7 +1,6 @@
-package node
+package node_test
 
 import (
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -9,38 +8,17 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// green reports whether the member finds nothing wrong, on any surface.
-func green(t *testing.T, n *lasting) bool {
-	t.Helper()
-	s, err := n.Status(t.Context())
-	return err == nil && s.InSync && s.Ready && s.Healthy
-}
-
-func allGreen(t *testing.T, nodes ...*lasting) func() bool {
-	return func() bool {
-		return !slices.ContainsFunc(nodes, func(n *lasting) bool { return !green(t, n) })
-	}
-}
-
-// leavesOut reports whether Status.Skipped has this pin, for this reason.
-func leavesOut(t *testing.T, n *lasting, pin, why string) bool {
-	t.Helper()
-	s, err := n.Status(t.Context())
-	return err == nil && slices.ContainsFunc(s.Skipped, func(line string) bool {
-		return strings.HasPrefix(line, pin+": ") && strings.Contains(line, why)
-	})
-}
-
-// patternPair starts two members that replicate lbDir, each with a map ct there.
-func (r *rig) patternPair(t *testing.T, options MapOptions) (a, b *lasting, x, y *fake.Map) {
-	a, b = r.pattern(0, options), r.pattern(1, options)
-	x, y = a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct"}), b.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct"})
+// patternPair starts two members that replicate BalancerDir, each with a map ct there.
+func patternPair(t *testing.T, r *nodetest.Rig, options node.MapOptions) (a, b *nodetest.Host, x, y *fake.Map) {
+	a, b = r.PatternHost(0, options), r.PatternHost(1, options)
+	x, y = a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct"}), b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct"})
 	return a, b, x, y
 }
 
@@ -49,65 +27,67 @@ func (r *rig) patternPair(t *testing.T, options MapOptions) (a, b *lasting, x, y
 // their flags and names.
 func TestPatternLeavesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b, _, _ := r.patternPair(t, MapOptions{Exclude: "*_stats\n" + lbDir + "debug?"})
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, _, _ := patternPair(t, r, node.MapOptions{Exclude: "*_stats\n" + nodetest.BalancerDir + "debug?"})
 		one := map[string]string{"lb_bss": "lb.bss", "lb_data": "lb.data", "lb_rodata": "lb.rodata", "_rodata_cst16": ".rodata.cst16", "kern_bss": "xdp_lb_kern.bss", "kconfig": ".kconfig"}
-		for i, n := range []*lasting{a, b} {
+		for i, n := range []*nodetest.Host{a, b} {
 			for pin, name := range one {
-				m := n.kernel.AddMap(mapwatch.Shape{Target: lbDir + pin, Name: name, Type: mapwatch.TypeArray, MaxEntries: 1})
-				if err := m.Write([]byte{0, 0, 0, 0}, number(i+1), 0); err != nil {
+				m := n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + pin, Name: name, Type: mapwatch.TypeArray, MaxEntries: 1})
+				if err := m.Write([]byte{0, 0, 0, 0}, nodetest.Number(i+1), 0); err != nil {
 					t.Fatal(err)
 				}
 			}
-			frozen := n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "table"})
-			if err := frozen.Write(number(1), number(i+1), 0); err != nil {
+			frozen := n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "table"})
+			if err := frozen.Write(nodetest.Number(1), nodetest.Number(i+1), 0); err != nil {
 				t.Fatal(err)
 			}
 			frozen.Freeze()
-			n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "rx_stats"})
-			n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "debug1"})
-			n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "my_bss", Type: mapwatch.TypeArray, MaxEntries: 1})
-			n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "table_data", Name: "my.data", Type: mapwatch.TypeArray, MaxEntries: 8})
-			n.up()
+			n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "rx_stats"})
+			n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "debug1"})
+			n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "my_bss", Type: mapwatch.TypeArray, MaxEntries: 1})
+			n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "table_data", Name: "my.data", Type: mapwatch.TypeArray, MaxEntries: 8})
+			n.Up()
 		}
-		until(t, "all is well", allGreen(t, a, b))
-		for _, n := range []*lasting{a, b} {
-			if got := names(t, n.rigNode); got != "flows true;ct true;my_bss true;table_data true;" {
+		nodetest.Until(t, "all is well", nodetest.AllGreen(t, a, b))
+		for _, n := range []*nodetest.Host{a, b} {
+			if got := nodetest.MapNames(t, n.Member); got != "flows true;ct true;my_bss true;table_data true;" {
 				t.Errorf("replicated: %s", got)
 			}
 			for pin := range one {
-				if !leavesOut(t, n, lbDir+pin, "global variables") {
-					t.Errorf("%s does not say that %s has global variables", n.config.Node, pin)
+				if !nodetest.LeavesOut(t, n, nodetest.BalancerDir+pin, "global variables") {
+					t.Errorf("%s does not say that %s has global variables", n.Config.Node, pin)
 				}
 			}
-			for pin, why := range map[string]string{"table": "frozen", "rx_stats": "excludes *_stats", "debug1": "excludes " + lbDir + "debug?"} {
-				if !leavesOut(t, n, lbDir+pin, why) {
-					t.Errorf("%s does not say of %s: %s", n.config.Node, pin, why)
+			for pin, why := range map[string]string{"table": "frozen", "rx_stats": "excludes *_stats", "debug1": "excludes " + nodetest.BalancerDir + "debug?"} {
+				if !nodetest.LeavesOut(t, n, nodetest.BalancerDir+pin, why) {
+					t.Errorf("%s does not say of %s: %s", n.Config.Node, pin, why)
 				}
 			}
 		}
-		a.reload(t, func(c *Config) { // asked for by name
-			c.Maps = append(c.Maps, MapConfig{Name: "lb_bss", Target: lbDir + "lb_bss"})
+		a.Reconfigure(t, func(c *node.Config) { // asked for by name
+			c.Maps = append(c.Maps, node.MapConfig{Name: "lb_bss", Target: nodetest.BalancerDir + "lb_bss"})
 		})
-		until(t, "it is taken as asked", func() bool { return strings.Contains(names(t, a.rigNode), "lb_bss true") })
+		nodetest.Until(t, "it is taken as asked", func() bool { return strings.Contains(nodetest.MapNames(t, a.Member), "lb_bss true") })
 	})
 }
 
 // TestPatternFrozenLater: a loader fills and freezes a map after it has pinned it.
 func TestPatternFrozenLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b, x, y := r.patternPair(t, MapOptions{})
-		a.up()
-		b.up()
-		if err := x.Write(number(1), number(1), 0); err != nil {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, x, y := patternPair(t, r, node.MapOptions{})
+		a.Up()
+		b.Up()
+		if err := x.Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "equal", equalMaps(x, y, 1))
+		nodetest.Until(t, "equal", equalMaps(x, y, 1))
 		x.Freeze()
 		y.Freeze()
-		until(t, "let go", func() bool { return names(t, a.rigNode) == "flows true;" && names(t, b.rigNode) == "flows true;" })
-		until(t, "all is well", allGreen(t, a, b))
+		nodetest.Until(t, "let go", func() bool {
+			return nodetest.MapNames(t, a.Member) == "flows true;" && nodetest.MapNames(t, b.Member) == "flows true;"
+		})
+		nodetest.Until(t, "all is well", nodetest.AllGreen(t, a, b))
 		if x.Len() != 1 || y.Len() != 1 {
 			t.Errorf("the maps have %d and %d elements, want 1", x.Len(), y.Len())
 		}
@@ -128,37 +108,37 @@ func TestPatternMovedAside(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-				a, b, x, y := r.patternPair(t, MapOptions{})
-				a.up()
-				b.up()
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+				a, b, x, y := patternPair(t, r, node.MapOptions{})
+				a.Up()
+				b.Up()
 				for i := range 10 {
-					if err := x.Write(number(i), number(i), 0); err != nil {
+					if err := x.Write(nodetest.Number(i), nodetest.Number(i), 0); err != nil {
 						t.Fatal(err)
 					}
 				}
-				until(t, "equal", equalMaps(x, y, 10))
-				until(t, "well at first", allGreen(t, a, b))
-				a.kernel.Move(lbDir+"ct", lbDir+"ct:pending")
-				pass(test.before)
-				if err := x.Write(number(10), number(10), 0); err != nil { // programs use it until they are replaced
+				nodetest.Until(t, "equal", equalMaps(x, y, 10))
+				nodetest.Until(t, "well at first", nodetest.AllGreen(t, a, b))
+				a.Kernel.Move(nodetest.BalancerDir+"ct", nodetest.BalancerDir+"ct:pending")
+				nodetest.Pass(test.before)
+				if err := x.Write(nodetest.Number(10), nodetest.Number(10), 0); err != nil { // programs use it until they are replaced
 					t.Fatal(err)
 				}
-				pass(10 * time.Millisecond)
-				next := a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct", MaxEntries: 100})
+				nodetest.Pass(10 * time.Millisecond)
+				next := a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct", MaxEntries: 100})
 				if test.restart {
-					a.down(true)
-					a.up()
+					a.Down(true)
+					a.Up()
 				}
-				until(t, "the new map is filled", equalMaps(next, y, 11))
-				until(t, "the old one is left out", func() bool { return leavesOut(t, a, lbDir+"ct:pending", "ct") })
-				until(t, "well while the old one is there", allGreen(t, a, b))
+				nodetest.Until(t, "the new map is filled", equalMaps(next, y, 11))
+				nodetest.Until(t, "the old one is left out", func() bool { return nodetest.LeavesOut(t, a, nodetest.BalancerDir+"ct:pending", "ct") })
+				nodetest.Until(t, "well while the old one is there", nodetest.AllGreen(t, a, b))
 				if test.pause != 0 {
-					pass(test.pause)
-					a.kernel.Unpin(lbDir + "ct:pending")
+					nodetest.Pass(test.pause)
+					a.Kernel.Unpin(nodetest.BalancerDir + "ct:pending")
 				}
-				until(t, "well", allGreen(t, a, b))
-				if got := names(t, a.rigNode); got != "flows true;ct true;" {
+				nodetest.Until(t, "well", nodetest.AllGreen(t, a, b))
+				if got := nodetest.MapNames(t, a.Member); got != "flows true;ct true;" {
 					t.Errorf("replicated: %s", got)
 				}
 				if x.Len() != 11 {
@@ -173,32 +153,32 @@ func TestPatternMovedAside(t *testing.T) {
 // the map is ready.
 func TestPatternFinalName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b, x, y := r.patternPair(t, MapOptions{})
-		a.up()
-		b.up()
-		if err := x.Write(number(1), number(1), 0); err != nil {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, x, y := patternPair(t, r, node.MapOptions{})
+		a.Up()
+		b.Up()
+		if err := x.Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "equal", equalMaps(x, y, 1))
+		nodetest.Until(t, "equal", equalMaps(x, y, 1))
 		for _, wait := range []time.Duration{5 * time.Second, 20 * time.Second, 100 * time.Millisecond} {
-			next := a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct_new"})
-			pass(wait)
-			a.kernel.Move(lbDir+"ct_new", lbDir+"ct")
-			until(t, "the new map is filled", equalMaps(next, y, 1))
-			until(t, "well", allGreen(t, a, b))
+			next := a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct_new"})
+			nodetest.Pass(wait)
+			a.Kernel.Move(nodetest.BalancerDir+"ct_new", nodetest.BalancerDir+"ct")
+			nodetest.Until(t, "the new map is filled", equalMaps(next, y, 1))
+			nodetest.Until(t, "well", nodetest.AllGreen(t, a, b))
 		}
 		// The first time, there is no map of the final name yet.
-		first, second := a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "tmp_1"}), b.kernel.AddMap(mapwatch.Shape{Target: lbDir + "tmp_2"})
-		pass(10 * time.Second)
-		a.kernel.Move(lbDir+"tmp_1", lbDir+"nat")
-		b.kernel.Move(lbDir+"tmp_2", lbDir+"nat")
-		if err := first.Write(number(1), number(1), 0); err != nil {
+		first, second := a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "tmp_1"}), b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "tmp_2"})
+		nodetest.Pass(10 * time.Second)
+		a.Kernel.Move(nodetest.BalancerDir+"tmp_1", nodetest.BalancerDir+"nat")
+		b.Kernel.Move(nodetest.BalancerDir+"tmp_2", nodetest.BalancerDir+"nat")
+		if err := first.Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "the maps have their final name", equalMaps(first, second, 1))
-		until(t, "well again", allGreen(t, a, b))
-		if got := names(t, a.rigNode); got != "flows true;ct true;nat true;" {
+		nodetest.Until(t, "the maps have their final name", equalMaps(first, second, 1))
+		nodetest.Until(t, "well again", nodetest.AllGreen(t, a, b))
+		if got := nodetest.MapNames(t, a.Member); got != "flows true;ct true;nat true;" {
 			t.Errorf("replicated: %s", got)
 		}
 	})
@@ -209,38 +189,38 @@ func TestPatternFinalName(t *testing.T) {
 func TestPatternEnds(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b, x, y := r.patternPair(t, MapOptions{})
-		c := r.pattern(2, MapOptions{}) // never had the map
-		for _, n := range []*lasting{a, b, c} {
-			n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "nat"})
-			n.up()
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, x, y := patternPair(t, r, node.MapOptions{})
+		c := r.PatternHost(2, node.MapOptions{}) // never had the map
+		for _, n := range []*nodetest.Host{a, b, c} {
+			n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "nat"})
+			n.Up()
 		}
-		if err := x.Write(number(1), number(1), 0); err != nil {
+		if err := x.Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "equal", equalMaps(x, y, 1))
-		a.kernel.Unpin(lbDir + "ct")
-		until(t, "a misses the map", func() bool { return !green(t, a) })
-		pass(time.Minute)
-		if green(t, a) || green(t, b) {
+		nodetest.Until(t, "equal", equalMaps(x, y, 1))
+		a.Kernel.Unpin(nodetest.BalancerDir + "ct")
+		nodetest.Until(t, "a misses the map", func() bool { return !nodetest.Green(t, a) })
+		nodetest.Pass(time.Minute)
+		if nodetest.Green(t, a) || nodetest.Green(t, b) {
 			t.Error("b has a map that a lacks, and one of them says that all is well")
 		}
-		b.kernel.Unpin(lbDir + "ct")
-		until(t, "the map has ended everywhere", allGreen(t, a, b, c))
-		pass(time.Minute)
-		if !allGreen(t, a, b, c)() || !leavesOut(t, a, lbDir+"ct", "kept for a while") {
+		b.Kernel.Unpin(nodetest.BalancerDir + "ct")
+		nodetest.Until(t, "the map has ended everywhere", nodetest.AllGreen(t, a, b, c))
+		nodetest.Pass(time.Minute)
+		if !nodetest.AllGreen(t, a, b, c)() || !nodetest.LeavesOut(t, a, nodetest.BalancerDir+"ct", "kept for a while") {
 			t.Error("it does not stay well, or does not say what became of the map")
 		}
-		y = b.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct"})
-		until(t, "the entries are back", func() bool { return y.Len() == 1 })
-		until(t, "a misses the map again", func() bool { return !green(t, a) })
-		x = a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct"})
-		until(t, "both have it", equalMaps(x, y, 1))
-		if err := x.Write(number(2), number(2), 0); err != nil {
+		y = b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct"})
+		nodetest.Until(t, "the entries are back", func() bool { return y.Len() == 1 })
+		nodetest.Until(t, "a misses the map again", func() bool { return !nodetest.Green(t, a) })
+		x = a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct"})
+		nodetest.Until(t, "both have it", equalMaps(x, y, 1))
+		if err := x.Write(nodetest.Number(2), nodetest.Number(2), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "they go on", equalMaps(x, y, 2))
+		nodetest.Until(t, "they go on", equalMaps(x, y, 2))
 	})
 }
 
@@ -259,62 +239,47 @@ func (k *busyLoader) Match(pattern string) ([]string, error) {
 	return pins, err
 }
 
-// TestGlobalsWarning: each answer to the question about global variables also ends the warning in the log.
-func TestGlobalsWarning(t *testing.T) {
-	kernel := fake.NewKernel(nil)
-	kernel.AddMap(mapwatch.Shape{Target: lbDir + "lb_bss", Name: "lb.bss", Type: mapwatch.TypeArray, MaxEntries: 1})
-	for fields, warns := range map[string]bool{"": true, "value[0:4]: local": false, "value: same": false} {
-		var log strings.Builder
-		bd, b := &binder{}, &binding{}
-		bd.kernel, bd.log = kernel, slog.New(slog.NewTextHandler(&log, nil))
-		b.Parsed = option.Parse(MapConfig{Target: lbDir + "lb_bss", MapOptions: MapOptions{Fields: fields}})
-		if bd.examineBound(b); strings.Contains(log.String(), "global variables") != warns {
-			t.Errorf("fields %q: log %q", fields, &log)
-		}
-	}
-}
-
 // TestPatternForgetsGlobals: an earlier version replicated global variables, and the state
 // directory has those of another host. They never get into the program that is loaded next.
 func TestPatternForgetsGlobals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.pattern(0, MapOptions{}), r.pattern(1, MapOptions{})
-		add := func(n *lasting, name string) *fake.Map {
-			return n.kernel.AddMap(mapwatch.Shape{Target: lbDir + "lb_bss", Name: name, Type: mapwatch.TypeArray, MaxEntries: 1})
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.PatternHost(0, node.MapOptions{}), r.PatternHost(1, node.MapOptions{})
+		add := func(n *nodetest.Host, name string) *fake.Map {
+			return n.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "lb_bss", Name: name, Type: mapwatch.TypeArray, MaxEntries: 1})
 		}
 		x, y := add(a, "as_before"), add(b, "as_before")
-		a.up()
-		b.up()
+		a.Up()
+		b.Up()
 		key := []byte{0, 0, 0, 0}
-		if err := y.Write(key, number(2), 0); err != nil {
+		if err := y.Write(key, nodetest.Number(2), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "replicated", equalMaps(x, y, 1))
-		a.kernel.Unpin(lbDir + "lb_bss")
-		a.down(true)
-		loader := &busyLoader{Kernel: a.config.Kernel}
-		a.config.Kernel = loader
-		a.up()
-		pass(10 * time.Second)
+		nodetest.Until(t, "replicated", equalMaps(x, y, 1))
+		a.Kernel.Unpin(nodetest.BalancerDir + "lb_bss")
+		a.Down(true)
+		loader := &busyLoader{Kernel: a.Config.Kernel}
+		a.Config.Kernel = loader
+		a.Up()
+		nodetest.Pass(10 * time.Second)
 		if err := a.Call(t.Context(), func() {
 			loader.pin = func() {
 				x = add(a, "lb.bss")
-				if err := x.Write(key, number(1), 0); err != nil {
+				if err := x.Write(key, nodetest.Number(1), 0); err != nil {
 					t.Error(err)
 				}
 			}
 		}); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "left out", func() bool { return leavesOut(t, a, lbDir+"lb_bss", "global variables") })
-		pass(10 * time.Second)
+		nodetest.Until(t, "left out", func() bool { return nodetest.LeavesOut(t, a, nodetest.BalancerDir+"lb_bss", "global variables") })
+		nodetest.Pass(10 * time.Second)
 		for m, want := range map[*fake.Map]int{x: 1, y: 2} {
-			if value, _ := m.Get(key); !slices.Equal(value, number(want)) {
+			if value, _ := m.Get(key); !slices.Equal(value, nodetest.Number(want)) {
 				t.Errorf("a program's variable is %v, want %d", value, want)
 			}
 		}
-		if got := names(t, a.rigNode); got != "flows true;" {
+		if got := nodetest.MapNames(t, a.Member); got != "flows true;" {
 			t.Errorf("replicated: %s", got)
 		}
 	})
@@ -325,27 +290,27 @@ func TestPatternForgetsGlobals(t *testing.T) {
 // One that was never shared gets the new name.
 func TestPatternMovedAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b, x, y := r.patternPair(t, MapOptions{})
-		a.up()
-		b.up()
-		if err := x.Write(number(1), number(1), 0); err != nil {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, x, y := patternPair(t, r, node.MapOptions{})
+		a.Up()
+		b.Up()
+		if err := x.Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "equal", equalMaps(x, y, 1))
-		pass(time.Minute) // for reports of progress
-		b.down(true)
-		pass(time.Minute)
-		a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "tmp"})
-		a.kernel.Move(lbDir+"ct", lbDir+"ct:pending")
-		pass(10 * time.Second)
-		if err := x.Write(number(2), number(2), 0); err != nil {
+		nodetest.Until(t, "equal", equalMaps(x, y, 1))
+		nodetest.Pass(time.Minute) // for reports of progress
+		b.Down(true)
+		nodetest.Pass(time.Minute)
+		a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "tmp"})
+		a.Kernel.Move(nodetest.BalancerDir+"ct", nodetest.BalancerDir+"ct:pending")
+		nodetest.Pass(10 * time.Second)
+		if err := x.Write(nodetest.Number(2), nodetest.Number(2), 0); err != nil {
 			t.Fatal(err)
 		}
-		a.kernel.Move(lbDir+"tmp", lbDir+"nat")
-		pass(10 * time.Second)
-		next := a.kernel.AddMap(mapwatch.Shape{Target: lbDir + "ct"})
-		until(t, "the new map has all", equalMaps(x, next, 2))
-		until(t, "the names are right", func() bool { return names(t, a.rigNode) == "flows true;ct true;nat true;" })
+		a.Kernel.Move(nodetest.BalancerDir+"tmp", nodetest.BalancerDir+"nat")
+		nodetest.Pass(10 * time.Second)
+		next := a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "ct"})
+		nodetest.Until(t, "the new map has all", equalMaps(x, next, 2))
+		nodetest.Until(t, "the names are right", func() bool { return nodetest.MapNames(t, a.Member) == "flows true;ct true;nat true;" })
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -18,45 +18,12 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 const otherPin = "/sys/fs/bpf/other"
-
-// reload changes the configuration of a running Node.
-func (n *rigNode) reload(t *testing.T, change func(*Config)) {
-	t.Helper()
-	c := n.Config()
-	change(&c)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel() // The daemon's context ends with the call, too, and the work that follows must go on.
-	if err := n.Reload(ctx, c); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func names(t *testing.T, n *rigNode) (list string) {
-	t.Helper()
-	maps, err := n.Maps(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range maps {
-		list += fmt.Sprintf("%s %t;", m.Name, m.Bound)
-	}
-	return list
-}
-
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for range 600 {
-		if ok() {
-			return
-		}
-		pass(100 * time.Millisecond)
-	}
-	t.Fatalf("not within a minute: %s", what)
-}
 
 func equalMaps(a, b *fake.Map, keys int) func() bool {
 	return func() bool {
@@ -76,45 +43,45 @@ func TestReloadMaps(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.startLasting(0), r.startLasting(1)
-		other := MapConfig{Name: "other", Target: otherPin}
-		am, bm := a.kernel.AddMap(mapwatch.Shape{Target: otherPin}), b.kernel.AddMap(mapwatch.Shape{Target: otherPin})
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.StartHost(0), r.StartHost(1)
+		other := node.MapConfig{Name: "other", Target: otherPin}
+		am, bm := a.Kernel.AddMap(mapwatch.Shape{Target: otherPin}), b.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
+		nodetest.Pass(5 * time.Second)
 		keys := 0
 		write := func() {
 			for range 50 {
-				a.write(t, keys, keys)
-				b.write(t, 1e6+keys, keys)
+				a.Write(t, keys, keys)
+				b.Write(t, 1e6+keys, keys)
 				keys++
-				pass(time.Millisecond)
+				nodetest.Pass(time.Millisecond)
 			}
 		}
 		for round := range 3 {
-			for _, n := range []*lasting{a, b} {
-				n.reload(t, func(c *Config) { c.Maps = []MapConfig{c.Maps[0], other} })
+			for _, n := range []*nodetest.Host{a, b} {
+				n.Reconfigure(t, func(c *node.Config) { c.Maps = []node.MapConfig{c.Maps[0], other} })
 				write()
 			}
-			until(t, "bound", func() bool {
-				return names(t, a.rigNode) == "flows true;other true;" && names(t, b.rigNode) == names(t, a.rigNode)
+			nodetest.Until(t, "bound", func() bool {
+				return nodetest.MapNames(t, a.Member) == "flows true;other true;" && nodetest.MapNames(t, b.Member) == nodetest.MapNames(t, a.Member)
 			})
-			if err := am.Write(number(round), number(round), 0); err != nil {
+			if err := am.Write(nodetest.Number(round), nodetest.Number(round), 0); err != nil {
 				t.Fatal(err)
 			}
-			until(t, "the added map is equal", equalMaps(am, bm, round+1))
-			if err := bm.Write(number(100), number(round), 0); err != nil { // the last change before it goes
+			nodetest.Until(t, "the added map is equal", equalMaps(am, bm, round+1))
+			if err := bm.Write(nodetest.Number(100), nodetest.Number(round), 0); err != nil { // the last change before it goes
 				t.Fatal(err)
 			}
-			b.reload(t, func(c *Config) { c.Maps = c.Maps[:1] })
+			b.Reconfigure(t, func(c *node.Config) { c.Maps = c.Maps[:1] })
 			write()
-			until(t, "the last change is handed over", func() bool { v, _ := am.Get(number(100)); return bytes.Equal(v, number(round)) })
-			if got := names(t, b.rigNode); got != "flows true;" {
+			nodetest.Until(t, "the last change is handed over", func() bool { v, _ := am.Get(nodetest.Number(100)); return bytes.Equal(v, nodetest.Number(round)) })
+			if got := nodetest.MapNames(t, b.Member); got != "flows true;" {
 				t.Errorf("b has %s", got)
 			}
-			if err := am.Remove(number(100), 0); err != nil {
+			if err := am.Remove(nodetest.Number(100), 0); err != nil {
 				t.Fatal(err)
 			}
-			pass(10 * time.Minute)
+			nodetest.Pass(10 * time.Minute)
 			maps, err := a.Maps(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -122,26 +89,26 @@ func TestReloadMaps(t *testing.T) {
 			if maps[1].Tombstones != 0 {
 				t.Errorf("%d tombstones wait for %q, which does not replicate the map", maps[1].Tombstones, maps[1].HeldBackBy)
 			}
-			if err := bm.Remove(number(100), 0); err != nil { // as nobody replicates it there
+			if err := bm.Remove(nodetest.Number(100), 0); err != nil { // as nobody replicates it there
 				t.Fatal(err)
 			}
-			a.reload(t, func(c *Config) { c.Maps = c.Maps[:1] })
-			until(t, "a lets it go", func() (gone bool) {
+			a.Reconfigure(t, func(c *node.Config) { c.Maps = c.Maps[:1] })
+			nodetest.Until(t, "a lets it go", func() (gone bool) {
 				if err := a.Call(t.Context(), func() { gone = len(a.Bindings()) == 1 }); err != nil {
 					t.Fatal(err)
 				}
 				return gone
 			})
 		}
-		r.converge(t, 20*time.Second)
-		if n := a.m.Len(); n != 2*keys {
+		r.Converge(t, 20*time.Second)
+		if n := a.Map.Len(); n != 2*keys {
 			t.Errorf("%d of %d keys", n, 2*keys)
 		}
-		r.wantNoDeletes(t)
-		b.down(true)
-		b.up()
-		r.converge(t, 20*time.Second)
-		if _, err := b.Entry(t.Context(), "other", number(1)); !errors.Is(err, ErrUnknownMap) {
+		r.WantNoDeletes(t)
+		b.Down(true)
+		b.Up()
+		r.Converge(t, 20*time.Second)
+		if _, err := b.Entry(t.Context(), "other", nodetest.Number(1)); !errors.Is(err, node.ErrUnknownMap) {
 			t.Errorf("a removed map is back: %v", err)
 		}
 	})
@@ -150,27 +117,29 @@ func TestReloadMaps(t *testing.T) {
 // TestReloadRefused: a configuration with any fault changes nothing, and the error says which.
 func TestReloadRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.add()
-		a.kernel.AddMap(mapwatch.Shape{Target: otherPin})
-		a.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/queue", Type: "queue"})
-		a.kernel.AddOther("/sys/fs/bpf/program", "program")
-		pass(5 * time.Second)
-		good := MapConfig{Name: "other", Target: otherPin}
-		for want, change := range map[string]func(*Config){
-			"bind, state-dir cannot change": func(c *Config) { c.Bind, c.StateDir = netip.MustParseAddrPort("10.0.0.9:7946"), "/tmp" },
-			"keyring":                       func(c *Config) { c.Keyring = [][]byte{make([]byte, 32)} },
-			"no map to replicate":           func(c *Config) { c.Maps = nil },
-			`seed "a b"`:                    func(c *Config) { c.Maps, c.Join = append(c.Maps, good), []string{"a b"} },
-			"map q: open map": func(c *Config) {
-				c.Maps = append(c.Maps, good, MapConfig{Name: "q", Target: "/sys/fs/bpf/queue"})
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.Add()
+		a.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
+		a.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/queue", Type: "queue"})
+		a.Kernel.AddOther("/sys/fs/bpf/program", "program")
+		nodetest.Pass(5 * time.Second)
+		good := node.MapConfig{Name: "other", Target: otherPin}
+		for want, change := range map[string]func(*node.Config){
+			"bind, state-dir cannot change": func(c *node.Config) { c.Bind, c.StateDir = netip.MustParseAddrPort("10.0.0.9:7946"), "/tmp" },
+			"keyring":                       func(c *node.Config) { c.Keyring = [][]byte{make([]byte, 32)} },
+			"no map to replicate":           func(c *node.Config) { c.Maps = nil },
+			`seed "a b"`:                    func(c *node.Config) { c.Maps, c.Join = append(c.Maps, good), []string{"a b"} },
+			"map q: open map": func(c *node.Config) {
+				c.Maps = append(c.Maps, good, node.MapConfig{Name: "q", Target: "/sys/fs/bpf/queue"})
 			},
-			"a program is pinned there": func(c *Config) {
-				c.Maps = append(c.Maps, good, MapConfig{Name: "p", Target: "/sys/fs/bpf/program"})
+			"a program is pinned there": func(c *node.Config) {
+				c.Maps = append(c.Maps, good, node.MapConfig{Name: "p", Target: "/sys/fs/bpf/program"})
 			},
-			"one and the same kernel map": func(c *Config) { c.Maps = append(c.Maps, good, MapConfig{Name: "twin", Target: "name:flows"}) },
-			"evict=local is for maps": func(c *Config) {
-				c.Maps = []MapConfig{{Name: "flows", Target: rigPin, MapOptions: MapOptions{Evict: EvictLocal}}}
+			"one and the same kernel map": func(c *node.Config) {
+				c.Maps = append(c.Maps, good, node.MapConfig{Name: "twin", Target: "name:flows"})
+			},
+			"evict=local is for maps": func(c *node.Config) {
+				c.Maps = []node.MapConfig{{Name: "flows", Target: nodetest.Pin, MapOptions: node.MapOptions{Evict: node.EvictLocal}}}
 			},
 		} {
 			c := a.Config()
@@ -179,8 +148,8 @@ func TestReloadRefused(t *testing.T) {
 			if err := a.Reload(t.Context(), c); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%v, want %q", err, want)
 			}
-			pass(2 * time.Second)
-			if got := names(t, a); got != "flows true;" {
+			nodetest.Pass(2 * time.Second)
+			if got := nodetest.MapNames(t, a); got != "flows true;" {
 				t.Errorf("%s: the Node has %s", want, got)
 			}
 		}
@@ -195,91 +164,93 @@ func TestReloadRefused(t *testing.T) {
 // TestReloadChanges: a map gets another target, another name, and other options.
 func TestReloadChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.add(), r.add()
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.Add(), r.Add()
 		for i := range 100 {
-			a.write(t, i, i)
+			a.Write(t, i, i)
 		}
-		r.converge(t, 10*time.Second)
+		r.Converge(t, 10*time.Second)
 
-		moved := b.kernel.AddMap(mapwatch.Shape{Target: otherPin})
-		b.reload(t, func(c *Config) { c.Maps[0].Target = otherPin })
-		b.write(t, 7, 7777) // a map that nobody replicates any more
-		b.m = moved
-		r.converge(t, 10*time.Second)
-		r.wantNoDeletes(t)
-		if a.m.Len() != 100 {
-			t.Errorf("%d keys", a.m.Len())
-		}
-
-		b.reload(t, func(c *Config) { c.Maps[0].Direction = DirectionReceive })
-		pass(2 * time.Second)
-		b.write(t, 1, 1111)
-		a.write(t, 2, 2222)
-		r.converge(t, 10*time.Second)
-		if got, _ := a.m.Get(number(1)); !bytes.Equal(got, number(1)) || a.m.Len() != 100 {
-			t.Errorf("key 1 is %x, %d keys: a member that only receives wrote", got, a.m.Len())
+		moved := b.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Target = otherPin })
+		b.Write(t, 7, 7777) // a map that nobody replicates any more
+		b.Map = moved
+		r.Converge(t, 10*time.Second)
+		r.WantNoDeletes(t)
+		if a.Map.Len() != 100 {
+			t.Errorf("%d keys", a.Map.Len())
 		}
 
-		b.reload(t, func(c *Config) { c.Maps[0].Direction, c.Maps[0].Events = DirectionBoth, EventsUpdate })
-		pass(2 * time.Second)
-		if err := b.m.Remove(number(3), 0); err != nil {
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Direction = node.DirectionReceive })
+		nodetest.Pass(2 * time.Second)
+		b.Write(t, 1, 1111)
+		a.Write(t, 2, 2222)
+		r.Converge(t, 10*time.Second)
+		if got, _ := a.Map.Get(nodetest.Number(1)); !bytes.Equal(got, nodetest.Number(1)) || a.Map.Len() != 100 {
+			t.Errorf("key 1 is %x, %d keys: a member that only receives wrote", got, a.Map.Len())
+		}
+
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Direction, c.Maps[0].Events = node.DirectionBoth, node.EventsUpdate })
+		nodetest.Pass(2 * time.Second)
+		if err := b.Map.Remove(nodetest.Number(3), 0); err != nil {
 			t.Fatal(err)
 		}
-		b.write(t, 4, 4444)
-		until(t, "the update spreads", func() bool { v, _ := a.m.Get(number(4)); return bytes.Equal(v, number(4444)) })
-		if _, there := a.m.Get(number(3)); !there {
+		b.Write(t, 4, 4444)
+		nodetest.Until(t, "the update spreads", func() bool { v, _ := a.Map.Get(nodetest.Number(4)); return bytes.Equal(v, nodetest.Number(4444)) })
+		if _, there := a.Map.Get(nodetest.Number(3)); !there {
 			t.Error("a local delete spread")
 		}
 
-		b.reload(t, func(c *Config) { c.Maps[0].Events = EventsAll }) // what was deleted by the rules of before comes back
-		r.converge(t, 10*time.Second)
-		r.wantNoDeletes(t)
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Events = node.EventsAll }) // what was deleted by the rules of before comes back
+		r.Converge(t, 10*time.Second)
+		r.WantNoDeletes(t)
 
-		for _, n := range []*rigNode{a, b} { // in the place of one name comes another
-			n.reload(t, func(c *Config) { c.Maps[0].Name = "streams" })
+		for _, n := range []*nodetest.Member{a, b} { // in the place of one name comes another
+			n.Reconfigure(t, func(c *node.Config) { c.Maps[0].Name = "streams" })
 		}
-		until(t, "renamed", func() bool { return names(t, a) == "streams true;" && names(t, b) == "streams true;" })
-		a.write(t, 5, 5555)
-		r.converge(t, 10*time.Second)
-		r.wantNoDeletes(t)
+		nodetest.Until(t, "renamed", func() bool {
+			return nodetest.MapNames(t, a) == "streams true;" && nodetest.MapNames(t, b) == "streams true;"
+		})
+		a.Write(t, 5, 5555)
+		r.Converge(t, 10*time.Second)
+		r.WantNoDeletes(t)
 	})
 }
 
 // TestReloadSeeds: a member that was started with a wrong seed finds the cluster.
 func TestReloadSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.add()
-		c, kernel, m := r.prepare(1, mapwatch.Shape{})
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.Add()
+		c, kernel, m := r.Prepare(1, mapwatch.Shape{})
 		c.Join = []string{"10.9.9.9"}
-		b := r.start(c, kernel, m)
-		a.write(t, 1, 1)
-		pass(time.Minute)
+		b := r.Start(c, kernel, m)
+		a.Write(t, 1, 1)
+		nodetest.Pass(time.Minute)
 		if len(b.Members()) != 1 {
 			t.Fatal("there is a member already")
 		}
-		b.reload(t, func(c *Config) { c.Join = []string{"10.0.0.1"} })
-		r.converge(t, 30*time.Second)
+		b.Reconfigure(t, func(c *node.Config) { c.Join = []string{"10.0.0.1"} })
+		r.Converge(t, 30*time.Second)
 	})
 }
 
 // TestFollowEndsWithTheMap: whoever follows a map that is taken out gets told.
 func TestFollowEndsWithTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{})
-		a := r.add()
-		a.kernel.AddMap(mapwatch.Shape{Target: otherPin})
-		pass(5 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.Add()
+		a.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
+		nodetest.Pass(5 * time.Second)
 		ended := make(chan error, 1)
-		go func() { ended <- a.Follow(t.Context(), "flows", func(Change) error { return nil }) }()
-		pass(time.Second)
-		a.reload(t, func(c *Config) { c.Maps = []MapConfig{{Name: "other", Target: otherPin}} })
-		if err := <-ended; !errors.Is(err, ErrRemoved) {
+		go func() { ended <- a.Follow(t.Context(), "flows", func(node.Change) error { return nil }) }()
+		nodetest.Pass(time.Second)
+		a.Reconfigure(t, func(c *node.Config) { c.Maps = []node.MapConfig{{Name: "other", Target: otherPin}} })
+		if err := <-ended; !errors.Is(err, node.ErrRemoved) {
 			t.Errorf("follow: %v", err)
 		}
-		until(t, "the other map", func() bool { return names(t, a) == "other true;" })
-		a.m = a.kernel.AddMap(mapwatch.Shape{Target: rigPin})
+		nodetest.Until(t, "the other map", func() bool { return nodetest.MapNames(t, a) == "other true;" })
+		a.Map = a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin})
 	})
 }
 
@@ -287,19 +258,19 @@ func TestFollowEndsWithTheMap(t *testing.T) {
 // does not keep the Node from stopping in time.
 func TestStopDuringDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.add(), r.add()
-		for _, n := range []*rigNode{a, b} {
-			n.kernel.AddMap(mapwatch.Shape{Target: otherPin})
-			n.reload(t, func(c *Config) { c.Maps = append(c.Maps, MapConfig{Name: "other", Target: otherPin}) })
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.Add(), r.Add()
+		for _, n := range []*nodetest.Member{a, b} {
+			n.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
+			n.Reconfigure(t, func(c *node.Config) { c.Maps = append(c.Maps, node.MapConfig{Name: "other", Target: otherPin}) })
 		}
-		pass(15 * time.Second)
-		r.net.Partition([]string{a.addr}, []string{b.addr})
-		b.reload(t, func(c *Config) { c.Maps = c.Maps[:1] })
-		pass(100 * time.Millisecond)
-		b.stop()
-		err := <-b.ended
-		b.ended <- err
+		nodetest.Pass(15 * time.Second)
+		r.Net.Partition([]string{a.Addr}, []string{b.Addr})
+		b.Reconfigure(t, func(c *node.Config) { c.Maps = c.Maps[:1] })
+		nodetest.Pass(100 * time.Millisecond)
+		b.Stop()
+		err := <-b.Ended
+		b.Ended <- err
 		if err != nil {
 			t.Error(err)
 		}
@@ -309,25 +280,25 @@ func TestStopDuringDrop(t *testing.T) {
 // TestReloadWithoutAlarm: a map that is taken out on purpose does not need attention.
 func TestReloadWithoutAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		r.add()
-		c, kernel, m := r.prepare(1, mapwatch.Shape{})
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		r.Add()
+		c, kernel, m := r.Prepare(1, mapwatch.Shape{})
 		var log bytes.Buffer // slog's handler locks it; it is read after the end of the Node
 		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		kernel.AddMap(mapwatch.Shape{Target: otherPin})
-		c.Maps = append(c.Maps, MapConfig{Name: "other", Target: otherPin})
-		b := r.start(c, kernel, m)
-		pass(5 * time.Second)
+		c.Maps = append(c.Maps, node.MapConfig{Name: "other", Target: otherPin})
+		b := r.Start(c, kernel, m)
+		nodetest.Pass(5 * time.Second)
 		if err := b.Call(t.Context(), func() { // the hand-over takes a while
 			b.Drop(t.Context(), "other")
 			b.Housekeep(t.Context())
 		}); err != nil {
 			t.Fatal(err)
 		}
-		pass(5 * time.Second)
-		b.stop()
-		<-b.ended
-		b.ended <- nil
+		nodetest.Pass(5 * time.Second)
+		b.Stop()
+		<-b.Ended
+		b.Ended <- nil
 		if text := log.String(); !strings.Contains(text, "no longer replicated here") || strings.Contains(text, "needs attention") {
 			t.Errorf("logged:\n%s", text)
 		}
@@ -352,24 +323,24 @@ func (m *heldMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 // for new ones.
 func TestReloadDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.add(), r.add()
-		a.write(t, 1, 1)
-		r.converge(t, 10*time.Second)
-		b.reload(t, func(c *Config) { c.Maps[0].Direction = DirectionSend })
-		pass(3 * time.Second)
-		a.write(t, 1, 2222) // b knows it, and its kernel map keeps the old value
-		pass(3 * time.Second)
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.Add(), r.Add()
+		a.Write(t, 1, 1)
+		r.Converge(t, 10*time.Second)
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Direction = node.DirectionSend })
+		nodetest.Pass(3 * time.Second)
+		a.Write(t, 1, 2222) // b knows it, and its kernel map keeps the old value
+		nodetest.Pass(3 * time.Second)
 
 		held := &heldMap{resume: make(chan struct{})}
 		if err := b.Call(t.Context(), func() { held.Map, b.Bindings()[0].Kernel = b.Bindings()[0].Kernel, held }); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "a scan runs", held.held.Load)
-		b.reload(t, func(c *Config) { c.Maps[0].Direction = DirectionBoth })
+		nodetest.Until(t, "a scan runs", held.held.Load)
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Direction = node.DirectionBoth })
 		close(held.resume)
-		r.converge(t, 10*time.Second)
-		if got, _ := a.m.Get(number(1)); !bytes.Equal(got, number(2222)) {
+		r.Converge(t, 10*time.Second)
+		if got, _ := a.Map.Get(nodetest.Number(1)); !bytes.Equal(got, nodetest.Number(2222)) {
 			t.Errorf("key 1 is %x: the old value came back", got)
 		}
 	})
@@ -379,19 +350,19 @@ func TestReloadDuringScan(t *testing.T) {
 // what a program has just changed in place.
 func TestReloadKeepsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.add(), r.add()
-		pass(5 * time.Second)
-		a.write(t, 1, 1)
-		pass(time.Second)
-		if err := a.m.Poke(number(1), number(2)); err != nil {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.Add(), r.Add()
+		nodetest.Pass(5 * time.Second)
+		a.Write(t, 1, 1)
+		nodetest.Pass(time.Second)
+		if err := a.Map.Poke(nodetest.Number(1), nodetest.Number(2)); err != nil {
 			t.Fatal(err)
 		}
-		a.reload(t, func(c *Config) { c.Maps[0].Expire = time.Hour })
-		pass(time.Minute)
-		for _, n := range []*rigNode{a, b} {
-			if v, _ := n.m.Get(number(1)); !bytes.Equal(v, number(2)) {
-				t.Errorf("%s has %x", n.name, v)
+		a.Reconfigure(t, func(c *node.Config) { c.Maps[0].Expire = time.Hour })
+		nodetest.Pass(time.Minute)
+		for _, n := range []*nodetest.Member{a, b} {
+			if v, _ := n.Map.Get(nodetest.Number(1)); !bytes.Equal(v, nodetest.Number(2)) {
+				t.Errorf("%s has %x", n.Name, v)
 			}
 		}
 	})

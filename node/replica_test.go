@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -9,20 +9,21 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestMergeLargeBatch: a batch that is merged in parts is merged whole, and
 // nothing of it is used after the call.
 func TestMergeLargeBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, lan)
+		r := nodetest.New(t, 1, nodetest.LAN)
 		const count = 2*feature.MergeLimit + 10
-		config, kernel, m := r.prepare(0, mapwatch.Shape{MaxEntries: count})
-		n := r.start(config, kernel, m)
-		pass(3 * time.Second)
+		config, kernel, m := r.Prepare(0, mapwatch.Shape{MaxEntries: count})
+		n := r.Start(config, kernel, m)
+		nodetest.Pass(3 * time.Second)
 		entries := make([]crdt.Entry, count)
 		for i := range entries {
-			entries[i] = otherEntry(i, time.Now().UnixNano())
+			entries[i] = nodetest.OtherEntry(i, time.Now().UnixNano())
 		}
 		if _, err := n.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
 			t.Fatal(err)
@@ -31,13 +32,13 @@ func TestMergeLargeBatch(t *testing.T) {
 			clear(entries[i].Key)
 			clear(entries[i].Value)
 		}
-		if s := n.state(t); s.Entries != count || s.PendingApply != 0 || n.m.Len() != count {
-			t.Errorf("%d entries, %d of them pending, %d elements; want %d", s.Entries, s.PendingApply, n.m.Len(), count)
+		if s := n.MapStatus(t); s.Entries != count || s.PendingApply != 0 || n.Map.Len() != count {
+			t.Errorf("%d entries, %d of them pending, %d elements; want %d", s.Entries, s.PendingApply, n.Map.Len(), count)
 		}
-		pass(time.Minute)
+		nodetest.Pass(time.Minute)
 		for i := range count {
-			if n.at(i) != i&0xffff {
-				t.Fatalf("key %d has %d", i, n.at(i))
+			if n.At(i) != i&0xffff {
+				t.Fatalf("key %d has %d", i, n.At(i))
 			}
 		}
 	})

@@ -1,9 +1,8 @@
-package node
+package node_test
 
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,85 +10,26 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// pair is two hosts of which one carries the traffic.
-type pair struct {
-	*rig
-	a, b *lasting
-}
-
-func newPair(t *testing.T, change func(*Config)) pair {
-	r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-	p := pair{r, r.prepareLasting(0), r.prepareLasting(1)}
-	for _, l := range []*lasting{p.a, p.b} {
-		l.config.Maps[0].Apply = ApplyTakeover
-		if change != nil {
-			change(&l.config)
-		}
-		l.up()
-	}
-	pass(3 * time.Second)
-	return p
-}
-
-// give gives a host a role, and holds that no report has an error.
-func (n *rigNode) give(t *testing.T, role Role) RoleReport {
-	t.Helper()
-	reports, err := n.SetRole(t.Context(), role)
-	if err != nil || len(reports) != 1 || reports[0].Error != "" || reports[0].Role != role {
-		t.Fatalf("%s becomes %s: %+v, %v", n.name, role, reports, err)
-	}
-	if s := n.state(t); s.Role != role {
-		t.Fatalf("%s is %s, want %s", n.name, s.Role, role)
-	}
-	return reports[0]
-}
-
-// end removes the elements of some flows.
-func (l *lasting) end(t *testing.T, keys ...int) {
+// endAgent removes the elements of some flows.
+func endAgent(t *testing.T, l *nodetest.Host, keys ...int) {
 	t.Helper()
 	for _, key := range keys {
-		if err := l.m.Remove(number(key), 0); err != nil {
+		if err := l.Map.Remove(nodetest.Number(key), 0); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// holds compares the kernel map with the wanted values, by key.
-func (l *lasting) holds(t *testing.T, want map[int]int) {
-	t.Helper()
-	content := make(map[string]string)
-	for key, value := range want {
-		content[string(number(key))] = string(number(value))
-	}
-	if got := l.m.Content(); !maps.Equal(got, content) {
-		t.Fatalf("the map of %s has %d elements, want %d: %x, want %x", l.config.Node, len(got), len(content), got, content)
-	}
-}
-
-func (p pair) inSync(t *testing.T) {
-	t.Helper()
-	pass(5 * time.Second) // else it is still that of before the last write
-	for begin := time.Now(); ; pass(100 * time.Millisecond) {
-		s, err := p.a.Status(t.Context())
-		a, b := p.a.state(t), p.b.state(t)
-		sameRole := a.Role != "" && a.Role == b.Role // then no host is active, or both are
-		if err == nil && s.InSync != sameRole && s.Healthy && a.Digest == b.Digest {
-			return
-		}
-		if time.Since(begin) > time.Minute {
-			t.Fatalf("not in sync: %+v, %v", s, err)
-		}
-	}
-}
-
 // eachCapture runs a story in a bubble, with each way to capture changes.
-func eachCapture(t *testing.T, story func(t *testing.T, mode func(*Config))) {
+func eachCapture(t *testing.T, story func(t *testing.T, mode func(*node.Config))) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(mode), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { story(t, func(c *Config) { c.Capture = mode }) })
+			synctest.Test(t, func(t *testing.T) { story(t, func(c *node.Config) { c.Capture = mode }) })
 		})
 	}
 }
@@ -97,45 +37,45 @@ func eachCapture(t *testing.T, story func(t *testing.T, mode func(*Config))) {
 // TestTakeover: what the active host writes waits on the standby, which the collector there
 // cannot harm, until that host takes over from a dead one.
 func TestTakeover(t *testing.T) {
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
 		for i := range 10 {
-			p.a.write(t, i, i)
+			p.A.Write(t, i, i)
 		}
-		p.inSync(t)
-		p.b.holds(t, nil)
-		if s := p.b.state(t); s.Held != 10 || s.PendingApply != 0 || s.Entries != 10 {
+		p.InSync(t)
+		p.B.Holds(t, nil)
+		if s := p.B.MapStatus(t); s.Held != 10 || s.PendingApply != 0 || s.Entries != 10 {
 			t.Fatalf("%d held, %d pending, %d entries", s.Held, s.PendingApply, s.Entries)
 		}
-		p.a.end(t, 9)
-		p.inSync(t)
-		if s := p.b.state(t); s.Held != 9 {
+		endAgent(t, p.A, 9)
+		p.InSync(t)
+		if s := p.B.MapStatus(t); s.Held != 9 {
 			t.Fatalf("%d held", s.Held)
 		}
 
-		p.a.down(true)
-		if r := p.b.give(t, RoleActive); r.Written != 9 {
+		p.A.Down(true)
+		if r := p.B.GiveRole(t, node.RoleActive); r.Written != 9 {
 			t.Fatalf("%+v", r)
 		}
 		flows := map[int]int{0: 0, 1: 1, 2: 2, 3: 3, 4: 4, 5: 5, 6: 6, 7: 7, 8: 8}
-		p.b.holds(t, flows)
-		if r := p.b.give(t, RoleActive); r.Written != 0 {
+		p.B.Holds(t, flows)
+		if r := p.B.GiveRole(t, node.RoleActive); r.Written != 0 {
 			t.Fatalf("the second takeover wrote %d entries", r.Written)
 		}
-		pass(time.Minute)
-		p.b.end(t, 8) // now it is a delete
-		p.b.write(t, 7, 77)
+		nodetest.Pass(time.Minute)
+		endAgent(t, p.B, 8) // now it is a delete
+		p.B.Write(t, 7, 77)
 		delete(flows, 8)
 		flows[7] = 77
-		pass(time.Minute)
-		p.b.holds(t, flows)
+		nodetest.Pass(time.Minute)
+		p.B.Holds(t, flows)
 
-		p.a.up() // it believes that it is active until keepalived says otherwise
-		pass(3 * time.Second)
-		p.a.give(t, RoleStandby)
-		p.inSync(t)
-		if s := p.a.state(t); s.Entries != len(flows) {
+		p.A.Up() // it believes that it is active until keepalived says otherwise
+		nodetest.Pass(3 * time.Second)
+		p.A.GiveRole(t, node.RoleStandby)
+		p.InSync(t)
+		if s := p.A.MapStatus(t); s.Entries != len(flows) {
 			t.Fatalf("%d entries, want %d", s.Entries, len(flows))
 		}
 	})
@@ -145,31 +85,31 @@ func TestTakeover(t *testing.T) {
 func TestPlannedMove(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
 		flows := make(map[int]int)
 		for i := range 10 {
 			flows[i] = i
-			p.a.write(t, i, i)
+			p.A.Write(t, i, i)
 		}
-		p.inSync(t)
-		from, to := p.a, p.b
+		p.InSync(t)
+		from, to := p.A, p.B
 		for move := range 4 {
 			flows[move] = 100 + move
-			if err := from.m.Poke(number(move), number(100+move)); err != nil { // in place, and no scan is due
+			if err := from.Map.Poke(nodetest.Number(move), nodetest.Number(100+move)); err != nil { // in place, and no scan is due
 				t.Fatal(err)
 			}
-			from.give(t, RoleStandby)
+			from.GiveRole(t, node.RoleStandby)
 			for key := range flows {
-				from.end(t, key)
+				endAgent(t, from, key)
 			}
-			to.give(t, RoleActive) // at once
-			pass(time.Minute)
-			p.inSync(t)
-			to.holds(t, flows)
-			from.holds(t, nil)
-			if s := from.state(t); s.Held != len(flows) || s.Entries != len(flows) || s.Tombstones != 0 {
+			to.GiveRole(t, node.RoleActive) // at once
+			nodetest.Pass(time.Minute)
+			p.InSync(t)
+			to.Holds(t, flows)
+			from.Holds(t, nil)
+			if s := from.MapStatus(t); s.Held != len(flows) || s.Entries != len(flows) || s.Tombstones != 0 {
 				t.Fatalf("move %d: %d held, %d entries, %d tombstones", move, s.Held, s.Entries, s.Tombstones)
 			}
 			from, to = to, from
@@ -181,30 +121,30 @@ func TestPlannedMove(t *testing.T) {
 // records arrive after it, or there are none.
 func TestStandbyCollector(t *testing.T) {
 	need.Long(t)
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.b.give(t, RoleActive)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.B.GiveRole(t, node.RoleActive)
 		flows := make(map[int]int)
 		for i := range 10 {
 			flows[i] = i
-			p.b.write(t, i, i)
+			p.B.Write(t, i, i)
 		}
-		p.inSync(t)
-		p.a.give(t, RoleActive) // both are, for a while
-		p.inSync(t)
-		p.a.holds(t, flows)
-		p.a.give(t, RoleStandby)
-		pass(time.Minute)
-		p.a.end(t, 1, 2, 3)
-		pass(time.Minute)
-		p.inSync(t)
-		p.b.holds(t, flows)
-		p.a.end(t, 4, 5, 6)
-		p.a.give(t, RoleActive)
-		pass(time.Minute)
-		p.inSync(t)
-		p.a.holds(t, flows)
-		p.b.holds(t, flows)
+		p.InSync(t)
+		p.A.GiveRole(t, node.RoleActive) // both are, for a while
+		p.InSync(t)
+		p.A.Holds(t, flows)
+		p.A.GiveRole(t, node.RoleStandby)
+		nodetest.Pass(time.Minute)
+		endAgent(t, p.A, 1, 2, 3)
+		nodetest.Pass(time.Minute)
+		p.InSync(t)
+		p.B.Holds(t, flows)
+		endAgent(t, p.A, 4, 5, 6)
+		p.A.GiveRole(t, node.RoleActive)
+		nodetest.Pass(time.Minute)
+		p.InSync(t)
+		p.A.Holds(t, flows)
+		p.B.Holds(t, flows)
 	})
 }
 
@@ -212,34 +152,34 @@ func TestStandbyCollector(t *testing.T) {
 // is older than what the other host has made of it since.
 func TestStandbyLeftovers(t *testing.T) {
 	need.Long(t)
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
 		for i := range 3 {
-			p.a.write(t, i, i)
+			p.A.Write(t, i, i)
 		}
-		p.inSync(t)
-		p.a.give(t, RoleStandby)
+		p.InSync(t)
+		p.A.GiveRole(t, node.RoleStandby)
 		for i := range 3 { // packets that were still on their way
-			if err := p.a.m.Poke(number(i), number(50+i)); err != nil {
+			if err := p.A.Map.Poke(nodetest.Number(i), nodetest.Number(50+i)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		p.b.give(t, RoleActive)
-		pass(3 * time.Second) // until a scan is over, only a record tells that a program deletes a key
-		p.b.write(t, 0, 100)
-		p.b.end(t, 1)
-		pass(2 * time.Minute)
-		p.inSync(t)
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(3 * time.Second) // until a scan is over, only a record tells that a program deletes a key
+		p.B.Write(t, 0, 100)
+		endAgent(t, p.B, 1)
+		nodetest.Pass(2 * time.Minute)
+		p.InSync(t)
 		flows := map[int]int{0: 100, 2: 2}
-		p.b.holds(t, flows)
-		if _, there := p.a.m.Get(number(1)); there {
+		p.B.Holds(t, flows)
+		if _, there := p.A.Map.Get(nodetest.Number(1)); there {
 			t.Error("a flow that has ended is still in the map on standby")
 		}
-		p.a.give(t, RoleActive)
-		pass(time.Minute)
-		p.a.holds(t, flows)
-		p.b.holds(t, flows)
+		p.A.GiveRole(t, node.RoleActive)
+		nodetest.Pass(time.Minute)
+		p.A.Holds(t, flows)
+		p.B.Holds(t, flows)
 	})
 }
 
@@ -247,25 +187,25 @@ func TestStandbyLeftovers(t *testing.T) {
 // also after a restart of the agent.
 func TestStandbyOwnFlows(t *testing.T) {
 	need.Long(t)
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
-		p.b.give(t, RoleStandby)
-		p.b.write(t, 1, 1)
-		p.b.write(t, 2, 2)
-		pass(time.Minute)
-		p.a.holds(t, map[int]int{1: 1, 2: 2})
-		p.b.end(t, 1)
-		pass(time.Minute)
-		p.a.holds(t, map[int]int{2: 2})
-		p.b.down(false)
-		p.b.up()
-		pass(time.Minute)
-		p.b.end(t, 2)
-		pass(time.Minute)
-		p.inSync(t)
-		p.a.holds(t, nil)
-		if s := p.b.state(t); s.Entries != 0 || s.Held != 0 {
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
+		p.B.GiveRole(t, node.RoleStandby)
+		p.B.Write(t, 1, 1)
+		p.B.Write(t, 2, 2)
+		nodetest.Pass(time.Minute)
+		p.A.Holds(t, map[int]int{1: 1, 2: 2})
+		endAgent(t, p.B, 1)
+		nodetest.Pass(time.Minute)
+		p.A.Holds(t, map[int]int{2: 2})
+		p.B.Down(false)
+		p.B.Up()
+		nodetest.Pass(time.Minute)
+		endAgent(t, p.B, 2)
+		nodetest.Pass(time.Minute)
+		p.InSync(t)
+		p.A.Holds(t, nil)
+		if s := p.B.MapStatus(t); s.Entries != 0 || s.Held != 0 {
 			t.Fatalf("%d entries, %d held", s.Entries, s.Held)
 		}
 	})
@@ -278,35 +218,35 @@ func TestRoleLasts(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprint("kill=", kill), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newPair(t, nil)
-				p.a.give(t, RoleActive)
+				p := nodetest.NewPair(t, nil)
+				p.A.GiveRole(t, node.RoleActive)
 				flows := make(map[int]int)
 				for i := range 10 {
 					flows[i] = i
-					p.a.write(t, i, i)
+					p.A.Write(t, i, i)
 				}
-				p.inSync(t)
-				restart := func(l *lasting, meanwhile func()) {
-					l.down(kill)
+				p.InSync(t)
+				restart := func(l *nodetest.Host, meanwhile func()) {
+					l.Down(kill)
 					meanwhile()
-					l.up()
-					pass(time.Minute)
-					p.inSync(t)
+					l.Up()
+					nodetest.Pass(time.Minute)
+					p.InSync(t)
 				}
-				restart(p.b, func() { p.a.write(t, 3, 33); flows[3] = 33 })
-				p.b.holds(t, nil)
-				restart(p.a, func() { p.a.end(t, 4); delete(flows, 4) })
-				p.a.holds(t, flows)
-				if a, b := p.a.state(t), p.b.state(t); a.Role != RoleActive || b.Role != RoleStandby || b.Held != len(flows) {
+				restart(p.B, func() { p.A.Write(t, 3, 33); flows[3] = 33 })
+				p.B.Holds(t, nil)
+				restart(p.A, func() { endAgent(t, p.A, 4); delete(flows, 4) })
+				p.A.Holds(t, flows)
+				if a, b := p.A.MapStatus(t), p.B.MapStatus(t); a.Role != node.RoleActive || b.Role != node.RoleStandby || b.Held != len(flows) {
 					t.Fatalf("%s, %s, %d held", a.Role, b.Role, b.Held)
 				}
 
-				p.a.give(t, RoleStandby)
-				restart(p.a, func() { p.a.end(t, 5, 6) }) // a collector
-				p.b.give(t, RoleActive)
-				restart(p.b, func() {}) // before a scan has proven anything
-				p.b.holds(t, flows)
-				if a, b := p.a.state(t), p.b.state(t); a.Role != RoleStandby || b.Role != RoleActive || a.Entries != len(flows) {
+				p.A.GiveRole(t, node.RoleStandby)
+				restart(p.A, func() { endAgent(t, p.A, 5, 6) }) // a collector
+				p.B.GiveRole(t, node.RoleActive)
+				restart(p.B, func() {}) // before a scan has proven anything
+				p.B.Holds(t, flows)
+				if a, b := p.A.MapStatus(t), p.B.MapStatus(t); a.Role != node.RoleStandby || b.Role != node.RoleActive || a.Entries != len(flows) {
 					t.Fatalf("%s, %s, %d entries", a.Role, b.Role, a.Entries)
 				}
 			})
@@ -317,24 +257,24 @@ func TestRoleLasts(t *testing.T) {
 // TestSetRoleErrors: each says what to do, and changes nothing.
 func TestSetRoleErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPair(t, func(c *Config) {
+		p := nodetest.NewPair(t, func(c *node.Config) {
 			if c.Node == "n1" {
 				c.Maps[0].Apply = ""
 			}
 		})
-		if _, err := p.b.SetRole(t.Context(), RoleActive); !errors.Is(err, ErrNoTakeover) {
+		if _, err := p.B.SetRole(t.Context(), node.RoleActive); !errors.Is(err, node.ErrNoTakeover) {
 			t.Error(err)
 		}
-		if _, err := p.b.SetRole(t.Context(), RoleStandby, "flows"); !errors.Is(err, ErrNoTakeover) {
+		if _, err := p.B.SetRole(t.Context(), node.RoleStandby, "flows"); !errors.Is(err, node.ErrNoTakeover) {
 			t.Error(err)
 		}
-		if _, err := p.a.SetRole(t.Context(), RoleActive, "flows", "flwos"); !errors.Is(err, ErrUnknownMap) {
+		if _, err := p.A.SetRole(t.Context(), node.RoleActive, "flows", "flwos"); !errors.Is(err, node.ErrUnknownMap) {
 			t.Error(err)
 		}
-		if s := p.a.state(t); s.Role != RoleStandby {
+		if s := p.A.MapStatus(t); s.Role != node.RoleStandby {
 			t.Error(s.Role)
 		}
-		if s := p.b.state(t); s.Role != "" {
+		if s := p.B.MapStatus(t); s.Role != "" {
 			t.Error(s.Role)
 		}
 	})
@@ -347,31 +287,31 @@ func TestIdleOnStandby(t *testing.T) {
 	for _, untimed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("untimed=%t", untimed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := newTrackers(t, func(c *Config) {
+				a, b := newTrackers(t, func(c *node.Config) {
 					if untimed { // only the counter shows the use of a flow
 						c.Maps[0].Fields = "value[0:12]: local\nvalue[16:20]: local"
 					}
 				})
-				a.give(t, RoleActive)
-				a.packet(t, 1)
-				a.packet(t, 2)
-				pass(30 * time.Second)
-				a.give(t, RoleStandby)
-				a.packet(t, 1) // they were still on their way
-				a.packet(t, 2)
-				b.give(t, RoleActive)
+				a.GiveRole(t, node.RoleActive)
+				a.Packet(t, 1)
+				a.Packet(t, 2)
+				nodetest.Pass(30 * time.Second)
+				a.GiveRole(t, node.RoleStandby)
+				a.Packet(t, 1) // they were still on their way
+				a.Packet(t, 2)
+				b.GiveRole(t, node.RoleActive)
 				for range 60 {
-					b.packet(t, 1)
-					pass(time.Second)
+					b.Packet(t, 1)
+					nodetest.Pass(time.Second)
 				}
-				pass(150 * time.Second)
+				nodetest.Pass(150 * time.Second)
 				for i := range 600 {
-					if _, known := b.sees(1, 2); known {
+					if _, known := b.Sees(1, 2); known {
 						t.Fatalf("%d s later, a flow is there that was idle on the active host", i)
 					}
-					pass(time.Second)
+					nodetest.Pass(time.Second)
 				}
-				if n := len(a.m.Content()) + len(b.m.Content()); n > 0 {
+				if n := len(a.Map.Content()) + len(b.Map.Content()); n > 0 {
 					t.Errorf("%d flows are left", n)
 				}
 			})
@@ -384,13 +324,13 @@ func TestIdleOnStandby(t *testing.T) {
 func TestStandbyUsesOwnFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		a, b := newTrackers(t, func(c *Config) { c.Maps[0].Deletes = DeletesAll })
-		b.give(t, RoleActive)
+		a, b := newTrackers(t, func(c *node.Config) { c.Maps[0].Deletes = node.DeletesAll })
+		b.GiveRole(t, node.RoleActive)
 		for i := range 300 {
-			a.packet(t, 1)
-			pass(time.Second)
-			b.collect(t)
-			if _, known := a.sees(1, 2); !known || b.deleted > 0 {
+			a.Packet(t, 1)
+			nodetest.Pass(time.Second)
+			b.Collect(t)
+			if _, known := a.Sees(1, 2); !known || b.Deleted > 0 {
 				t.Fatalf("after %d s, the flow is gone", i)
 			}
 		}
@@ -398,62 +338,62 @@ func TestStandbyUsesOwnFlows(t *testing.T) {
 }
 
 // newTrackers starts a pair of hosts with connection trackers, both on standby.
-func newTrackers(t *testing.T, options func(*Config)) (a, b *tracker) {
-	r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-	takeover := func(c *Config) { c.Maps[0].Apply = ApplyTakeover }
-	a, b = r.addTracker(100*time.Hour, takeover, options), r.addTracker(time.Hour, takeover, options)
-	pass(5 * time.Second)
+func newTrackers(t *testing.T, options func(*node.Config)) (a, b *nodetest.Tracker) {
+	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+	takeover := func(c *node.Config) { c.Maps[0].Apply = node.ApplyTakeover }
+	a, b = r.AddTracker(100*time.Hour, takeover, options), r.AddTracker(time.Hour, takeover, options)
+	nodetest.Pass(5 * time.Second)
 	return a, b
 }
 
 // TestReloadWithTakeover: a host that carries traffic goes on until a command says otherwise.
 func TestReloadWithTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPair(t, func(c *Config) { c.Maps[0].Apply = "" })
-		p.a.write(t, 1, 1)
-		p.inSync(t)
-		p.b.reload(t, func(c *Config) { c.Maps[0].Apply = ApplyTakeover })
-		p.a.write(t, 2, 2)
-		p.inSync(t)
-		p.b.holds(t, map[int]int{1: 1, 2: 2})
-		p.b.config.Maps[0].Apply = ApplyTakeover
-		p.b.down(false)
-		p.b.up()
-		pass(time.Minute)
-		if s := p.b.state(t); s.Role != RoleActive {
+		p := nodetest.NewPair(t, func(c *node.Config) { c.Maps[0].Apply = "" })
+		p.A.Write(t, 1, 1)
+		p.InSync(t)
+		p.B.Reconfigure(t, func(c *node.Config) { c.Maps[0].Apply = node.ApplyTakeover })
+		p.A.Write(t, 2, 2)
+		p.InSync(t)
+		p.B.Holds(t, map[int]int{1: 1, 2: 2})
+		p.B.Config.Maps[0].Apply = node.ApplyTakeover
+		p.B.Down(false)
+		p.B.Up()
+		nodetest.Pass(time.Minute)
+		if s := p.B.MapStatus(t); s.Role != node.RoleActive {
 			t.Errorf("after a restart of the agent, the map is %s", s.Role)
 		}
-		p.b.give(t, RoleStandby)
-		p.a.write(t, 3, 3)
-		p.inSync(t)
-		p.b.holds(t, map[int]int{1: 1, 2: 2})
+		p.B.GiveRole(t, node.RoleStandby)
+		p.A.Write(t, 3, 3)
+		p.InSync(t)
+		p.B.Holds(t, map[int]int{1: 1, 2: 2})
 	})
 }
 
 // TestTakeoverBeforeMap: after a boot, keepalived is faster than the program that makes the map.
 func TestTakeoverBeforeMap(t *testing.T) {
 	need.Long(t)
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
 		for i := range 3 {
-			p.a.write(t, i, i)
+			p.A.Write(t, i, i)
 		}
-		p.inSync(t)
-		p.b.down(false)
-		p.b.kernel.Unpin(rigPin)
-		p.b.up()
-		pass(3 * time.Second)
-		p.a.give(t, RoleStandby)
-		if reports, err := p.b.SetRole(t.Context(), RoleActive); err != nil || reports[0].Error == "" {
+		p.InSync(t)
+		p.B.Down(false)
+		p.B.Kernel.Unpin(nodetest.Pin)
+		p.B.Up()
+		nodetest.Pass(3 * time.Second)
+		p.A.GiveRole(t, node.RoleStandby)
+		if reports, err := p.B.SetRole(t.Context(), node.RoleActive); err != nil || reports[0].Error == "" {
 			t.Fatalf("%+v, %v", reports, err)
 		}
-		p.b.rigNode.replace(mapwatch.Shape{})
-		pass(time.Minute)
-		p.b.holds(t, map[int]int{0: 0, 1: 1, 2: 2})
-		p.b.end(t, 1)
-		pass(time.Minute)
-		p.b.holds(t, map[int]int{0: 0, 2: 2})
+		p.B.Member.ReplaceMap(mapwatch.Shape{})
+		nodetest.Pass(time.Minute)
+		p.B.Holds(t, map[int]int{0: 0, 1: 1, 2: 2})
+		endAgent(t, p.B, 1)
+		nodetest.Pass(time.Minute)
+		p.B.Holds(t, map[int]int{0: 0, 2: 2})
 	})
 }
 
@@ -461,17 +401,17 @@ func TestTakeoverBeforeMap(t *testing.T) {
 // delete in between counts, also if only a scan finds it.
 func TestRepeatedTakeover(t *testing.T) {
 	need.Long(t)
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
-		p := newPair(t, mode)
-		p.a.give(t, RoleActive)
-		p.a.write(t, 1, 1)
-		p.inSync(t)
-		p.b.give(t, RoleActive)
-		pass(time.Minute)
-		p.b.end(t, 1)
-		p.b.give(t, RoleActive)
-		pass(time.Minute)
-		p.b.holds(t, nil)
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
+		p.A.Write(t, 1, 1)
+		p.InSync(t)
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(time.Minute)
+		endAgent(t, p.B, 1)
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(time.Minute)
+		p.B.Holds(t, nil)
 	})
 }
 
@@ -479,18 +419,18 @@ func TestRepeatedTakeover(t *testing.T) {
 // the option deletes says for hosts that carry traffic at the same time.
 func TestActiveHostDeletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := newTrackers(t, func(c *Config) { c.Maps[0].Deletes = DeletesNewest })
-		a.give(t, RoleActive)
-		a.packet(t, 1)
-		pass(time.Second)
-		a.give(t, RoleStandby)
-		b.give(t, RoleActive)
-		pass(time.Second)
-		if err := b.m.Remove(conntrackKey(1, 2), 0); err != nil {
+		a, b := newTrackers(t, func(c *node.Config) { c.Maps[0].Deletes = node.DeletesNewest })
+		a.GiveRole(t, node.RoleActive)
+		a.Packet(t, 1)
+		nodetest.Pass(time.Second)
+		a.GiveRole(t, node.RoleStandby)
+		b.GiveRole(t, node.RoleActive)
+		nodetest.Pass(time.Second)
+		if err := b.Map.Remove(nodetest.ConntrackKey(1, 2), 0); err != nil {
 			t.Fatal(err)
 		}
-		pass(time.Minute)
-		if n := len(a.m.Content()) + len(b.m.Content()); n > 0 {
+		nodetest.Pass(time.Minute)
+		if n := len(a.Map.Content()) + len(b.Map.Content()); n > 0 {
 			t.Errorf("%d hosts have a flow that has ended", n)
 		}
 	})
@@ -499,25 +439,25 @@ func TestActiveHostDeletes(t *testing.T) {
 // TestTakeoverFillsAllMapsFirst: no map waits until the keys of the one before it are settled.
 func TestTakeoverFillsAllMapsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		var hosts [2]*lasting
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		var hosts [2]*nodetest.Host
 		var second [2]*fake.Map
 		for i := range hosts {
 			const pin = "/sys/fs/bpf/second"
-			l := r.prepareLasting(i)
-			hosts[i], second[i] = l, l.kernel.AddMap(mapwatch.Shape{Target: pin})
-			l.config.Maps = append(l.config.Maps, MapConfig{Name: "second", Target: pin})
-			l.config.Maps[0].Apply, l.config.Maps[1].Apply = ApplyTakeover, ApplyTakeover
-			l.up()
+			l := r.PrepareHost(i)
+			hosts[i], second[i] = l, l.Kernel.AddMap(mapwatch.Shape{Target: pin})
+			l.Config.Maps = append(l.Config.Maps, node.MapConfig{Name: "second", Target: pin})
+			l.Config.Maps[0].Apply, l.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
+			l.Up()
 		}
-		pass(3 * time.Second)
-		if err := second[0].Write(number(1), number(1), 0); err != nil {
+		nodetest.Pass(3 * time.Second)
+		if err := second[0].Write(nodetest.Number(1), nodetest.Number(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		pass(3 * time.Second)
+		nodetest.Pass(3 * time.Second)
 		done := make(chan error)
 		go func() {
-			_, err := hosts[1].SetRole(t.Context(), RoleActive)
+			_, err := hosts[1].SetRole(t.Context(), node.RoleActive)
 			done <- err
 		}()
 		synctest.Wait() // no time passes

@@ -51,7 +51,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a tombstone is collected too early",
-		file:  "../../node/deletes.go",
+		file:  "../../node/progress.go",
 		old:   "floor := min(stable, reported-int64(age))",
 		new:   "_, floor := stable, reported-int64(age)",
 		story: "report-arrives-before-the-delete.txt",
@@ -75,7 +75,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an idle scan overlooks a change in place",
-		file:  "../../node/internal/detect/scan.go",
+		file:  "../../node/internal/detect/unchanged.go",
 		old:   "left[0] != sc.hashChunk(c)",
 		new:   "left[0].keys != sc.hashChunk(c).keys",
 		story: "changes-that-only-scans-find.txt",
@@ -83,7 +83,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an idle scan believes in a store that has changed",
-		file:  "../../node/internal/detect/scan.go",
+		file:  "../../node/internal/detect/unchanged.go",
 		old:   "b.equal != nil && b.equal.store == b.State.Store.Digest()",
 		new:   "b.equal != nil",
 		story: "changes-that-only-scans-find.txt",

@@ -59,13 +59,3 @@ func (b *Map) noteScanned(began, ended int64) {
 	b.delays.compared(ended)
 	b.State.Counters.Scans++
 }
-
-// outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
-// less will do: else a tick of StartDue that comes a little early would be left out.
-func (b *Map) outdated(now int64) bool {
-	interval := b.ScansEvery()
-	if b.awaited > b.scanBegan {
-		interval = min(interval, hurryShare*time.Duration(b.took))
-	}
-	return now-b.scanBegan >= int64(interval-interval/10)
-}

@@ -75,14 +75,6 @@ func (sc *Scanner) Remove(b *Map) {
 	delete(sc.byView, b.Map)
 }
 
-// Start starts a regular scan of a live map, unless one is running.
-func (sc *Scanner) Start(ctx context.Context, m *feature.Map) { sc.start(ctx, sc.byView[m]) }
-
-// ScanNow compares a whole kernel map with the store, without rests and whether or not another scan is running. It blocks.
-func (sc *Scanner) ScanNow(ctx context.Context, b *Map) error {
-	return sc.scan(ctx, b, nil, scanLast, nil)
-}
-
 // Watermark returns the boot time before which the agent has seen every insert into a map.
 func (sc *Scanner) Watermark(m *feature.Map) int64 {
 	if b := sc.byView[m]; sc.Capture.Mode(m) == mapwatch.ModeScan || b.Lost || b.recovering {
@@ -94,11 +86,4 @@ func (sc *Scanner) Watermark(m *feature.Map) int64 {
 // withKernel returns the maps that have a kernel map.
 func (sc *Scanner) withKernel() []*Map {
 	return slices.DeleteFunc(slices.Clone(sc.maps), func(b *Map) bool { return b.Kernel == nil })
-}
-
-// unsettled reports whether a selected map has an unsettled key that a program may have changed.
-func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
-	return slices.ContainsFunc(sc.maps, func(b *Map) bool {
-		return b.Kernel != nil && selected(b.Map) && b.State.Unsettled.HidesChanges()
-	})
 }

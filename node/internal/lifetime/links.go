@@ -1,20 +1,14 @@
 package lifetime
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -48,19 +42,6 @@ type linkedMap struct {
 		kernel hostmap.Map
 	}
 }
-
-// link is an option.Link, compiled for one kernel map.
-type Link struct {
-	Text  string // the line
-	To    string // name of the map that it leads to
-	Parts string // of the key, as written
-	Key   *schema.Reference
-	vain  int // how many uses led to no element there; -1: one did
-}
-
-// After this many uses of elements that led to none in the other map, the status says so. Without
-// that, a mistake in Keeps would show only when connections in use lose a part of themselves.
-const MaxMisses = 100
 
 // awaitedKey is a key that an element of this host has led to, before there was an entry. A program writes the
 // elements of a connection one after the other.
@@ -308,13 +289,6 @@ func (k *keeps) advanceWatermark(now int64) {
 	}
 }
 
-// isMisled reports whether a link to the named map has led to none of its elements so far, although it was followed.
-func (k *keeps) isMisled(name string) bool {
-	return slices.ContainsFunc(k.maps, func(keeper *linkedMap) bool {
-		return slices.ContainsFunc(keeper.links, func(l Link) bool { return l.To == name && l.vain > 0 })
-	})
-}
-
 // hasMuteKeeper reports whether elements whose use does not show keep those of m, also through other maps.
 func (k *keeps) hasMuteKeeper(m *linkedMap) bool {
 	reached := []*linkedMap{m}
@@ -330,118 +304,3 @@ func (k *keeps) hasMuteKeeper(m *linkedMap) bool {
 	}
 	return false
 }
-
-// worksInTwin reports whether a link from a map to itself has led to an element in the map for the other version of IP.
-// Then the line is right, and the program stores only one direction of this map's connections.
-func (k *keeps) worksInTwin(m *linkedMap, l *Link) bool {
-	for name, twin := range k.byName {
-		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.vain < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, m.b.Name) {
-			return true
-		}
-	}
-	return false
-}
-
-// noteLed notes whether a use of an element led to one of the other map.
-func (k *keeps) noteLed(m *linkedMap, l *Link, there bool, to *feature.Map) {
-	entries, _ := to.State.Store.Len()
-	switch {
-	case l.vain < 0:
-	case there:
-		if slices.ContainsFunc(m.links, func(o Link) bool {
-			return o.vain >= MaxMisses && (o.Text == l.Text || to.IsPartial() && o.Parts == l.Parts)
-		}) {
-			m.err = nil
-		}
-		l.vain = -1
-	case to.IsPartial() && slices.ContainsFunc(m.links, func(o Link) bool { return o.vain < 0 && o.Parts == l.Parts }): // as with one map for TCP and one for UDP
-		l.vain = 0
-	case to == m.b && k.worksInTwin(m, l):
-		if l.vain >= MaxMisses {
-			m.err = nil
-		}
-		l.vain = 0
-	case entries+to.Translation().Subset().Private() > 0:
-		if l.vain++; l.vain >= MaxMisses {
-			m.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.To)
-		}
-	}
-}
-
-// compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the
-// kernel map or the configuration has changed.
-func (m *linkedMap) compiled() []Link {
-	if b, s := m.b, &m.source; s.kernel != b.Kernel || s.types != b.Types || !slices.Equal(s.links, b.Links) {
-		s.links, s.types, s.kernel = b.Links, b.Types, b.Kernel
-		m.links, m.err = Compile(b.Parsed, b.Kernel)
-		m.generation++
-	}
-	return m.links
-}
-
-// Compile compiles the links of c for a kernel map.
-func Compile(c option.Parsed, m hostmap.Map) (links []Link, err error) {
-	if len(c.Links) == 0 {
-		return nil, nil
-	}
-	key, value, err := option.HostTypes(c.MapConfig, m.Watched()[0])
-	if err != nil {
-		return nil, err
-	}
-	var faults []error
-	for _, l := range c.Links {
-		r, err := schema.CompileReference(l.Key, key, value)
-		if err != nil {
-			faults = append(faults, fmt.Errorf("%w: keeps %s: %w", option.ErrConfig, l.Line, err))
-			continue
-		}
-		links = append(links, Link{Text: l.Line, To: l.Map, Parts: l.Key, Key: r})
-	}
-	return links, errors.Join(faults...)
-}
-
-// check returns an error for each link of maps whose parts do not make up a key of the other map.
-// If one of the two kernel maps is not bound yet, the status says so later.
-func (k *keeps) check(maps option.Set) error {
-	kernels := make(map[string]hostmap.Map)
-	for _, c := range maps {
-		if m := k.byName[c.Name]; m != nil && m.b.Kernel != nil && m.b.Target == c.Target {
-			kernels[c.Name] = m.b.Kernel
-		}
-	}
-	var faults []error
-	for _, c := range maps {
-		if kernels[c.Name] == nil {
-			continue
-		}
-		links, _ := Compile(c, kernels[c.Name]) // checkTarget has returned its errors
-		for i := range links {
-			if to := kernels[links[i].To]; to != nil {
-				if err := links[i].Misfit(to); err != nil {
-					faults = append(faults, fmt.Errorf("%w: map %s: %w", option.ErrConfig, c.Name, err))
-				}
-			}
-		}
-	}
-	return errors.Join(faults...)
-}
-
-// Misfit returns an error if the parts of a link have another size than the keys of the map.
-func (l *Link) Misfit(to hostmap.Map) error {
-	want := to.Watched()[0].Shape().KeyBytes
-	if l.Key.Bytes() == want {
-		return nil
-	}
-	parts := "name all of it, in its order, and write 0x00 for each byte of padding"
-	if key, _ := to.Layouts(); len(key.Fields) > 0 {
-		members := make([]string, len(key.Fields))
-		for i, f := range key.Fields {
-			members[i] = fmt.Sprintf("%s (%d)", cmp.Or(f.Name, f.Layout.Type, f.Layout.Kind), f.Layout.Bytes)
-		}
-		parts = fmt.Sprintf("name what is its %s, and write 0x00 for each byte of padding", strings.Join(members, ", "))
-	}
-	return fmt.Errorf("keeps %s: these parts have %d bytes, and a key of %s has %d: %s", l.Text, l.Key.Bytes(), l.To, want, parts)
-}
-
-// Resolved reports whether the link has ever led to an element.
-func (l *Link) Resolved() bool { return l.vain < 0 }

@@ -18,7 +18,7 @@ var simulated = regexp.MustCompile(`100 members, (.*?) *: equal after +(\S+), +(
 // membersRow runs TestSimulation from the root of the module: 100 Nodes spread
 // entries in virtual time, with and without loss.
 func membersRow(*bench) ([]line, error) {
-	c := exec.Command("go", "test", "-count=1", "-run", "^TestSimulation$", "-v", "./node")
+	c := exec.Command("go", "test", "-count=1", "-run", "^TestSimulation$", "-v", "./test/sim")
 	c.Env = append(os.Environ(), "MAPGOSSIP_EXHAUSTIVE=1")
 	out, err := c.CombinedOutput()
 	if err != nil {

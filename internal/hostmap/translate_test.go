@@ -1,0 +1,381 @@
+package hostmap_test
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"maps"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// TestOwnAddressInKey: a copied key waits while its hardware address is the receiver's, and never changes the writer's map.
+func TestOwnAddressInKey(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	mac := func(last byte) []byte { return []byte{2, 0, 0, 0, 0, last} }
+	key := func(last byte) []byte { return append(mac(last), 0, 0) }
+	for name, test := range map[string]struct {
+		addresses map[string][]byte // of b, after the entries have arrived
+		restart   bool
+		want      map[byte]byte // at each address of b, the element that a wrote for an address
+	}{
+		"from the start":    {map[string][]byte{"lan0": mac(2)}, false, map[byte]byte{2: 1, 9: 9}},
+		"a new interface":   {map[string][]byte{"lan0": mac(2), "wan0": mac(9)}, false, map[byte]byte{2: 1}},
+		"another address":   {map[string][]byte{"lan0": mac(9)}, false, map[byte]byte{9: 1, 2: 2}},
+		"new while down":    {map[string][]byte{"lan0": mac(2), "wan0": mac(9)}, true, map[byte]byte{2: 1}},
+		"change while down": {map[string][]byte{"lan0": mac(9)}, true, map[byte]byte{9: 1, 2: 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, began := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now()
+				a, b := r.PrepareHost(0), r.PrepareHost(1)
+				var addresses [2]atomic.Pointer[map[string][]byte]
+				addresses[0].Store(&map[string][]byte{"lan0": mac(1), "wan0": mac(3)})
+				addresses[1].Store(&map[string][]byte{"lan0": mac(2)})
+				for i, h := range []*nodetest.Host{a, b} {
+					h.Config.Maps[0].Fields = "key[0:6]: hardware address"
+					h.Config.Host = func(bool) (node.HostFacts, error) {
+						return node.HostFacts{Monotonic: time.Since(began), HardwareAddresses: *addresses[i].Load()}, nil
+					}
+					h.Up()
+				}
+				want := func(h *nodetest.Host, elements map[byte]byte) {
+					t.Helper()
+					got := make(map[byte]byte)
+					for key, value := range h.Map.Content() {
+						got[key[5]] = value[5]
+					}
+					if !maps.Equal(got, elements) {
+						t.Errorf("%s has %v, want %v", h.Config.Node, got, elements)
+					}
+				}
+				for _, last := range []byte{1, 2, 9} {
+					nodetest.WritePadded(t, a.Map, key(last), key(last))
+					nodetest.Pass(5 * time.Second)
+				}
+				if test.restart {
+					b.Down(false)
+				}
+				addresses[1].Store(&test.addresses)
+				if test.restart {
+					b.Up()
+				}
+				nodetest.Pass(2 * time.Minute)
+				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
+				want(b, test.want)
+				if s := b.MapStatus(t); s.Counters.Local != 0 || !strings.Contains(s.Error, "hardware address that this host has") {
+					t.Errorf("b made %d versions, and reports %q", s.Counters.Local, s.Error)
+				}
+
+				addresses[1].Store(&map[string][]byte{"lan0": mac(4), "wan0": mac(5)})
+				nodetest.Pass(2 * time.Minute)
+				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
+				want(b, map[byte]byte{4: 1, 2: 2, 9: 9})
+
+				// The writer's element follows an address that becomes the writer's own.
+				addresses[0].Store(&map[string][]byte{"lan0": mac(1), "wan0": mac(9)})
+				nodetest.Pass(2 * time.Minute)
+				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
+				want(b, map[byte]byte{4: 1, 2: 2, 5: 9})
+			})
+		})
+	}
+}
+
+// TestFields: two hosts booted days apart and number their interfaces in another way. A flow
+// of one makes sense on the other, comes back as it was, and nothing echoes.
+func TestFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(100*time.Hour+300*time.Millisecond, map[string]int{"eth0": 2, "wan0": 3})
+		b := r.AddFieldHost(time.Hour, map[string]int{"eth0": 7, "wan0": 2})
+		nodetest.Pass(5 * time.Second)
+
+		now := a.Uptime()
+		written := nodetest.Conntrack{LastSeen: uint64(now), Seconds: uint32(now.Seconds()), Ifindex: 3, Packets: 17, State: 1}
+		if err := a.Map.Write(nodetest.ConntrackKey(1, 2), written.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Second)
+		got, ok := b.Sees(1, 7)
+		age := b.Uptime() - time.Duration(got.LastSeen)
+		if !ok || age != a.Uptime()-now || got.Ifindex != 2 || got.Packets != 0 || got.State != 1 {
+			t.Fatalf("b has %+v (%v), of %v ago; want that of %v ago on interface 2", got, ok, age, a.Uptime()-now)
+		}
+		if seconds := uint32(b.Uptime().Seconds()); got.Seconds > seconds || got.Seconds+2 < seconds {
+			t.Errorf("b has second %d of its uptime, it is %d now", got.Seconds, seconds)
+		}
+		if e := b.EntryAt(t, nodetest.ConntrackKey(1, 7)); !e.Kernel.Alike || e.Kernel.Value == e.Value {
+			t.Errorf("each host has its own number of packets, which is no difference: %+v, kernel %+v", e, e.Kernel)
+		}
+
+		// The flow moves to b, whose program counts its packets and changes its state.
+		got.Packets, got.State = 5, 2
+		if err := b.Map.Write(nodetest.ConntrackKey(1, 7), got.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Second)
+		want := written
+		want.State = 2
+		if back, _ := a.Sees(1, 2); back != want {
+			t.Errorf("a has %+v again, want %+v: the counter is its own", back, want)
+		}
+
+		// Packets change only the counters, also by whole updates, and scans find them.
+		local := func() (sum uint64) { return a.MapStatus(t).Counters.Local + b.MapStatus(t).Counters.Local }
+		before := local()
+		for range 50 {
+			want.Packets++
+			if err := a.Map.Write(nodetest.ConntrackKey(1, 2), want.Bytes(), 0); err != nil {
+				t.Fatal(err)
+			}
+			got.Packets++
+			if err := b.Map.Poke(nodetest.ConntrackKey(1, 7), got.Bytes()); err != nil {
+				t.Fatal(err)
+			}
+			nodetest.Pass(2 * time.Second)
+		}
+		if n := local() - before; n != 0 {
+			t.Errorf("%d changes were replicated while only counters changed", n)
+		}
+		if back, _ := a.Sees(1, 2); back != want {
+			t.Errorf("a has %+v in the end, want %+v", back, want)
+		}
+		if a.MapStatus(t).Digest != b.MapStatus(t).Digest {
+			t.Error("the digests differ")
+		}
+	})
+}
+
+// TestMissingInterface: an entry waits for its interface, and the status says for which.
+func TestMissingInterface(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(time.Hour, map[string]int{"eth0": 2, "wan0": 3})
+		b := r.AddFieldHost(time.Hour, map[string]int{"eth0": 2})
+		nodetest.Pass(5 * time.Second)
+		for _, flow := range []struct{ key, value uint32 }{{2, 3}, {3, 2}} { // wan0 in the value, and in the key
+			if err := a.Map.Write(nodetest.ConntrackKey(flow.key, flow.key), nodetest.Conntrack{LastSeen: uint64(a.Uptime()), Ifindex: flow.value}.Bytes(), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodetest.Pass(5 * time.Second)
+		s := b.MapStatus(t)
+		if b.Map.Len() != 0 || s.PendingApply != 2 || !strings.Contains(s.Error, "no interface wan0") {
+			t.Fatalf("b has %d elements, %d entries wait, error %q; want 0 and 2 because of wan0", b.Map.Len(), s.PendingApply, s.Error)
+		}
+		b.Interfaces.Store(map[string]int{"eth0": 2, "wan0": 9})
+		nodetest.Pass(10 * time.Second)
+		if got, ok := b.Sees(2, 2); !ok || got.Ifindex != 9 {
+			t.Errorf("after wan0 came, b has %+v (%v), want interface 9", got, ok)
+		}
+		if _, ok := b.Sees(3, 9); !ok {
+			t.Errorf("after wan0 came, b lacks the flow whose key has it: %s", b.MapStatus(t).Error)
+		}
+		if a.Map.Len() != 2 {
+			t.Errorf("a has %d elements, want 2", a.Map.Len())
+		}
+
+		// The interface is made again, as by a restart of the VPN.
+		b.Interfaces.Store(map[string]int{"eth0": 2})
+		nodetest.Pass(time.Minute)
+		b.Interfaces.Store(map[string]int{"eth0": 2, "wan0": 12})
+		nodetest.Pass(time.Minute)
+		if got, ok := b.Sees(2, 2); !ok || got.Ifindex != 12 {
+			t.Errorf("after wan0 came again, b has %+v (%v), want interface 12", got, ok)
+		}
+		if _, ok := b.Sees(3, 12); !ok || a.Map.Len() != 2 {
+			t.Errorf("after wan0 came again, b lacks the flow whose key has it, or a lost one of %d", a.Map.Len())
+		}
+	})
+}
+
+// TestSecondName: a value names an interface that has this name on another host only as its second
+// one. The host takes that, keeps it while the name moves or goes, and what it writes is no change.
+func TestSecondName(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(time.Hour, map[string]int{"lan0": 1, "eth0": 2})
+		b := r.AddFieldHost(time.Hour, map[string]int{"lan0": 1, "ens3": 7, "ens4": 8})
+		nodetest.Pass(5 * time.Second)
+		if err := a.Map.Write(nodetest.ConntrackKey(1, 1), nodetest.Conntrack{LastSeen: uint64(a.Uptime()), Ifindex: 2}.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(5 * time.Second)
+		if s := b.MapStatus(t); b.Map.Len() != 0 || !strings.Contains(s.Error, "no interface eth0") {
+			t.Fatalf("b has %d elements, error %q", b.Map.Len(), s.Error)
+		}
+		for _, step := range []struct {
+			second map[string]int
+			want   uint32
+		}{
+			{map[string]int{"eth0": 7}, 7},
+			{map[string]int{}, 7}, // as with an interface that is gone
+			{map[string]int{"eth0": 8}, 8},
+		} {
+			b.Second.Store(step.second)
+			nodetest.Pass(2 * time.Minute)
+			if got, ok := b.Sees(1, 1); !ok || got.Ifindex != step.want {
+				t.Errorf("with second names %v, b has interface %d (%v), want %d", step.second, got.Ifindex, ok, step.want)
+			}
+			if n := b.MapStatus(t).Counters.Local; n != 0 || a.MapStatus(t).Digest != b.MapStatus(t).Digest {
+				t.Errorf("with second names %v, %d changes of b were replicated", step.second, n)
+			}
+		}
+
+		// A program on b changes the element: a gets it as soon as it knows the name.
+		got, _ := b.Sees(1, 1)
+		got.State = 2
+		if err := b.Map.Write(nodetest.ConntrackKey(1, 1), got.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		a.Second.Store(map[string]int{"ens4": 2})
+		nodetest.Pass(2 * time.Minute)
+		if got, ok := a.Sees(1, 1); !ok || got.Ifindex != 2 || got.State != 2 {
+			t.Errorf("a has %+v (%v), want state 2 on interface 2", got, ok)
+		}
+	})
+}
+
+// TestOtherFields: members whose fields differ do not exchange the map, and say so, until
+// another configuration makes the fields equal.
+func TestOtherFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(time.Hour, map[string]int{"eth0": 2})
+		nodetest.Pass(5 * time.Second)
+		b := r.AddFieldHost(2*time.Hour, map[string]int{"eth0": 5}, func(c *node.Config) {
+			c.Maps[0].Fields = strings.TrimSuffix(nodetest.ConntrackFields, "value[16:20]: local\n")
+		})
+		seen := a.Uptime()
+		if err := a.Map.Write(nodetest.ConntrackKey(1, 2), nodetest.Conntrack{LastSeen: uint64(seen), State: 1}.Bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(20 * time.Second)
+		if said := b.MapStatus(t).Layouts; b.Map.Len() != 0 || strings.Count(said, "hash with fields") != 2 {
+			t.Errorf("b has %d elements and says %q; want 0, and both members' fields", b.Map.Len(), said)
+		}
+		c := b.Config()
+		c.Maps = []node.MapConfig{c.Maps[0]}
+		c.Maps[0].Fields = nodetest.ConntrackFields
+		if err := b.Reload(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Minute)
+		want := b.Uptime() - (a.Uptime() - seen)
+		if got, ok := b.Sees(1, 5); !ok || time.Duration(got.LastSeen) != want {
+			t.Errorf("after Reload, b has %+v (%v), seen at %v; want %v: %s", got, ok, time.Duration(got.LastSeen), want, b.MapStatus(t).Layouts)
+		}
+	})
+}
+
+// TestEntryInHostForm: people name keys, and see values, as their kernel map has them.
+func TestEntryInHostForm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		a := r.AddFieldHost(time.Hour, map[string]int{"eth0": 2, "wan0": 3})
+		nodetest.Pass(5 * time.Second)
+		key, value := nodetest.ConntrackKey(1, 3), nodetest.Conntrack{LastSeen: uint64(a.Uptime()), Seconds: 3600, Ifindex: 2, Packets: 4, State: 5}.Bytes()
+		if err := a.Map.Write(key, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Second)
+		parsed, err := a.ParseKey(t.Context(), "flows", hex.EncodeToString(key))
+		if err != nil || !bytes.Equal(parsed, key) {
+			t.Fatalf("key %x was read as %x (%v)", key, parsed, err)
+		}
+		e := a.EntryAt(t, key)
+		if e.Key != hex.EncodeToString(key) || e.Value != hex.EncodeToString(value) || e.Kernel == nil || e.Kernel.Value != hex.EncodeToString(value) {
+			t.Errorf("%+v with kernel %+v, want key %x and value %x", e, e.Kernel, key, value)
+		}
+		if s := a.MapStatus(t); s.KeyBytes != 8 || s.ValueBytes != 24 || !strings.Contains(s.Fields, "value[8:12] time s") {
+			t.Errorf("status %+v", s)
+		}
+	})
+}
+
+// TestFieldsRestart: while the agent is down, NTP slews the wall clock, and an interface is
+// made again. Neither looks like a change that programs made.
+func TestFieldsRestart(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		c, kernel, m := r.Prepare(0, mapwatch.Shape{ValueBytes: 24})
+		var slewed atomic.Int64
+		c.Now = func() time.Time { return time.Now().Add(time.Duration(slewed.Load())) }
+		h := nodetest.NewFieldHost(&c, time.Hour, map[string]int{"eth0": 2, "wan0": 3})
+		a := &nodetest.Host{Member: &nodetest.Member{Kernel: kernel, Map: m}, Rig: r, Config: c, Disk: fakefs.New()}
+		a.Up()
+		b := r.AddFieldHost(2*time.Hour, map[string]int{"eth0": 2, "wan0": 3})
+		nodetest.Pass(5 * time.Second)
+		for flow := range uint32(20) {
+			value := nodetest.Conntrack{LastSeen: uint64(h.Uptime()), Seconds: 3600, Ifindex: 2 + flow%2, State: flow}
+			if err := a.Map.Write(nodetest.ConntrackKey(flow, 2+flow/10), value.Bytes(), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodetest.Pass(10 * time.Second)
+		there := b.Map.Content()
+
+		a.Down(false)
+		slewed.Store(int64(5 * time.Millisecond))
+		h.Interfaces.Store(map[string]int{"eth0": 2})
+		nodetest.Pass(time.Minute)
+		a.Up()
+		nodetest.Pass(time.Minute)
+		if s := a.MapStatus(t); s.Counters.Local != 0 || a.Map.Len() != 20 {
+			t.Errorf("after NTP slewed the clock, %d changes were found in %d elements; want 0 in 20", s.Counters.Local, a.Map.Len())
+		}
+
+		a.Down(true)
+		h.Interfaces.Store(map[string]int{"eth0": 2, "wan0": 12})
+		nodetest.Pass(time.Minute)
+		a.Up()
+		nodetest.Pass(time.Minute)
+		for flow := range uint32(20) {
+			key := nodetest.ConntrackKey(flow, []uint32{2, 12}[flow/10])
+			if got, ok := a.Map.Get(key); !ok || nodetest.ParseConntrack(got).Ifindex != []uint32{2, 12}[flow%2] {
+				t.Errorf("flow %d: %x (%v)", flow, got, ok)
+			}
+		}
+		if now := b.Map.Content(); !maps.Equal(now, there) {
+			t.Errorf("the other member's map changed: %d elements, before %d", len(now), len(there))
+		}
+	})
+}
+
+// TestTypesOfFile: members are found by the types of an object file if the map has none.
+func TestTypesOfFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		c, kernel, _ := r.Prepare(0, mapwatch.Shape{})
+		m := kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin, Name: "counters", KeyBytes: 4, ValueBytes: 40})
+		h := nodetest.NewFieldHost(&c, time.Hour, nil)
+		c.Maps[0].Fields = "value.captured: local\nvalue.dropped: time"
+		if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "give the object file") {
+			t.Errorf("without types: %v", err)
+		}
+		c.Maps[0].Types = "../../mapwatch/internal/capture/writers_bpfel_test.o"
+		if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "it has no map counters, but") {
+			t.Errorf("with another program's types: %v", err)
+		}
+		c.Maps[0].Types = "../../mapwatch/internal/capture/capture_bpfel.o"
+		h.Member = r.Start(c, kernel, m)
+		nodetest.Pass(time.Second)
+		if got, want := h.MapStatus(t).Fields, "value[0:8] local, value[24:32] time ns"; got != want {
+			t.Errorf("fields are %q, want %q", got, want)
+		}
+	})
+}

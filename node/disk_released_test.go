@@ -1,0 +1,294 @@
+package node_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// releasedStates has a state directory for each way in which a released agent leaves one: the
+// commits whose agents used it one after the other, and how the last one ended. In each,
+// dump.ndjson is what that agent said of its entries ("dump --tombstones -o json") just before.
+// Who changes what is stored adds a directory that the last release wrote. None is ever removed.
+// testdata/write-state.sh wrote those of 7e80a18 and later.
+const releasedStates = "testdata/state"
+
+// rebooted is a kernel that says it is another one.
+type rebooted struct {
+	*fake.Kernel
+	boot string
+}
+
+func (k rebooted) Boot() string { return k.boot }
+
+// openReleased runs a Node on a copy of a state directory, until check returns. The maps in its
+// kernel are empty at first, unless prepare changes that.
+func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*node.Config, *fake.Kernel, map[string]*fake.Map), check func(t *testing.T, n *nodetest.Member, maps map[string]*fake.Map, log string)) {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join(releasedStates, name))); err != nil {
+		t.Fatal(err)
+	}
+	meta := metaOf(t, filepath.Join(releasedStates, name))
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{})
+		c, kernel, _ := r.Prepare(0, mapwatch.Shape{})
+		var log bytes.Buffer
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c.Node, c.Cluster, c.StateDir, c.Maps = "h1", "mapgossip", dir, nil
+		newest := int64(0)
+		inKernel := make(map[string]*fake.Map)
+		for name, m := range meta.Maps {
+			for _, mark := range m.Progress.Marks {
+				newest = max(newest, mark.Seen, mark.Has)
+			}
+			if strings.HasSuffix(name, option.CountsSuffix) {
+				continue
+			}
+			for _, e := range dump { // m has the size in shared form
+				if e.Map == name && !e.Deleted {
+					m.ValueBytes = len(e.Value) / 2
+				}
+			}
+			target := "/sys/fs/bpf/" + name
+			// With the saved ID, an empty map would be the agent's old one, which a program has flushed.
+			for inKernel[name] == nil || inKernel[name].Shape().ID == m.ID {
+				inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
+			}
+			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: target, MapOptions: node.MapOptions{Fields: m.Configured, Types: m.Types}})
+		}
+		if prepare != nil {
+			prepare(&c, kernel, inKernel)
+		}
+		later := time.Until(time.Unix(0, newest).Add(time.Minute))
+		c.Now = func() time.Time { return time.Now().Add(later) }
+		if meta.Host != nil { // the same run of the kernel, so that times are those of the dump
+			c.Kernel = rebooted{kernel, meta.Host.Boot}
+			c.Host = func(bool) (node.HostFacts, error) {
+				return node.HostFacts{Monotonic: c.Now().Sub(time.Unix(0, meta.Host.Booted)), Interfaces: map[string]int{"lo": 1}}, nil
+			}
+		}
+		n := r.Start(c, kernel, nil)
+		nodetest.Pass(10 * time.Second)
+		check(t, n, inKernel, log.String())
+	})
+}
+
+// metaOf reads what a state directory has besides entries. It fails if today's agent would ignore
+// any of it.
+func metaOf(t *testing.T, dir string) (kept node.StateMeta) {
+	t.Helper()
+	copied := t.TempDir()
+	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	opened, saved, err := state.Open(state.OS(copied), state.Identity{Node: "h1", Cluster: "mapgossip"}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer opened.Close()
+	decoder := json.NewDecoder(bytes.NewReader(saved.Meta))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&kept); err != nil {
+		t.Fatalf("a released agent saved this, and today's does not read all of it: %v\n%s", err, saved.Meta)
+	}
+	return kept
+}
+
+// releasedDump returns what the agent that wrote a directory said of its entries.
+func releasedDump(t *testing.T, name string) (dump []node.Entry) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(releasedStates, name, "dump.ndjson"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range bytes.Lines(text) {
+		var e node.Entry
+		if err := json.Unmarshal(line, &e); err != nil {
+			t.Fatal(err)
+		}
+		dump = append(dump, e)
+	}
+	return dump
+}
+
+// versionOf describes one line of a dump: all that makes an entry.
+func versionOf(e node.Entry) string {
+	if e.Found || e.Time.Unix() == 0 { // the first release did not say when it found an entry
+		e.Time = time.Time{}
+	}
+	return fmt.Sprintf("%q deleted=%v %s %s/%d", e.Value, e.Deleted, e.Node, e.Time.Format(time.RFC3339Nano), e.Logical)
+}
+
+// TestReleasedStates: what a released agent stored opens whole, with all versions and deletes, and
+// fills the maps of a new kernel.
+func TestReleasedStates(t *testing.T) {
+	dirs, err := os.ReadDir(releasedStates)
+	if err != nil || len(dirs) < 12 {
+		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
+	}
+	for _, dir := range dirs {
+		t.Run(dir.Name(), func(t *testing.T) {
+			dump := releasedDump(t, dir.Name())
+			want, content := make(map[string]string), make(map[string]string)
+			for _, e := range dump {
+				want[e.Map+" "+e.Key] = versionOf(e)
+				if !e.Deleted {
+					content[e.Map+" "+e.Key] = e.Value
+				}
+			}
+			openReleased(t, dir.Name(), dump, nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+				got, filled := make(map[string]string), make(map[string]string)
+				for name, m := range kernel {
+					if err := n.Entries(t.Context(), name, true, func(entries []node.Entry) error {
+						for _, e := range entries {
+							got[name+" "+e.Key] = versionOf(e)
+						}
+						return nil
+					}); err != nil {
+						t.Error(err)
+					}
+					for key, value := range m.Content() {
+						filled[fmt.Sprintf("%s %x", name, key)] = fmt.Sprintf("%x", value)
+					}
+				}
+				for _, d := range append(differences(got, want), differences(filled, content)...) {
+					t.Error(d)
+				}
+				if t.Failed() {
+					t.Log(log)
+				}
+			})
+		})
+	}
+}
+
+func differences(got, want map[string]string) (all []string) {
+	keys := maps.Clone(want)
+	maps.Copy(keys, got)
+	for key := range keys {
+		if got[key] != want[key] {
+			all = append(all, fmt.Sprintf("%s is %s, want %s", key, got[key], want[key]))
+		}
+	}
+	return all
+}
+
+// TestReleasedRolesAndPorts: with the options that it had, a directory of 7e80a18 or later also gives back
+// the role of each map, the ports in use, and the member that is missing.
+func TestReleasedRolesAndPorts(t *testing.T) {
+	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3, "8827b2b-killed": 2, "8827b2b-stopped": 3} {
+		t.Run(name, func(t *testing.T) {
+			var ports *fake.Map
+			var want [][]byte
+			openReleased(t, name, releasedDump(t, name), func(c *node.Config, kernel *fake.Kernel, _ map[string]*fake.Map) {
+				ports = kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/ports", Type: "queue", ValueBytes: 4, MaxEntries: 64})
+				for i := range 8 {
+					port := []byte{byte(1 + i), 4, 0, 0}
+					if err := ports.Push(port); err != nil {
+						t.Fatal(err)
+					}
+					if i >= inUse {
+						want = append(want, port)
+					}
+				}
+				for i := range c.Maps {
+					switch m := &c.Maps[i]; m.Name {
+					case "conns", "spare":
+						m.Apply = node.ApplyTakeover
+					case "reverse":
+						m.Free = "/sys/fs/bpf/ports=key[0:4]"
+					}
+				}
+			}, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+				status, err := n.Status(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				roles := make(map[string]node.Role)
+				for _, m := range status.Maps {
+					roles[m.Name] = m.Role
+				}
+				if roles["conns"] != node.RoleActive || roles["spare"] != node.RoleStandby || kernel["conns"].Len() != 1 || kernel["spare"].Len() != 0 {
+					t.Errorf("the roles are %v; conns has %d elements, spare %d", roles, kernel["conns"].Len(), kernel["spare"].Len())
+				}
+				free := ports.Free()
+				if slices.SortFunc(free, bytes.Compare); !slices.EqualFunc(free, want, bytes.Equal) {
+					t.Errorf("the free ports are %x, want %x", free, want)
+				}
+				if !slices.ContainsFunc(status.Members, func(m node.Member) bool { return m.Node == "h2" && m.State == "dead" }) {
+					t.Errorf("h2 is not missed: %+v", status.Members)
+				}
+				if t.Failed() {
+					t.Log(log)
+				}
+			})
+		})
+	}
+}
+
+// TestReleasedCounts: a counter goes on from the sum that a release stored. It is neither lost nor added again.
+func TestReleasedCounts(t *testing.T) {
+	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16, "8827b2b-killed": 11, "8827b2b-stopped": 16} {
+		t.Run(name, func(t *testing.T) {
+			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+				const more = 4
+				flows, key := kernel["flows"], []byte{0x10, 1, 0, 0}
+				value := []byte(flows.Content()[string(key)])
+				binary.LittleEndian.PutUint64(value, binary.LittleEndian.Uint64(value)+more)
+				if err := flows.Write(key, value, 0); err != nil {
+					t.Fatal(err)
+				}
+				nodetest.Pass(10 * time.Second)
+				entry, err := n.Entry(t.Context(), "flows", key)
+				if err != nil {
+					t.Fatal(err)
+				}
+				want := fmt.Sprintf("%x", binary.LittleEndian.AppendUint64(nil, stored+more))
+				if !strings.HasPrefix(entry.Value, want) || !strings.HasPrefix(entry.Kernel.Value, want) {
+					t.Errorf("the entry is %s and the element %s, want the counter %s\n%s", entry.Value, entry.Kernel.Value, want, log)
+				}
+			})
+		})
+	}
+}
+
+// TestMixedStates: the release after the first one took the directory of the first, and kept the
+// entries of all its maps under one name. Each map keeps what it has, and gets nothing of another.
+func TestMixedStates(t *testing.T) {
+	own := map[string]string{"allowed": "aaaaaaaa", "blocked": "bbbbbbbb"}
+	openReleased(t, "e4603e4-9fb8e93-two", nil, func(_ *node.Config, _ *fake.Kernel, kernel map[string]*fake.Map) {
+		for name, value := range own {
+			if err := kernel[name].Write([]byte("key1"), []byte(value), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+		for name, value := range own {
+			if got := kernel[name].Content(); len(got) != 1 || got["key1"] != value {
+				t.Errorf("map %s has %q", name, got)
+			}
+			if !strings.Contains(log, "mixed them with those of other maps") || !strings.Contains(log, "map="+name) {
+				t.Errorf("the log does not say why map %s starts without entries:\n%s", name, log)
+			}
+		}
+	})
+}

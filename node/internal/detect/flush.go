@@ -1,0 +1,62 @@
+package detect
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// Flush waits for flushTimeout at most.
+const flushTimeout = 3 * time.Second
+
+// flush merges every change that programs have made so far to some maps, from records and,
+// where changes may be missing, by a scan.
+func (sc *Scanner) Flush(ctx context.Context, some func(*feature.Map) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	if err := sc.host.Loop.WaitUntil(ctx, func() bool { return !sc.Capture.Reopening() }); err != nil {
+		return err
+	}
+	var due []*Map
+	if err := sc.host.Loop.Call(ctx, func() {
+		for _, b := range sc.withKernel() {
+			mode := sc.Capture.Mode(b.Map)
+			if some(b.Map) && (b.Lost || b.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
+				due = append(due, b)
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	for _, b := range due {
+		if err := sc.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
+			return err
+		}
+	}
+	for _, f := range sc.on.Flushing {
+		if err := f(ctx, some); err != nil {
+			return err
+		}
+	}
+	target := sc.host.Now()
+	return sc.host.Loop.WaitUntil(ctx, func() bool {
+		sc.Capture.Barrier()
+		return sc.Capture.Reached(target) && !sc.unsettled(some)
+	})
+}
+
+// unsettled reports whether a selected map has an unsettled key that a program may have changed.
+func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
+	return slices.ContainsFunc(sc.maps, func(b *Map) bool {
+		return b.Kernel != nil && selected(b.Map) && b.State.Unsettled.HidesChanges()
+	})
+}
+
+// ScanNow compares a whole kernel map with the store, without rests and whether or not another scan is running. It blocks.
+func (sc *Scanner) ScanNow(ctx context.Context, b *Map) error {
+	return sc.scan(ctx, b, nil, scanLast, nil)
+}

@@ -1,0 +1,61 @@
+package detect
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+)
+
+// equality is what a scan read when the kernel map held exactly the entries of the store. While
+// both are as they were then, no entries need to be compared.
+type equality struct {
+	store  crdt.Digest
+	chunks []chunkHash
+}
+
+// chunkHash has hashes of the keys and of the values of one chunk.
+type chunkHash struct{ keys, values uint64 }
+
+func (sc *Scanner) hashChunk(c scan.Chunk) chunkHash {
+	return chunkHash{maphash.Bytes(sc.Seed, c.Keys), maphash.Bytes(sc.Seed, c.Values)}
+}
+
+// errChanged ends the reading of a kernel map that is no longer equal to the store.
+var errChanged = errors.New("the kernel map has changed")
+
+// unchanged reports whether the kernel map and the store are as a scan found them when they were
+// equal. It reads the kernel map up to the first chunk that has changed. Most maps are idle at
+// night: this takes them half the time of a scan.
+func (sc *Scanner) unchanged(ctx context.Context, b *Map) (bool, error) {
+	var was *equality
+	var m feature.Lease
+	began := sc.host.Now()
+	if err := sc.host.Loop.Call(ctx, func() {
+		_, ages := b.ScanLimit()
+		more := b.Drained || !b.State.Standby.Vouches() || ages // to do than to compare
+		if b.Kernel != nil && b.equal != nil && b.equal.store == b.State.Store.Digest() && !more {
+			was, m = b.equal, b.Lease(sc.host.Loop.Call)
+		}
+	}); err != nil || was == nil {
+		return false, err
+	}
+	left := was.chunks
+	err := scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, m.Kernel, func(c scan.Chunk) error {
+		if len(left) == 0 || left[0] != sc.hashChunk(c) {
+			return errChanged
+		}
+		left = left[1:]
+		return nil
+	})
+	if err != nil || len(left) > 0 {
+		return false, ctx.Err() // the scan that follows finds the reason
+	}
+	return true, m.Call(ctx, func() {
+		b.scanBegan = began
+		b.noteScanned(began, sc.host.Now())
+	})
+}

@@ -1,0 +1,115 @@
+package lifetime_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// A host that is cut off, or whose agent is down, misses the command 'standby'. So both hosts of a pair are active when they meet again.
+
+// timedPair is a pair whose packets change only timers. Connection 1 has begun on a, which is active.
+type timedPair struct {
+	*nodetest.Rig
+	a, b nodetest.RestartableNAT
+}
+
+// patient gives an agent the default times for absent members and tombstones.
+func patient(c *node.Config, _ *nodetest.NAT) {
+	c.ForgetAfter, c.TombstoneMinAge = node.DefaultForgetAfter, node.DefaultTombstoneMinAge
+}
+
+// eachTimedPair runs a test for each way to configure such a pair.
+func eachTimedPair(t *testing.T, test func(*testing.T, timedPair)) {
+	for name, o := range map[string]node.MapOptions{"expire": {Expire: 4 * nodetest.NATTimeout}, "idle-timeout": {IdleTimeout: nodetest.NATTimeout}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+				flows.Apply, flows.Expire, flows.IdleTimeout = node.ApplyTakeover, o.Expire, o.IdleTimeout
+				p := timedPair{r, r.AddOwnedNAT(flows, patient), r.AddOwnedNAT(flows, patient)}
+				nodetest.Pass(2 * time.Second)
+				p.a.BecomeActive(t)
+				beginTimed(t, p.a.NAT)
+				nodetest.Pass(time.Second)
+				test(t, p)
+			})
+		})
+	}
+}
+
+func (p timedPair) cut() { p.Net.Partition([]string{p.a.Addr}, []string{p.b.Addr}) }
+
+// carryTimed passes a packet of connection 1 each second.
+func carryTimed(t *testing.T, h *nodetest.NAT, when string, d time.Duration) {
+	t.Helper()
+	forward, _ := nodetest.NATKeys(1)
+	for range d / time.Second {
+		h.Whole(t, when, 1)
+		if err := h.Map.StartTimer(forward, nodetest.NATTimeout, false); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Second)
+	}
+}
+
+// TestFormerActiveHostReturns: its program has ended a connection whose packets come to the other host.
+func TestFormerActiveHostReturns(t *testing.T) {
+	need.Long(t)
+	for _, how := range []string{"cut off", "killed", "stopped"} {
+		for _, evidence := range []string{"a new connection", "a whole timeout"} {
+			t.Run(how+"/"+evidence, func(t *testing.T) {
+				eachTimedPair(t, func(t *testing.T, p timedPair) {
+					if how == "cut off" {
+						p.cut()
+					} else {
+						p.a.Agent.Down(how == "killed")
+					}
+					p.b.BecomeActive(t)
+					away := nodetest.NATTimeout + 5*time.Second
+					if evidence == "a new connection" {
+						p.b.Packet(t, 2)
+						p.a.End() // the program's timeout for this connection is shorter
+						away = nodetest.NATTimeout / 3
+					}
+					carryTimed(t, p.b.NAT, "after the takeover", away)
+					if p.Net.Heal(); how != "cut off" {
+						p.a.Up()
+					}
+					carryTimed(t, p.b.NAT, "after the return", 3*nodetest.NATTimeout)
+					nodetest.Pass(8 * nodetest.NATTimeout)
+					nodetest.WantHalves(t, "after the last packet", false, false, p.a.NAT, p.b.NAT)
+				})
+			})
+		}
+	}
+}
+
+// TestIsolatedStandbyReturns: it has taken over, but got no packet. It neither ends nor restores a connection of the other host.
+func TestIsolatedStandbyReturns(t *testing.T) {
+	need.Long(t)
+	t.Run("live", func(t *testing.T) {
+		eachTimedPair(t, func(t *testing.T, p timedPair) {
+			p.cut()
+			p.b.BecomeActive(t)
+			carryTimed(t, p.a.NAT, "while cut off", nodetest.NATTimeout+5*time.Second)
+			p.Net.Heal()
+			carryTimed(t, p.a.NAT, "after the return", 3*nodetest.NATTimeout)
+		})
+	})
+	t.Run("ended", func(t *testing.T) {
+		eachTimedPair(t, func(t *testing.T, p timedPair) {
+			p.cut()
+			p.b.BecomeActive(t)
+			p.a.End()
+			nodetest.Pass(nodetest.NATTimeout / 3)
+			p.Net.Heal()
+			nodetest.Pass(nodetest.NATTimeout / 3)
+			nodetest.WantHalves(t, "after the return", false, false, p.a.NAT, p.b.NAT)
+		})
+	})
+}

@@ -1,0 +1,131 @@
+package lifetime_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+const otherFields = "value[0:8]: time"
+
+// changeFields gives the flows other fields: by a reload if whileDown is nil, and else by a restart.
+func changeFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown func()) {
+	t.Helper()
+	setFields(t, h, fields, whileDown)
+	nodetest.Pass(10 * time.Second)
+}
+
+// setFields is changeFields without the wait.
+func setFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown func()) {
+	t.Helper()
+	config := &h.Agent.Config
+	config.Maps = slices.Clone(config.Maps)
+	if config.Maps[1].Fields = fields; whileDown != nil {
+		h.Agent.Down(false)
+		whileDown()
+		nodetest.Pass(time.Second)
+		h.Up()
+	} else if err := h.Reload(t.Context(), *config); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestChangedFields: the hosts get other fields, one after the other, and exchange nothing in between. The other host's old copies
+// neither bring back a connection that has ended meanwhile, nor replace one that has changed.
+func TestChangedFields(t *testing.T) {
+	need.Long(t)
+	for how, whileDown := range map[string]func(){"reload": nil, "restart": func() {}} {
+		for _, ownerFirst := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/ownerFirst=%t", how, ownerFirst), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+					other, owner := r.AddOwnedNAT(nodetest.IdleTimeout, patient), r.AddOwnedNAT(nodetest.IdleTimeout, patient)
+					nodetest.Pass(2 * time.Second)
+					owner.Packet(t, 1)
+					owner.Packet(t, 2)
+					nodetest.Pass(2 * time.Second)
+					order := []nodetest.RestartableNAT{other, owner}
+					if ownerFirst {
+						slices.Reverse(order)
+					}
+					changeFields(t, order[0], otherFields, whileDown)
+					owner.End()
+					key, _ := nodetest.NATKeys(2)
+					want, _ := owner.Map.Get(key)
+					clear(want[8:]) // among found elements, this would count as a blank
+					if err := owner.Map.Write(key, want, 0); err != nil {
+						t.Fatal(err)
+					}
+					nodetest.Pass(time.Second)
+					changeFields(t, order[1], otherFields, whileDown)
+					nodetest.WantHalves(t, "after the change", false, false, owner.NAT, other.NAT)
+					for _, h := range order {
+						if got, there := h.Map.Get(key); !there || !slices.Equal(got[8:], want[8:]) {
+							t.Errorf("%s has %x, want %x", h.Name, got, want)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// TestChangedFieldsSpareNewElement: one host has deleted a key, and the other host's program inserts it while its agent is down.
+func TestChangedFieldsSpareNewElement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.AddOwnedNAT(nodetest.IdleTimeout, patient), r.AddOwnedNAT(nodetest.IdleTimeout, patient)
+		nodetest.Pass(2 * time.Second)
+		a.Packet(t, 1)
+		nodetest.Pass(2 * time.Second)
+		a.End()
+		nodetest.Pass(2 * time.Second)
+		changeFields(t, a, otherFields, nil)
+		changeFields(t, b, otherFields, func() { b.Packet(t, 1) })
+		nodetest.WantHalves(t, "after the change", true, true, a.NAT, b.NAT)
+	})
+}
+
+// TestChangedFieldsAfterFailover: the standby still has a connection that it began, and that ends on the active host.
+func TestChangedFieldsAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := nodetest.NATPair(t, func(c *node.Config) { patient(c, nil) })
+		a.Packet(t, 1)
+		a.Packet(t, 2)
+		a.Agent.HandOverTo(t, b.Agent)
+		b.BecomeActive(t)
+		nodetest.Pass(2 * time.Second)
+		changeFields(t, a, otherFields, nil)
+		b.End()
+		nodetest.Pass(time.Second)
+		changeFields(t, b, otherFields, nil)
+		nodetest.WantHalves(t, "after the change", false, false, a.NAT, b.NAT)
+		b.Whole(t, "after the change", 2)
+	})
+}
+
+// TestChangedFieldsOnBusyHost: the only host with traffic changes another host's element while its agent is down.
+func TestChangedFieldsOnBusyHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startNATs(t, false)
+		changeFields(t, a, otherFields, nil)
+		setFields(t, b, otherFields, func() { b.Connect(t, 1, 7) })
+		nodetest.Pass(time.Second)
+		b.Connect(t, 8, 8)
+		nodetest.Pass(9 * time.Second)
+		key, _ := nodetest.NATKeys(1)
+		_, want := nodetest.NATKeys(7)
+		for _, h := range []nodetest.RestartableNAT{a, b} {
+			if got, there := h.Map.Get(key); !there || !slices.Equal(got[8:12], want[4:]) {
+				t.Errorf("%s has %x, want port %x", h.Name, got, want[4:])
+			}
+		}
+	})
+}

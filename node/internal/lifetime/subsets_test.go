@@ -1,0 +1,463 @@
+package lifetime_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
+)
+
+// egress is a host with a NAT of two tables. A flow has its public address, which is the shared one or the host's own.
+// Its track has the same key, and nothing that tells these apart.
+type egress struct {
+	*nodetest.Host
+	tracks *fake.Map
+}
+
+func flowOf(address, port byte) []byte { return []byte{10, 77, 0, address, 0, 0, 0, port} }
+
+func prepareEgress(r *nodetest.Rig, i int, mode mapwatch.Mode, shape mapwatch.Shape) *egress {
+	h := &egress{Host: r.HostOf(r.Prepare(i, shape))}
+	h.tracks = h.Kernel.AddMap(mapwatch.Shape{Target: nodetest.TracksPin})
+	h.Config.Capture, h.Config.ScanInterval = mode, time.Second
+	if mode != mapwatch.ModeScan {
+		h.Config.ScanInterval = time.Hour
+	}
+	h.Config.Join = []string{"10.0.0.1:7946", "10.0.0.2:7946"}
+	h.Config.Maps = []node.MapConfig{
+		{Name: "flows", Target: nodetest.Pin, MapOptions: node.MapOptions{Only: "value[0:4]=10.77.0.96/28", Keeps: "tracks=key[0:8]"}},
+		{Name: "tracks", Target: nodetest.TracksPin, MapOptions: node.MapOptions{Only: "kept"}},
+	}
+	return h
+}
+
+func (h *egress) open(key int, flow []byte) {
+	if err := errors.Join(h.tracks.Write(nodetest.Number(key), flow, 0), h.Map.Write(nodetest.Number(key), flow, 0)); err != nil {
+		h.Rig.T.Fatal(err)
+	}
+}
+
+func (h *egress) end(key int) {
+	if err := errors.Join(h.Map.Remove(nodetest.Number(key), 0), h.tracks.Remove(nodetest.Number(key), 0)); err != nil {
+		h.Rig.T.Fatal(err)
+	}
+}
+
+// want compares the two elements of a key; nil: absent.
+func (h *egress) want(key int, flow, track []byte) {
+	h.Rig.T.Helper()
+	gotFlow, _ := h.Map.Get(nodetest.Number(key))
+	if gotTrack, _ := h.tracks.Get(nodetest.Number(key)); !bytes.Equal(gotFlow, flow) || !bytes.Equal(gotTrack, track) {
+		h.Rig.T.Fatalf("%s has flow %v and track %v at key %d, want %v and %v", h.Config.Node, gotFlow, gotTrack, key, flow, track)
+	}
+}
+
+// withEgresses runs a test in each capture mode, with two hosts whose agents are not started yet.
+func withEgresses(t *testing.T, shape mapwatch.Shape, test func(t *testing.T, a, b *egress)) {
+	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
+		t.Run(string(mode), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+				test(t, prepareEgress(r, 0, mode, shape), prepareEgress(r, 1, mode, shape))
+			})
+		})
+	}
+}
+
+func startEgresses(hosts ...*egress) {
+	for _, h := range hosts {
+		h.Up()
+	}
+	nodetest.Pass(5 * time.Second)
+}
+
+// TestOnlyAtRandom: each host has the shared connections of all hosts and its own private ones, and nothing else. Hosts use the
+// same keys for private connections, and keys change between the two kinds.
+func TestOnlyAtRandom(t *testing.T) {
+	need.Long(t)
+	for seed := range uint64(3) {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+			random, hosts := rand.New(rand.NewPCG(seed, testseed.Base())), []*egress{a, b}
+			a.Config.ScanInterval, b.Config.ScanInterval = time.Second, time.Second // the delete of a kept element can wait for a scan
+			want := [2]map[string]string{{}, {}}
+			startEgresses(a, b)
+			for round := range byte(25) {
+				var down *egress
+				if random.IntN(3) == 0 {
+					down = hosts[random.IntN(2)]
+					down.Down(random.IntN(2) == 0)
+				}
+				for key := range 8 {
+					i, k := random.IntN(2), string(nodetest.Number(key))
+					switch has := want[i][k]; {
+					case has != "" && random.IntN(3) > 0:
+						hosts[i].end(key)
+						if delete(want[i], k); has[3] == nodetest.SharedAddress {
+							delete(want[1-i], k)
+						}
+					case has != "" && has[3] == nodetest.SharedAddress, want[1-i][k] == "" && random.IntN(2) == 0:
+						flow := flowOf(nodetest.SharedAddress, round)
+						hosts[i].open(key, flow)
+						want[0][k], want[1][k] = string(flow), string(flow)
+					default:
+						hosts[i].open(key, flowOf(byte(i), round))
+						want[i][k] = string(flowOf(byte(i), round))
+					}
+				}
+				if down != nil {
+					startEgresses(down)
+				}
+				nodetest.Pass(4 * time.Second)
+				for i, h := range hosts {
+					if !maps.Equal(h.Map.Content(), want[i]) || !maps.Equal(h.tracks.Content(), want[i]) {
+						t.Fatalf("seed %d, round %d: host %d has\nflows  %x\ntracks %x\nwant   %x", seed, round, i, h.Map.Content(), h.tracks.Content(), want[i])
+					}
+				}
+			}
+		})
+	}
+}
+
+// TestOnlyOneKey: an entry waits for a key that a private element has, and neither host's delete reaches the other's element.
+func TestOnlyOneKey(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		shared, private := flowOf(nodetest.SharedAddress, 1), flowOf(2, 1)
+		for key := range 2 {
+			if err := errors.Join(b.Map.Write(nodetest.Number(key), private, 0), a.Map.Write(nodetest.Number(key), shared, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodetest.Pass(4 * time.Second)
+		if s := b.MapStatus(t); !strings.Contains(s.Error, "2 entries are not in the kernel map: this host has its own element") {
+			t.Errorf("the status says %q", s.Error)
+		}
+		a.RemoveKeys(t, 0, 1)
+		b.RemoveKeys(t, 1, 2)
+		nodetest.Pass(4 * time.Second)
+		b.want(0, private, nil)
+		a.want(1, shared, nil)
+		b.want(1, shared, nil)
+
+		if err := a.Map.Write(nodetest.Number(1), private, 0); err != nil { // an element that stops matching counts as deleted
+			t.Fatal(err)
+		}
+		nodetest.Pass(4 * time.Second)
+		a.want(1, private, nil)
+		b.want(1, nil, nil)
+	})
+}
+
+// TestOnlyFound: the partner of a found element is shared, and an old copy does not win over it after a start without state.
+func TestOnlyFound(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		first, later := flowOf(nodetest.SharedAddress, 1), flowOf(nodetest.SharedAddress, 2)
+		a.open(1, first)
+		a.open(2, first)
+		b.open(2, first)
+		a.open(3, flowOf(1, 1))
+		for _, h := range []*egress{a, b} { // the partners are read first
+			h.Config.Maps[0], h.Config.Maps[1] = h.Config.Maps[1], h.Config.Maps[0]
+		}
+		startEgresses(a)
+		a.open(2, later)
+		nodetest.Pass(4 * time.Second)
+		startEgresses(b)
+		for _, h := range []*egress{a, b} {
+			h.want(1, first, first)
+			h.want(2, later, later)
+		}
+		b.want(3, nil, nil)
+	})
+}
+
+// TestOnlyEvicted: private elements fill an LRU map, too, so a missing element was not necessarily deleted.
+func TestOnlyEvicted(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 90}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		shared := flowOf(nodetest.SharedAddress, 1)
+		a.open(0, shared)
+		nodetest.Pass(4 * time.Second)
+		for key := range 200 {
+			b.open(1+key, flowOf(2, 1))
+		}
+		b.want(0, nil, shared)
+		nodetest.Pass(4 * time.Second)
+		a.want(0, shared, shared)
+	})
+}
+
+// TestOnlyReload: another condition deletes nothing, also while only one member has it.
+func TestOnlyReload(t *testing.T) {
+	need.Long(t)
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		before, after := flowOf(nodetest.SharedAddress, 1), flowOf(200, 1)
+		a.open(1, before)
+		a.open(2, after)
+		for _, h := range []*egress{a, b} {
+			nodetest.Pass(10 * time.Second)
+			b.want(2, nil, nil)
+			h.Config.Maps = []node.MapConfig{h.Config.Maps[0], h.Config.Maps[1]}
+			h.Config.Maps[0].Only = "value[0:4]=10.77.0.200"
+			if err := h.Reload(t.Context(), h.Config); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodetest.Pass(20 * time.Second)
+		for _, h := range []*egress{a, b} {
+			h.want(1, before, before)
+			h.want(2, after, after)
+		}
+	})
+}
+
+// TestOnlyRehearsal: on standby, no refused write shows that private elements have taken keys or capacity.
+func TestOnlyRehearsal(t *testing.T) {
+	for firstPrivate, want := range map[int]string{
+		4:   "4 of 6 connections after a takeover; 2 refused flows",
+		100: "5 of 6 connections after a takeover; 1 room flows",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, shape := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), mapwatch.Shape{MaxEntries: 10}
+			a, b := prepareEgress(r, 0, mapwatch.ModeScan, shape), prepareEgress(r, 1, mapwatch.ModeScan, shape)
+			b.Config.Maps[0].Apply = node.ApplyTakeover
+			startEgresses(a, b)
+			b.GiveRole(t, node.RoleStandby)
+			for key := range 5 {
+				b.open(firstPrivate+key, flowOf(2, 1))
+			}
+			for key := range 6 {
+				a.open(key, flowOf(nodetest.SharedAddress, 1))
+			}
+			nodetest.Pass(4 * time.Second)
+			nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), want)
+		})
+	}
+}
+
+func TestOnlyRefused(t *testing.T) {
+	for want, c := range map[string]struct {
+		shape   mapwatch.Shape
+		options node.MapOptions
+	}{
+		"want conditions such as":    {options: node.MapOptions{Only: "10.0.0.0/8"}},
+		"only kept shares nothing":   {options: node.MapOptions{Only: "kept", Keeps: "flows=value[0:8]"}},
+		"which differ between hosts": {options: node.MapOptions{Only: "value[0:1]=1", Fields: "value[0:8]: time"}},
+		"count and local references": {options: node.MapOptions{Only: "key[0:1]=1", Fields: "value[0:8]: count"}},
+		"does not go with only":      {options: node.MapOptions{Only: "key[0:1]=1", Into: nodetest.TracksPin}},
+		"an evicted element":         {mapwatch.Shape{Type: mapwatch.TypeLRUHash}, node.MapOptions{Only: "key[0:1]=1", Evict: node.EvictDelete}},
+		"is for hash and LRU hash":   {mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4}, node.MapOptions{Only: "key[0:1]=1"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			config, kernel, _ := nodetest.New(t, 1, simnet.Link{}).Prepare(0, c.shape)
+			defer kernel.Close()
+			config.Maps[0].MapOptions = c.options
+			if _, err := node.New(config); !errors.Is(err, node.ErrConfig) || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		})
+	}
+}
+
+// TestOnlyCircle: a kept element that leads back does not share an element that the condition leaves out.
+func TestOnlyCircle(t *testing.T) {
+	need.Long(t)
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		for _, h := range []*egress{a, b} {
+			h.Config.Maps[1].Keeps, h.Config.Maps[0].IdleTimeout, h.Config.ScanInterval = "flows=key[0:8]", time.Hour, time.Second
+		}
+		startEgresses(a, b)
+		shared, private := flowOf(nodetest.SharedAddress, 1), flowOf(2, 1)
+		b.open(1, private)
+		a.open(1, shared)
+		nodetest.Pass(4 * time.Second)
+		b.open(1, private)
+		nodetest.Pass(30 * time.Second)
+		if !a.Has(1, shared) || !b.Has(1, private) {
+			t.Errorf("the flows are %x and %x", a.Map.Content(), b.Map.Content())
+		}
+	})
+}
+
+// TestOnlyWrongLink: with a wrong link, the kept map has no entry at all. Of two links with one key, either may be right.
+func TestOnlyWrongLink(t *testing.T) {
+	for keeps, wrong := range map[string]bool{"tracks=value[0:8]": true, "tracks=key[0:8]\nudp=key[0:8]": false} {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, _ *egress) {
+			if err := a.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/udp"}).Write(nodetest.Number(1000), nodetest.Number(1), 0); err != nil {
+				t.Fatal(err)
+			}
+			a.Config.Maps = append(a.Config.Maps, node.MapConfig{Name: "udp", Target: "/sys/fs/bpf/udp", MapOptions: node.MapOptions{Only: "key[0:1]=9"}})
+			a.Config.Maps[0].Keeps = keeps
+			a.open(1000, flowOf(1, 1))
+			startEgresses(a)
+			for key := range 2 * lifetime.MaxMisses {
+				a.open(key, flowOf(nodetest.SharedAddress, 1))
+			}
+			nodetest.Pass(4 * time.Second)
+			if problem := a.MapStatus(t).Error; strings.Contains(problem, "lead to none") != wrong {
+				t.Errorf("keeps %q: the status says %q", keeps, problem)
+			}
+		})
+	}
+}
+
+// TestOnlyKeptKeyTaken: a kept entry waits for a private element, too, also after a restart.
+func TestOnlyKeptKeyTaken(t *testing.T) {
+	need.Long(t)
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.Config.ScanInterval = time.Second
+		startEgresses(a, b)
+		shared, private := flowOf(nodetest.SharedAddress, 1), flowOf(2, 1)
+		for key := range 2 {
+			if err := b.tracks.Write(nodetest.Number(key), private, 0); err != nil {
+				t.Fatal(err)
+			}
+			a.open(key, shared)
+		}
+		nodetest.Pass(4 * time.Second)
+		b.Down(true)
+		startEgresses(b)
+		b.want(0, shared, private)
+		nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), "0 of 2 connections; 2 refused tracks")
+		a.end(0)
+		if err := b.tracks.Remove(nodetest.Number(1), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(10 * time.Second)
+		b.want(0, nil, private)
+		a.want(1, shared, shared)
+		b.want(1, shared, shared)
+	})
+}
+
+// TestOnlyPartnerWrittenAnew: packets come before the takeover, and the program's partner wins over the entry that waits.
+func TestOnlyPartnerWrittenAnew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := prepareEgress(r, 0, mapwatch.ModeFexit, mapwatch.Shape{}), prepareEgress(r, 1, mapwatch.ModeFexit, mapwatch.Shape{})
+		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
+		startEgresses(a, b)
+		a.open(1, flowOf(nodetest.SharedAddress, 1))
+		nodetest.Pass(4 * time.Second)
+		fresh := flowOf(nodetest.SharedAddress, 2)
+		b.open(1, fresh)
+		nodetest.Pass(200 * time.Millisecond)
+		if _, err := b.SetRole(t.Context(), node.RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(4 * time.Second)
+		a.want(1, fresh, fresh)
+		b.want(1, fresh, fresh)
+	})
+}
+
+// TestOnlyRefusedAtReload: an older copy does not become private because the kernel has refused to replace it.
+func TestOnlyRefusedAtReload(t *testing.T) {
+	need.Long(t)
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		later := flowOf(nodetest.SharedAddress, 2)
+		a.open(1, flowOf(nodetest.SharedAddress, 1))
+		nodetest.Pass(4 * time.Second)
+		b.tracks.FailApply(8, errors.New("no memory"))
+		a.open(1, later)
+		nodetest.Pass(3 * time.Second)
+		if err := b.Reload(t.Context(), b.Config); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Minute)
+		a.want(1, later, later)
+		b.want(1, later, later)
+	})
+}
+
+// TestOnlyReloadOnStandby: an entry that waits for the takeover must not make the private element with its key a shared one.
+func TestOnlyReloadOnStandby(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
+		b.Config.ScanInterval = time.Second
+		startEgresses(a, b)
+		shared := flowOf(nodetest.SharedAddress, 1)
+		_ = b.tracks.Write(nodetest.Number(1), flowOf(2, 1), 0)
+		nodetest.Pass(4 * time.Second)
+		a.open(1, shared)
+		nodetest.Pass(4 * time.Second)
+		if err := b.Reload(t.Context(), b.Config); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(10 * time.Second)
+		a.want(1, shared, shared)
+		_ = b.tracks.Write(nodetest.Number(1), flowOf(2, 2), 0)
+		nodetest.Pass(10 * time.Second)
+		a.want(1, shared, shared)
+	})
+}
+
+// TestOnlyTakenOnStandby: no refused write shows that a takeover would fail.
+func TestOnlyTakenOnStandby(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
+		startEgresses(a, b)
+		b.open(1, flowOf(2, 1))
+		nodetest.Pass(4 * time.Second)
+		a.open(1, flowOf(nodetest.SharedAddress, 1))
+		nodetest.Pass(10 * time.Second)
+		nodetest.WantFit(t, b.Host, "this host has its own element")
+		b.end(1)
+		nodetest.Pass(10 * time.Second)
+		nodetest.WantFit(t, b.Host, "")
+	})
+}
+
+// TestOnlyDeleteWaitsAtRestart: the copy of a kept element does not become private while its delete waits, and a private
+// successor does not become shared.
+func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	for _, kill := range []bool{false, true} {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+			for _, h := range []*egress{a, b} {
+				h.Config.Maps[0].IdleTimeout, h.Config.Maps[1].Refresh, h.Config.Maps[1].Fields = time.Minute, 10*time.Second, "value[4:6]: local"
+			}
+			startEgresses(a, b)
+			for port, h := range []*egress{b, a} { // b has used them lately, so it waits for packets before it deletes
+				h.open(1, flowOf(nodetest.SharedAddress, byte(port)))
+				h.open(2, flowOf(nodetest.SharedAddress, byte(port)))
+				nodetest.Pass(3 * time.Second)
+			}
+			a.end(1)
+			a.end(2)
+			if nodetest.Pass(3 * time.Second); b.tracks.Len() != 2 {
+				t.Fatal("the deletes do not wait")
+			}
+			var successor []byte
+			if kill {
+				b.Down(true)
+				b.open(2, flowOf(2, 1))
+				successor = flowOf(2, 1)
+				b.Up()
+			} else if err := b.Reload(t.Context(), b.Config); err != nil {
+				t.Fatal(err)
+			}
+			nodetest.Pass(40 * time.Second)
+			b.want(1, nil, nil)
+			b.want(2, successor, successor)
+			a.want(2, nil, nil)
+		})
+	}
+}

@@ -1,0 +1,48 @@
+package node_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// TestListReplacedWhole: one scan finds that a full map has other keys. The deletes travel first, so the other host's map
+// refuses nothing, and only some of the keys are unsettled at a time. New keys follow closely, so that map is never empty.
+func TestListReplacedWhole(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 30_000
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		for i := range 2 {
+			c, kernel, m := r.Prepare(i, mapwatch.Shape{MaxEntries: keys + keys/10})
+			c.Capture, c.SyncInterval = mapwatch.ModeScan, time.Minute
+			r.Start(c, kernel, m)
+		}
+		a, b := r.Members[0], r.Members[1]
+		for key := range keys {
+			a.Write(t, key, 1)
+		}
+		nodetest.Pass(5500 * time.Millisecond)
+		a.RemoveKeys(t, 0, keys)
+		for key := range keys {
+			a.Write(t, keys+key, 2)
+		}
+		most, least := 0, keys
+		for range 2000 {
+			nodetest.Pass(time.Millisecond)
+			most, least = max(most, a.MapStatus(t).Unsettled), min(least, b.Map.Len())
+		}
+		r.Converge(t, time.Minute)
+		if least < keys/2 {
+			t.Errorf("the other host had only %d of %d elements for a while", least, keys)
+		}
+		if refused := b.MapStatus(t).Counters.ApplyErrors; refused > 0 || most == 0 || most > 20_000 {
+			t.Errorf("%d writes were refused, and %d keys were unsettled at once", refused, most)
+		}
+	})
+}

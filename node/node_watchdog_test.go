@@ -1,0 +1,114 @@
+package node_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+	"github.com/mapgossip/mapgossip/test/overdue"
+)
+
+// hang is how long something hangs in these tests. It ends, so that all
+// goroutines do.
+const hang = 2 * time.Minute
+
+// giveUp waits for Run to return ErrStuck, and returns when it did and why.
+func giveUp(t *testing.T, n *nodetest.Member) (after time.Duration, why string) {
+	t.Helper()
+	begin := time.Now()
+	err := <-n.Ended
+	n.Ended <- nil // for the end of the rig
+	if !errors.Is(err, node.ErrStuck) {
+		t.Fatalf("Run returned %v, want ErrStuck", err)
+	}
+	if err := n.Close(); !errors.Is(err, node.ErrStuck) {
+		t.Errorf("Close returned %v, want ErrStuck", err)
+	}
+	return time.Since(begin), err.Error()
+}
+
+// TestStuckOwner: a write to the kernel map does not return.
+func TestStuckOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a := r.Add()
+		b, kernel := addMoody(r, false)
+		nodetest.Pass(5 * time.Second)
+		kernel.writing.Store(int64(hang))
+		a.Write(t, 1, 1)
+		after, why := giveUp(t, b)
+		if after < 30*time.Second || after > 40*time.Second {
+			t.Errorf("gave up after %v, want 30 to 40 s", after)
+		}
+		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "replicator.apply > moodyMap.Apply > [sleep") {
+			t.Errorf("reason %q, want it to name Apply", why)
+		}
+		b.Stop()
+		nodetest.Pass(2 * hang)
+	})
+}
+
+// TestSlowOwner: as long as the owner makes one turn after the other, it may take
+// its time.
+func TestSlowOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a := r.Add()
+		b, kernel := addMoody(r, false)
+		nodetest.Pass(5 * time.Second)
+		kernel.writing.Store(int64(25 * time.Second))
+		for i := range 20 {
+			a.Write(t, i, i)
+			nodetest.Pass(10 * time.Second)
+		}
+		select {
+		case err := <-b.Ended:
+			t.Fatalf("Run returned %v", err)
+		default:
+		}
+		kernel.writing.Store(0)
+		r.Converge(t, time.Minute)
+	})
+}
+
+// TestStopWhileStuck: Run returns 9 s after its context's end whatever hangs.
+func TestStopWhileStuck(t *testing.T) {
+	for _, story := range []struct {
+		name    string
+		trouble func(a *nodetest.Member, kernel *moody)
+		where   string
+	}{
+		{"write", func(a *nodetest.Member, kernel *moody) {
+			kernel.writing.Store(int64(hang))
+			a.Write(t, 1, 1)
+			nodetest.Pass(time.Second)
+		}, "moodyMap.Apply > [sleep"},
+		{"capture", func(_ *nodetest.Member, kernel *moody) { kernel.ending.Store(int64(hang)) }, "Node.close > capturer.close > moodyWatch.Close > [sleep"},
+		{"scan", func(_ *nodetest.Member, kernel *moody) { kernel.reading.Store(int64(hang)); nodetest.Pass(time.Minute) }, "Loop.Run > [sync.WaitGroup.Wait"},
+	} {
+		t.Run(story.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := nodetest.New(t, 1, nodetest.LAN)
+				a := r.Add()
+				b, kernel := addMoody(r, false)
+				a.Write(t, 0, 0)
+				nodetest.Pass(5 * time.Second)
+				story.trouble(a, kernel)
+				b.Stop()
+				after, why := giveUp(t, b)
+				if after != 9*time.Second || !overdue.Is(1, why) {
+					t.Errorf("stopped after %v with %q, want 9s and words that say so", after, why)
+				}
+				if !strings.Contains(why, story.where) {
+					t.Errorf("reason %q, want it to name %s", why, story.where)
+				}
+				t.Log(why)
+				nodetest.Pass(2 * hang)
+			})
+		})
+	}
+}

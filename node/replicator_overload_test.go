@@ -1,0 +1,140 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// manyMaps is the number of maps that startManyMaps adds to each member.
+const manyMaps = 40
+
+// startManyMaps starts two members with different keys in many maps, which are polled because they have fields.
+// subscribe gets the hooks of the first member.
+func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *nodetest.Rig {
+	r := nodetest.New(t, 1, nodetest.LAN)
+	for i := range 2 {
+		c, kernel, first := r.Prepare(i, mapwatch.Shape{})
+		for j := range manyMaps {
+			name := fmt.Sprint("flows", j)
+			m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
+			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: m.Shape().Target, MapOptions: node.MapOptions{Fields: "value: local bits 60-63"}})
+			if err := m.Write(nodetest.Number(i), nodetest.Number(1), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n := r.Open(c)
+		if i == 0 {
+			subscribe(n.Hooks())
+		}
+		r.RunNode(n, c, kernel, first)
+	}
+	return r
+}
+
+// TestSlowHousekeeping: with many maps on a slow host, the work of each second takes more than a second. Members still
+// exchange their entries, although an exchange needs several iterations of the event loop for each map.
+func TestSlowHousekeeping(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := startManyMaps(t, func(on *feature.Hooks) {
+			on.Tick.Add(func(int64) { time.Sleep(feature.Tick + feature.Tick/5) }) // synctest's clock
+		})
+		nodetest.Pass(time.Minute)
+		for _, n := range r.Members {
+			if s, err := n.Status(t.Context()); err != nil || !s.Ready || !s.InSync || s.Maps[manyMaps].Entries != 2 {
+				t.Errorf("%s: error %v, in sync %t, not ready: %.200q", s.Node, err, s.InSync, fmt.Sprint(s.NotReady))
+			}
+		}
+	})
+}
+
+// TestComparisonOnBusyLoop: other work keeps the event loop of a member with many maps busy all the time. A comparison
+// must wait for it once, and not for each map.
+func TestComparisonOnBusyLoop(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := startManyMaps(t, func(*feature.Hooks) {})
+		nodetest.Pass(10 * time.Second)
+		busy, stop := context.WithTimeout(t.Context(), 31*time.Second)
+		defer stop()
+		for range 2 {
+			go func() {
+				for r.Members[0].Call(busy, func() { time.Sleep(100 * time.Millisecond) }) == nil { // synctest's clock
+				}
+			}()
+		}
+		nodetest.Pass(30 * time.Second)
+		if s, err := r.Members[1].Status(t.Context()); err != nil || !s.InSync {
+			t.Errorf("error %v, in sync %t", err, s.InSync)
+		}
+		nodetest.Pass(2 * time.Second)
+	})
+}
+
+// TestComparisonIsLinear: the end of an iteration visits every map. If a comparison needed one for each map, a slow
+// host with many maps would never answer in time.
+func TestComparisonIsLinear(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var ends atomic.Int64
+		r := startManyMaps(t, func(on *feature.Hooks) { countEnds(on, &ends) })
+		nodetest.Pass(10 * time.Second)
+		ends.Store(0)
+		for _, n := range r.Members {
+			if err := n.Cluster().Sync(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := ends.Load(); got >= manyMaps {
+			t.Errorf("two comparisons of %d maps visited all maps %d times", manyMaps, got)
+		}
+	})
+}
+
+// TestIdlePollsAreLinear: each map with fields is polled once a second. If each poll began with a visit of all maps,
+// the work of an idle host would grow with the square of their number.
+func TestIdlePollsAreLinear(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seconds = 10
+		var ends, polls atomic.Int64
+		startManyMaps(t, func(on *feature.Hooks) {
+			countEnds(on, &ends)
+			on.Polling.Add(func(context.Context, feature.Lease) feature.Poller {
+				return func(int) feature.PollHooks {
+					polls.Add(1)
+					return feature.PollHooks{Read: func(scan.Chunk) error { return nil }}
+				}
+			})
+		})
+		nodetest.Pass(time.Minute)
+		ends.Store(0)
+		polls.Store(0)
+		nodetest.Pass(seconds * time.Second)
+		if ends, polls := ends.Load(), polls.Load(); polls < seconds*manyMaps || ends >= seconds*manyMaps/2 {
+			t.Errorf("in %d idle seconds, %d maps had %d polls, and all were visited %d times", seconds, manyMaps, polls, ends)
+		}
+	})
+}
+
+// countEnds counts the iterations that end with a visit of all maps.
+func countEnds(on *feature.Hooks, ends *atomic.Int64) {
+	on.Finished.Add(func() bool {
+		ends.Add(1)
+		return false
+	})
+}

@@ -1,0 +1,161 @@
+package nodetest
+
+import (
+	"encoding/binary"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// Tracker is a host with a connection tracker: packets change the time and the counter of a
+// flow in place, and a collector deletes what looks idle by the host's own clock.
+type Tracker struct {
+	*FieldHost
+	Timeout time.Duration
+	Deleted int // by the collector
+}
+
+func (r *Rig) AddTracker(uptime time.Duration, options ...func(*node.Config)) *Tracker {
+	return &Tracker{Timeout: time.Minute, FieldHost: r.AddFieldHost(uptime, map[string]int{"eth0": 2}, append([]func(*node.Config){func(c *node.Config) {
+		c.Maps[0].Deletes, c.Maps[0].Refresh, c.Maps[0].Expire = node.DeletesNewest, 15*time.Second, 2*time.Minute
+	}}, options...)...)}
+}
+
+// Packet lets a packet of a flow pass. An unknown flow begins.
+func (h *Tracker) Packet(t *testing.T, flow uint32) {
+	t.Helper()
+	key, now := ConntrackKey(flow, 2), h.Uptime()
+	c, known := h.Sees(flow, 2)
+	c.LastSeen, c.Seconds, c.Packets = uint64(now), uint32(now.Seconds()), c.Packets+1
+	c.Ifindex, c.State = 2, 1
+	write := func() error { return h.Map.Write(key, c.Bytes(), 0) }
+	if known {
+		write = func() error { return h.Map.Poke(key, c.Bytes()) }
+	}
+	if err := write(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Collect deletes what no packet has come for.
+func (h *Tracker) Collect(t *testing.T) {
+	t.Helper()
+	for key := range h.Map.Content() {
+		flow := binary.NativeEndian.Uint32([]byte(key))
+		if c, _ := h.Sees(flow, 2); h.Uptime()-time.Duration(c.LastSeen) > h.Timeout {
+			h.Deleted++
+			if err := h.Map.Remove([]byte(key), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+const (
+	TracksPin     = "/sys/fs/bpf/tracks"
+	SharedAddress = 100
+)
+
+// TimedTracker is a tracker whose program ends flows by a timer in each, and not by a collector.
+type TimedTracker struct{ *Tracker }
+
+func (r *Rig) AddTimedTracker(uptime time.Duration, options ...func(*node.Config)) TimedTracker {
+	return TimedTracker{r.AddTracker(uptime, append([]func(*node.Config){func(c *node.Config) {
+		c.Maps[0].Expire, c.Maps[0].Timer = time.Hour, time.Minute
+	}}, options...)...)}
+}
+
+// Packet lets a packet of a flow pass. The program starts the timer anew.
+func (h TimedTracker) Packet(t *testing.T, flow uint32) {
+	t.Helper()
+	_, known := h.Sees(flow, 2)
+	h.Tracker.Packet(t, flow)
+	err := h.Map.StartTimer(ConntrackKey(flow, 2), h.Timeout, !known)
+	if err != nil && !errors.Is(err, fake.ErrInvalid) { // it does not look whether there is a timer
+		t.Fatal(err)
+	}
+}
+
+// Conntrack is a value of 24 bytes: the time of the last packet in ns, the same in seconds,
+// an interface index, a counter, and 4 bytes that all hosts share.
+type Conntrack struct {
+	LastSeen uint64
+	Seconds  uint32
+	Ifindex  uint32
+	Packets  uint32
+	State    uint32
+}
+
+func (c Conntrack) Bytes() []byte {
+	b := binary.NativeEndian.AppendUint64(nil, c.LastSeen)
+	for _, n := range []uint32{c.Seconds, c.Ifindex, c.Packets, c.State} {
+		b = binary.NativeEndian.AppendUint32(b, n)
+	}
+	return b
+}
+
+func ParseConntrack(b []byte) Conntrack {
+	n := binary.NativeEndian
+	return Conntrack{n.Uint64(b), n.Uint32(b[8:]), n.Uint32(b[12:]), n.Uint32(b[16:]), n.Uint32(b[20:])}
+}
+
+const ConntrackFields = `
+key[4:8]: interface
+value[0:8]: time
+value[8:12]: time s
+value[12:16]: interface
+value[16:20]: local
+`
+
+// ConntrackKey has the index of an interface in its last 4 bytes.
+func ConntrackKey(flow, ifindex uint32) []byte {
+	return binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, flow), ifindex)
+}
+
+// FieldHost is a host on which programs see an uptime and interface indexes of their own.
+type FieldHost struct {
+	*Member
+	booted     time.Time
+	Interfaces atomic.Value // map[string]int, which does not change
+	Second     atomic.Value // likewise
+}
+
+func (h *FieldHost) Uptime() time.Duration { return time.Since(h.booted) }
+
+// AddFieldHost starts one more Node with the fields of conntrack, on a host that booted so
+// long ago.
+func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, options ...func(*node.Config)) *FieldHost {
+	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{ValueBytes: 24})
+	h := NewFieldHost(&c, uptime, interfaces)
+	for _, option := range options {
+		option(&c)
+	}
+	h.Member = r.Start(c, kernel, m)
+	return h
+}
+
+// NewFieldHost gives the configuration the fields of conntrack and the facts of a new host.
+func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]int) *FieldHost {
+	h := &FieldHost{booted: time.Now().Add(-uptime)}
+	h.Interfaces.Store(interfaces)
+	h.Second.Store(map[string]int{})
+	c.Maps[0].Fields = ConntrackFields
+	c.Host = func(bool) (node.HostFacts, error) {
+		return node.HostFacts{Monotonic: h.Uptime(), Interfaces: h.Interfaces.Load().(map[string]int), SecondNames: h.Second.Load().(map[string]int)}, nil
+	}
+	return h
+}
+
+// Sees is what a program on h finds for a flow on the interface with that index.
+func (h *FieldHost) Sees(flow, ifindex uint32) (Conntrack, bool) {
+	b, ok := h.Map.Get(ConntrackKey(flow, ifindex))
+	if !ok {
+		return Conntrack{}, false
+	}
+	return ParseConntrack(b), true
+}

@@ -1,0 +1,92 @@
+package nodetest
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+)
+
+const BalancerDir = "/sys/fs/bpf/lb/"
+
+// PatternHost prepares a member that replicates all maps of BalancerDir.
+func (r *Rig) PatternHost(i int, options node.MapOptions) *Host {
+	l := r.PrepareHost(i)
+	l.Config.Maps = []node.MapConfig{{Name: "flows", Target: Pin}, {Target: BalancerDir + "*", MapOptions: options}}
+	return l
+}
+
+// Host is a member whose kernel and disk outlive its agent.
+type Host struct {
+	*Member
+	Rig    *Rig
+	Config node.Config
+	Disk   *fakefs.Disk
+}
+
+func (r *Rig) StartHost(i int) *Host {
+	l := r.PrepareHost(i)
+	l.Up()
+	return l
+}
+
+func (r *Rig) PrepareHost(i int) *Host {
+	return r.HostOf(r.Prepare(i, mapwatch.Shape{}))
+}
+
+func (r *Rig) HostOf(c node.Config, kernel *fake.Kernel, m *fake.Map) *Host {
+	c.TombstoneMinAge, c.ForgetAfter = time.Minute, 10*time.Minute
+	return &Host{Member: &Member{Kernel: kernel, Map: m}, Rig: r, Config: c, Disk: fakefs.New()}
+}
+
+// Down ends the agent, as kill -9 does or in order.
+func (l *Host) Down(kill bool) {
+	if kill {
+		l.Kernel.Kill()
+		l.Disk.Kill()
+		l.Rig.Net.Kill(l.Addr)
+	}
+	l.Stop()
+	if err := <-l.Ended; err != nil && !kill {
+		l.Rig.T.Errorf("%s: %v", l.Config.Node, err)
+	}
+	l.Rig.Members = Without(l.Rig.Members, l.Member)
+}
+
+func Without(nodes []*Member, gone *Member) (rest []*Member) {
+	for _, n := range nodes {
+		if n != gone {
+			rest = append(rest, n)
+		}
+	}
+	return rest
+}
+
+// Up starts the agent again on the same host.
+func (l *Host) Up() {
+	if l.Node != nil {
+		transport, err := l.Rig.Net.Listen(l.Addr)
+		if err != nil {
+			l.Rig.T.Fatal(err)
+		}
+		l.Config.Transport = transport
+	}
+	l.Config.StateFS = l.Disk.Mount()
+	l.Member = l.Rig.Start(l.Config, l.Kernel, l.Map)
+}
+
+// Holds compares the kernel map with the wanted values, by key.
+func (l *Host) Holds(t *testing.T, want map[int]int) {
+	t.Helper()
+	content := make(map[string]string)
+	for key, value := range want {
+		content[string(Number(key))] = string(Number(value))
+	}
+	if got := l.Map.Content(); !maps.Equal(got, content) {
+		t.Fatalf("the map of %s has %d elements, want %d: %x, want %x", l.Config.Node, len(got), len(content), got, content)
+	}
+}

@@ -1,0 +1,134 @@
+package nodetest
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// Changed starts one more node with a changed configuration.
+func (r *Rig) Changed(change func(*node.Config)) *Member {
+	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
+	change(&c)
+	return r.Start(c, kernel, m)
+}
+
+// ReplaceMap puts another map under the same pin, as a loader that starts again does.
+// That is never at the very moment at which the Node looks, whose steps are whole
+// milliseconds: what is written at once is in the map before it is bound.
+func (n *Member) ReplaceMap(shape mapwatch.Shape) {
+	Pass(1234567)
+	shape.Target = Pin
+	n.Map = n.Kernel.AddMap(shape)
+}
+
+// RemoveKeys deletes keys [from, to) on a node.
+func (n *Member) RemoveKeys(t *testing.T, from, to int) {
+	t.Helper()
+	for key := from; key < to; key++ {
+		if err := n.Map.Remove(Number(key), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// EntryAt is what the node has of a key.
+func (n *Member) EntryAt(t *testing.T, key []byte) node.Entry {
+	t.Helper()
+	e, err := n.Entry(t.Context(), "flows", key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+func (n *Member) Has(key int, value []byte) bool {
+	got, _ := n.Map.Get(Number(key))
+	return bytes.Equal(got, value)
+}
+
+type Member struct {
+	*node.Node
+	Kernel *fake.Kernel
+	Map    *fake.Map
+	Name   string
+	Addr   string
+	Stop   context.CancelFunc
+	Ended  chan error
+}
+
+// OtherEntry is an entry of another member.
+func OtherEntry(i int, wall int64) crdt.Entry {
+	return crdt.Entry{Key: Number(i), Value: Number(i), Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "other"}}
+}
+
+// Number makes an 8-byte key or value.
+func Number(n int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
+
+func (n *Member) Write(t *testing.T, key, value int) {
+	t.Helper()
+	if err := n.Map.Write(Number(key), Number(value), 0); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// MapStatus is the Node's only map.
+func (n *Member) MapStatus(t *testing.T) node.MapStatus {
+	t.Helper()
+	maps, err := n.Maps(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return maps[0]
+}
+
+// Network returns the counters of what the member has sent and received.
+func (n *Member) Network(t *testing.T) gossip.Stats {
+	t.Helper()
+	s, err := n.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.Network
+}
+
+// At is the number that a node's kernel map has at a key; -1 if it has none.
+func (n *Member) At(key int) int {
+	v, ok := n.Map.Get(Number(key))
+	if !ok {
+		return -1
+	}
+	return int(v[6])<<8 | int(v[7])
+}
+
+// Reconfigure changes the configuration of a running Node.
+func (n *Member) Reconfigure(t *testing.T, change func(*node.Config)) {
+	t.Helper()
+	c := n.Config()
+	change(&c)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel() // The daemon's context ends with the call, too, and the work that follows must go on.
+	if err := n.Reload(ctx, c); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func MapNames(t *testing.T, n *Member) (list string) {
+	t.Helper()
+	maps, err := n.Maps(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range maps {
+		list += fmt.Sprintf("%s %t;", m.Name, m.Bound)
+	}
+	return list
+}

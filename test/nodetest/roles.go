@@ -1,0 +1,67 @@
+package nodetest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+func (l *Host) HandOverTo(t *testing.T, to *Host) node.HandoverReport {
+	t.Helper()
+	report, err := l.Handover(t.Context(), to.Config.Node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+// Pair is two hosts of which one carries the traffic.
+type Pair struct {
+	*Rig
+	A, B *Host
+}
+
+func NewPair(t *testing.T, change func(*node.Config)) Pair {
+	r := New(t, 1, simnet.Link{Delay: time.Millisecond})
+	p := Pair{r, r.PrepareHost(0), r.PrepareHost(1)}
+	for _, l := range []*Host{p.A, p.B} {
+		l.Config.Maps[0].Apply = node.ApplyTakeover
+		if change != nil {
+			change(&l.Config)
+		}
+		l.Up()
+	}
+	Pass(3 * time.Second)
+	return p
+}
+
+// GiveRole gives a host a role, and holds that no report has an error.
+func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
+	t.Helper()
+	reports, err := n.SetRole(t.Context(), role)
+	if err != nil || len(reports) != 1 || reports[0].Error != "" || reports[0].Role != role {
+		t.Fatalf("%s becomes %s: %+v, %v", n.Name, role, reports, err)
+	}
+	if s := n.MapStatus(t); s.Role != role {
+		t.Fatalf("%s is %s, want %s", n.Name, s.Role, role)
+	}
+	return reports[0]
+}
+
+func (p Pair) InSync(t *testing.T) {
+	t.Helper()
+	Pass(5 * time.Second) // else it is still that of before the last write
+	for begin := time.Now(); ; Pass(100 * time.Millisecond) {
+		s, err := p.A.Status(t.Context())
+		a, b := p.A.MapStatus(t), p.B.MapStatus(t)
+		sameRole := a.Role != "" && a.Role == b.Role // then no host is active, or both are
+		if err == nil && s.InSync != sameRole && s.Healthy && a.Digest == b.Digest {
+			return
+		}
+		if time.Since(begin) > time.Minute {
+			t.Fatalf("not in sync: %+v, %v", s, err)
+		}
+	}
+}
