@@ -9,9 +9,9 @@ import (
 
 // delays measures how long the changes of one map stay unnoticed.
 type delays struct {
-	hooked  Peak // This measures how late a hook's record, or the first change of a young key, was noticed.
-	inserts Gaps // This measures the time between two reads that can find a new key.
-	inPlace Gaps // This measures the time between two reads that compare all values.
+	hooked  peak // This measures how late a hook's record, or the first change of a young key, was noticed.
+	inserts gaps // This measures the time between two reads that can find a new key.
+	inPlace gaps // This measures the time between two reads that compare all values.
 }
 
 // compared notes that the agent has compared all values of the map.
@@ -22,17 +22,17 @@ func (d *delays) compared(now int64) {
 
 // NoticeDelays returns how long the agent has lately taken to notice a new element, and a write through a pointer to an old one.
 // Both are whole milliseconds, and 0 only for a map that is not replicated now.
-func (b *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.Duration) {
-	if b.Stage != feature.Live {
+func (m *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.Duration) {
+	if m.Stage != feature.Live {
 		return 0, 0
 	}
-	insert, inPlace = b.delays.inserts.Longest(b.ScansEvery(), now), b.delays.inPlace.Longest(b.ScansEvery(), now)
-	if (mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry) && !b.Lost && !b.recovering {
-		insert = b.delays.hooked.Longest(now)
+	insert, inPlace = m.delays.inserts.Longest(m.ScansEvery(), now), m.delays.inPlace.Longest(m.ScansEvery(), now)
+	if (mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry) && !m.Lost && !m.recovering {
+		insert = m.delays.hooked.Longest(now)
 	}
-	confirm := b.State.Unsettled.Behind(now)
+	confirm := m.State.Unsettled.Behind(now)
 	return max(insert+confirm, time.Millisecond).Round(time.Millisecond), (inPlace + confirm).Round(time.Millisecond)
 }
 
 // NoteRecord notes how long a hook's record has waited for the event loop.
-func (b *Map) NoteRecord(waited time.Duration, now int64) { b.delays.hooked.Observe(waited, now) }
+func (m *Map) NoteRecord(waited time.Duration, now int64) { m.delays.hooked.Observe(waited, now) }

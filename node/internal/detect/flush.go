@@ -15,7 +15,7 @@ const flushTimeout = 3 * time.Second
 
 // flush merges every change that programs have made so far to some maps, from records and,
 // where changes may be missing, by a scan.
-func (sc *Scanner) Flush(ctx context.Context, some func(*feature.Map) bool) error {
+func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	if err := sc.host.Loop.WaitUntil(ctx, func() bool { return !sc.Capture.Reopening() }); err != nil {
@@ -23,40 +23,40 @@ func (sc *Scanner) Flush(ctx context.Context, some func(*feature.Map) bool) erro
 	}
 	var due []*Map
 	if err := sc.host.Loop.Call(ctx, func() {
-		for _, b := range sc.withKernel() {
-			mode := sc.Capture.Mode(b.Map)
-			if some(b.Map) && (b.Lost || b.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
-				due = append(due, b)
+		for _, m := range sc.withKernel() {
+			mode := sc.Capture.Mode(m.Map)
+			if selected(m.Map) && (m.Lost || m.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
+				due = append(due, m)
 			}
 		}
 	}); err != nil {
 		return err
 	}
-	for _, b := range due {
-		if err := sc.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
+	for _, m := range due {
+		if err := sc.scan(ctx, m, nil, scanFinal, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
 			return err
 		}
 	}
 	for _, f := range sc.on.Flushing {
-		if err := f(ctx, some); err != nil {
+		if err := f(ctx, selected); err != nil {
 			return err
 		}
 	}
 	target := sc.host.Now()
 	return sc.host.Loop.WaitUntil(ctx, func() bool {
 		sc.Capture.Barrier()
-		return sc.Capture.Reached(target) && !sc.unsettled(some)
+		return sc.Capture.Reached(target) && !sc.unsettled(selected)
 	})
 }
 
 // unsettled reports whether a selected map has an unsettled key that a program may have changed.
 func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
-	return slices.ContainsFunc(sc.maps, func(b *Map) bool {
-		return b.Kernel != nil && selected(b.Map) && b.State.Unsettled.HidesChanges()
+	return slices.ContainsFunc(sc.maps, func(m *Map) bool {
+		return m.Kernel != nil && selected(m.Map) && m.State.Unsettled.HidesChanges()
 	})
 }
 
 // ScanNow compares a whole kernel map with the store, without rests and whether or not another scan is running. It blocks.
-func (sc *Scanner) ScanNow(ctx context.Context, b *Map) error {
-	return sc.scan(ctx, b, nil, scanLast, nil)
+func (sc *Scanner) ScanNow(ctx context.Context, m *Map) error {
+	return sc.scan(ctx, m, nil, scanFinal, nil)
 }

@@ -24,21 +24,21 @@ func (p inPlace) Subscribe(on *feature.Hooks) { on.Polling.Add(p.poll) }
 
 // poll passes the elements whose contents have changed to the map, like a scan, unless scans come as
 // often. It does not look for keys that are missing.
-func (p inPlace) poll(ctx context.Context, m feature.Lease) feature.Poller {
-	b, t := p.sc.byView[m.Map], m.Kernel.Fields()
-	if b.Scans.Interval <= PollInterval {
+func (p inPlace) poll(ctx context.Context, lease feature.Lease) feature.Poller {
+	m, t := p.sc.byView[lease.Map], lease.Kernel.Fields()
+	if m.Scans.Interval <= PollInterval {
 		return nil
 	}
 	var changes []*hostmap.Changes // changes is empty before the first poll, and while polls are skipped.
 	return func(index int) feature.PollHooks {
 		if index == 0 {
 			if changes != nil { // The last round is over, and so is its pause.
-				b.delays.compared(p.sc.host.Now())
+				m.delays.compared(p.sc.host.Now())
 			}
-			if b.scansOutpacePolls() {
+			if m.scansOutpacePolls() {
 				changes = nil
 			} else if changes == nil {
-				for _, one := range m.Kernel.Watched() {
+				for _, one := range lease.Kernel.Watched() {
 					changes = append(changes, t.NewChanges(one.Shape()))
 				}
 			}
@@ -46,18 +46,18 @@ func (p inPlace) poll(ctx context.Context, m feature.Lease) feature.Poller {
 		if changes == nil {
 			return feature.PollHooks{}
 		}
-		s, changed := b.State.BeginScan(p.sc.host.Now(), nil, false), changes[index]
+		s, changed := m.State.BeginScan(p.sc.host.Now(), nil, false), changes[index]
 		changed.Begin()
 		return feature.PollHooks{Read: func(c scan.Chunk) error {
 			keys, values, count := changed.In(c)
 			if count == 0 {
 				return nil
 			}
-			return m.Call(ctx, func() { b.State.Scanned(s, keys, values, count, false, c.ReadAt, p.sc.host.Now()) })
+			return lease.Call(ctx, func() { m.State.Scanned(s, keys, values, count, false, c.ReadAt, p.sc.host.Now()) })
 		}}
 	}
 }
 
 // scansOutpacePolls reports whether a map is so large that its next scan comes before a throttled poll could end.
 // A poll does about half of the work of a full scan.
-func (b *Map) scansOutpacePolls() bool { return b.work.Typical()/2*pollRest > b.ScansEvery() }
+func (m *Map) scansOutpacePolls() bool { return m.work.Typical()/2*pollRest > m.ScansEvery() }

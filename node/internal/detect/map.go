@@ -25,9 +25,9 @@ type Map struct {
 	fullFrom  int64 // The latest complete full scan began at this time.
 	awaited   int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
 
-	took      int64 // The latest complete scan took this many nanoseconds, including its rests.
-	work      Work  // The latest full scans took this long, without their rests.
-	quickWork Work  // The latest quick scans took this long.
+	took      int64     // The latest complete scan took this many nanoseconds, including its rests.
+	work      workTimes // The latest full scans took this long, without their rests.
+	quickWork workTimes // The latest quick scans took this long.
 
 	equal *equality        // equal is nil unless the last scan found the kernel map and the store equal.
 	uses  *hostmap.Changes // uses remembers what the latest use scan read. It may be nil.
@@ -36,26 +36,26 @@ type Map struct {
 }
 
 // Scanning reports whether a regular scan is running.
-func (b *Map) Scanning() bool { return b.running }
+func (m *Map) Scanning() bool { return m.running }
 
 // Rebind ends the running scans, and forgets what scans have shown, because the map has another kernel map.
-func (b *Map) Rebind() {
-	b.EndLeases()
-	b.equal, b.uses, b.Scans.Count = nil, nil, 0
+func (m *Map) Rebind() {
+	m.EndLeases()
+	m.equal, m.uses, m.Scans.Count = nil, nil, 0
 }
 
 // EndScans ends the scans that are running. The first one of a kernel map will begin anew.
-func (b *Map) EndScans() {
-	b.EndLeases()
-	b.equal, b.uses = nil, nil
-	if b.Stage == feature.Importing {
-		b.Stage = feature.Bound
+func (m *Map) EndScans() {
+	m.EndLeases()
+	m.equal, m.uses = nil, nil
+	if m.Stage == feature.Importing {
+		m.Stage = feature.Bound
 	}
 }
 
 // noteScanned notes that a scan of any kind has read the whole map between two boot times.
-func (b *Map) noteScanned(began, ended int64) {
-	b.Scans.ReadFrom = began
-	b.delays.compared(ended)
-	b.State.Counters.Scans++
+func (m *Map) noteScanned(began, ended int64) {
+	m.Scans.ReadFrom = began
+	m.delays.compared(ended)
+	m.State.Counters.Scans++
 }

@@ -16,7 +16,7 @@ const (
 )
 
 // Pace is what decides how often one map gets a quick scan.
-type Pace struct {
+type pace struct {
 	Maps    int           // This many maps share the budget equally, so that a large map cannot slow down a small one.
 	Regular float64       // The map's regular scans take this share of a core.
 	Work    time.Duration // One quick scan takes this long.
@@ -24,7 +24,7 @@ type Pace struct {
 }
 
 // Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans take the whole budget.
-func (p Pace) Period() time.Duration {
+func (p pace) Period() time.Duration {
 	share := scanBudget/float64(p.Maps) - p.Regular
 	if share <= 0 || float64(p.Work)/share >= math.MaxInt64 {
 		return math.MaxInt64
@@ -33,10 +33,10 @@ func (p Pace) Period() time.Duration {
 }
 
 // Work is how long the last two scans of one kind took.
-type Work [2]time.Duration
+type workTimes [2]time.Duration
 
 // Add notes the latest scan.
-func (w *Work) Add(took time.Duration) { *w = Work{took, cmp.Or(w[0], took)} }
+func (w *workTimes) Add(took time.Duration) { *w = workTimes{took, cmp.Or(w[0], took)} }
 
 // Typical returns the shorter time, because a single slow scan has probably waited for the CPU. It is 0 before the first scan.
-func (w *Work) Typical() time.Duration { return min(w[0], w[1]) }
+func (w *workTimes) Typical() time.Duration { return min(w[0], w[1]) }

@@ -11,7 +11,7 @@ import (
 
 // traffic adds a key to a schedule each millisecond, and makes all due reads.
 type traffic struct {
-	Rereads
+	rereadSchedule
 	now int64
 }
 
@@ -38,8 +38,8 @@ func every(period time.Duration) func(from, to time.Duration) bool {
 }
 
 func TestEachHandshakeIsFoundSoon(t *testing.T) {
-	for reply := time.Millisecond; reply <= Youth; reply += time.Millisecond {
-		var r Rereads
+	for reply := time.Millisecond; reply <= lastReadAge; reply += time.Millisecond {
+		var r rereadSchedule
 		r.Add(0, 0)
 		for time.Duration(r.Next()) < reply {
 			now := r.Next()
@@ -85,7 +85,7 @@ func TestRareHandshakesKeepTheReadsOn(t *testing.T) {
 }
 
 func TestOverloadKeepsTheYoungest(t *testing.T) {
-	var r Rereads
+	var r rereadSchedule
 	for slot := range crdt.Slot(2 * maxKeys) {
 		now := int64(slot) * int64(time.Millisecond)
 		r.Add(slot, now)
@@ -106,7 +106,7 @@ func TestPaceKeepsTheBudget(t *testing.T) {
 		maps, spent := 1+random.IntN(8), 0.0
 		for range maps {
 			work := time.Duration(1 + random.Int64N(1<<random.IntN(30)))
-			p := Pace{Maps: maps, Work: work, Regular: 2 * work.Seconds()}
+			p := pace{Maps: maps, Work: work, Regular: 2 * work.Seconds()}
 			if period := p.Period(); period < time.Second {
 				spent += p.Regular + float64(work)/float64(period)
 			} else if work < time.Millisecond {
@@ -120,7 +120,7 @@ func TestPaceKeepsTheBudget(t *testing.T) {
 }
 
 func TestGaps(t *testing.T) {
-	var g Gaps
+	var g gaps
 	now := int64(time.Hour)
 	for _, step := range []struct {
 		reads           int

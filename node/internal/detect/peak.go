@@ -6,42 +6,42 @@ import "time"
 const window = int64(5 * time.Second)
 
 // Peak is the longest delay of the last few seconds. The zero value has none.
-type Peak struct {
+type peak struct {
 	index             int64 // This is the number of the current window.
 	current, previous time.Duration
 }
 
 // Observe notes a delay that has ended now.
-func (p *Peak) Observe(delay time.Duration, now int64) {
+func (p *peak) Observe(delay time.Duration, now int64) {
 	p.advance(now)
 	p.current = max(p.current, delay)
 }
 
 // Longest returns the longest recent delay, or 0.
-func (p *Peak) Longest(now int64) time.Duration {
+func (p *peak) Longest(now int64) time.Duration {
 	p.advance(now)
 	return max(p.current, p.previous)
 }
 
-func (p *Peak) advance(now int64) {
+func (p *peak) advance(now int64) {
 	switch index := now / window; {
 	case index == p.index+1:
-		*p = Peak{index: index, previous: p.current}
+		*p = peak{index: index, previous: p.current}
 	case index > p.index:
-		*p = Peak{index: index}
+		*p = peak{index: index}
 	}
 }
 
 // Gaps measures the time between the ends of whole reads of a map. Each read visits the elements in the same order, so no
 // element stays unread for much longer.
-type Gaps struct {
+type gaps struct {
 	ended int64
 	last  time.Duration
-	peak  Peak
+	peak  peak
 }
 
 // Read notes that a read has ended now.
-func (g *Gaps) Read(now int64) {
+func (g *gaps) Read(now int64) {
 	if g.ended != 0 {
 		g.last = time.Duration(now - g.ended)
 		g.peak.Observe(g.last, now)
@@ -50,7 +50,7 @@ func (g *Gaps) Read(now int64) {
 }
 
 // Longest returns the longest recent gap, including the present one. Until two reads have ended, it is at least expected.
-func (g *Gaps) Longest(expected time.Duration, now int64) time.Duration {
+func (g *gaps) Longest(expected time.Duration, now int64) time.Duration {
 	switch {
 	case g.ended == 0:
 		return expected

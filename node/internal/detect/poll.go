@@ -20,20 +20,20 @@ const (
 )
 
 // startPolling starts to poll a live map, if a feature wants that.
-func (sc *Scanner) startPolling(ctx context.Context, b *Map) {
-	if b.polled || b.Stage != feature.Live || b.Translation() == nil {
+func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
+	if m.polled || m.Stage != feature.Live || m.Translation() == nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &poll{m: b.Lease(sc.host.Loop.Call), visit: b.Lease(sc.host.Loop.Visit), now: sc.host.Now, wanted: sc.on.Polling, pollers: make([]feature.Poller, len(sc.on.Polling))}
-	if b.polled = p.join(ctx); !b.polled {
+	p := &poll{m: m.Lease(sc.host.Loop.Call), visit: m.Lease(sc.host.Loop.Visit), now: sc.host.Now, wanted: sc.on.Polling, pollers: make([]feature.Poller, len(sc.on.Polling))}
+	if m.polled = p.join(ctx); !m.polled {
 		cancel()
 		return
 	}
 	sc.host.Loop.Go(func() {
 		defer cancel()
 		p.run(ctx)
-		_ = sc.host.Loop.Call(ctx, func() { b.polled = false })
+		_ = sc.host.Loop.Call(ctx, func() { m.polled = false })
 	})
 }
 

@@ -37,19 +37,19 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) {
 		return
 	}
-	b := f.sc.byView[view]
-	if !f.needed(b) {
+	m := f.sc.byView[view]
+	if !f.needed(m) {
 		return
 	}
-	q := f.running[b]
+	q := f.running[m]
 	if q == nil {
 		q = &quickScanner{wake: make(chan struct{}, 1)}
-		f.running[b] = q
-		m, visit := b.Lease(f.host.Loop.Call), b.Lease(f.host.Loop.Visit)
+		f.running[m] = q
+		lease, visit := m.Lease(f.host.Loop.Call), m.Lease(f.host.Loop.Visit)
 		f.host.Loop.Go(func() {
 			ctx := context.Background() // The end of the event loop ends the scans.
-			f.run(ctx, b, q, m, visit)
-			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, b) })
+			f.run(ctx, m, q, lease, visit)
+			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
 		})
 	}
 	q.inserted = f.host.Now()
@@ -60,40 +60,40 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 }
 
 // needed reports whether nothing else finds the new keys of a map as soon.
-func (f *quickScans) needed(b *Map) bool {
-	for keeper := range f.running {
-		if travelsWith(b, keeper) {
+func (f *quickScans) needed(m *Map) bool {
+	for parent := range f.running {
+		if travelsWith(m, parent) {
 			return false
 		}
 	}
-	return b.Stage == feature.Live && f.sc.Capture.ScansByDefault(b.Map)
+	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
 }
 
 // travelsWith reports whether the agent looks up the new elements of a map as soon as it finds their keepers. The keepers' map
 // can then have the budget of both. A map with links of its own may also have connections of its own.
-func travelsWith(kept, keeper *Map) bool {
-	return kept.IdleTimeout > 0 && len(kept.Links) == 0 && keeper.KeepsMap(kept.Name)
+func travelsWith(dependent, parent *Map) bool {
+	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
 }
 
 // noteRead notes that a quick scan has found all new keys of a map, and so of the maps that travel with it.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
-	for _, b := range f.sc.maps {
-		if b == scanned || travelsWith(b, scanned) {
-			b.delays.inserts.Read(now)
+	for _, m := range f.sc.maps {
+		if m == scanned || travelsWith(m, scanned) {
+			m.delays.inserts.Read(now)
 		}
 	}
 }
 
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
-func (f *quickScans) period(b *Map, q *quickScanner) time.Duration {
-	regular := max(b.ScansEvery(), time.Duration(b.took))
-	period := Pace{
+func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
+	regular := max(m.ScansEvery(), time.Duration(m.took))
+	period := pace{
 		Maps:    len(f.running),
-		Regular: float64(b.work.Typical()) / float64(regular),
-		Work:    min(b.quickWork.Typical(), b.work.Typical()), // The map may have shrunk since its last quick scan.
+		Regular: float64(m.work.Typical()) / float64(regular),
+		Work:    min(m.quickWork.Typical(), m.work.Typical()), // The map may have shrunk since its last quick scan.
 		Idle:    time.Duration(f.host.Now() - q.inserted),
 	}.Period()
-	if period >= regular || !f.needed(b) {
+	if period >= regular || !f.needed(m) {
 		return 0
 	}
 	return period
@@ -101,11 +101,11 @@ func (f *quickScans) period(b *Map, q *quickScanner) time.Duration {
 
 // run scans a map until that gains nothing, or the map is bound anew or cannot be read.
 // Both leases are of that map; visit is the cheaper one, for calls that change no entry.
-func (f *quickScans) run(ctx context.Context, b *Map, q *quickScanner, m, visit feature.Lease) {
-	inserts := hostmap.NewInserts(m.Kernel)
+func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, visit feature.Lease) {
+	inserts := hostmap.NewInserts(lease.Kernel)
 	for began := f.host.Now(); ; {
 		var period time.Duration
-		if visit.Call(ctx, func() { period = f.period(b, q) }) != nil || period == 0 {
+		if visit.Call(ctx, func() { period = f.period(m, q) }) != nil || period == 0 {
 			return
 		}
 		select {
@@ -118,11 +118,11 @@ func (f *quickScans) run(ctx context.Context, b *Map, q *quickScanner, m, visit 
 		case <-time.After(period - time.Duration(f.host.Now()-began)):
 		}
 		began = f.host.Now()
-		waited, err := f.scan(ctx, m, inserts)
+		waited, err := f.scan(ctx, lease, inserts)
 		ended := f.host.Now()
 		_ = visit.Call(ctx, func() {
-			if b.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
-				f.noteRead(b, f.host.Now())
+			if m.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
+				f.noteRead(m, f.host.Now())
 			}
 		})
 		if err != nil {
@@ -135,17 +135,17 @@ func (f *quickScans) run(ctx context.Context, b *Map, q *quickScanner, m, visit 
 var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
-func (f *quickScans) scan(ctx context.Context, m feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
-	for i, kernel := range m.Kernel.Watched() {
+func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
+	for i, kernel := range lease.Kernel.Watched() {
 		inserts[i].Begin()
 		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
 			keys, values, n := inserts[i].In(c)
-			hostmap.Sighted(m.Kernel, i, keys, n)
+			hostmap.Sighted(lease.Kernel, i, keys, n)
 			if n == 0 {
 				return nil
 			}
-			err := m.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
-				if !m.Map.State.Young.Scanned(keys, values, n, c.ReadAt, now) {
+			err := lease.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
+				if !lease.Map.State.Young.Scanned(keys, values, n, c.ReadAt, now) {
 					left = errLeftKeys
 				}
 			})

@@ -32,17 +32,17 @@ func (a *Request) end(err error) {
 
 // Request asks for a full scan without rests. If a scan is running, its end starts the requested one, which all callers
 // until then share. The map must have a kernel map.
-func (sc *Scanner) Request(ctx context.Context, b *Map) *Request {
-	if b.requested == nil {
-		b.requested = &Request{Done: make(chan struct{})}
+func (sc *Scanner) Request(ctx context.Context, m *Map) *Request {
+	if m.requested == nil {
+		m.requested = &Request{Done: make(chan struct{})}
 	}
-	request := b.requested
-	sc.start(ctx, b)
+	request := m.requested
+	sc.start(ctx, m)
 	return request
 }
 
 // RefuseRequest ends a Request whose scan has not begun, because the map has lost its kernel map.
-func (b *Map) RefuseRequest(why error) {
-	b.requested.end(why)
-	b.requested = nil
+func (m *Map) RefuseRequest(why error) {
+	m.requested.end(why)
+	m.requested = nil
 }

@@ -12,7 +12,7 @@ const (
 	reads = 13 // Each key is read this often.
 
 	// Youth is the age of a key at its last read. It covers a handshake whose first packet was lost.
-	Youth = 1600 * time.Millisecond
+	lastReadAge = 1600 * time.Millisecond
 
 	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not read again.
 	maxChanges = reads / 2
@@ -31,11 +31,11 @@ const (
 
 // ageAt returns the age of a key at one of its reads. A change waits for about the key's age at most.
 func ageAt(read int) time.Duration {
-	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, Youth / time.Millisecond}[read]
+	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, lastReadAge / time.Millisecond}[read]
 }
 
 // Key is a young key between two reads.
-type Key struct {
+type recentKey struct {
 	Slot    crdt.Slot
 	read    uint8 // This many reads are done.
 	changes uint8
@@ -44,8 +44,8 @@ type Key struct {
 }
 
 // Rereads schedules the reads of young keys: soon after the insert, and then less and less often. The zero value is ready to use.
-type Rereads struct {
-	queues [reads][]Key // Each queue waits for one read, and has its oldest key first.
+type rereadSchedule struct {
+	queues [reads][]recentKey // Each queue waits for one read, and has its oldest key first.
 	len    int
 
 	unchanged int // This many keys were read and not paid for. It is negative while there is credit.
@@ -55,8 +55,8 @@ type Rereads struct {
 }
 
 // Add schedules the reads of a new key. While reads are of no use, it takes only a sample of the keys.
-func (r *Rereads) Add(slot crdt.Slot, now int64) {
-	k := Key{Slot: slot, born: now, readAt: now}
+func (r *rereadSchedule) Add(slot crdt.Slot, now int64) {
+	k := recentKey{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
 		if r.skipped++; r.skipped < sampleOneIn || now < r.sampleAt {
 			return
@@ -73,7 +73,7 @@ func (r *Rereads) Add(slot crdt.Slot, now int64) {
 }
 
 // Next returns when the next read is due, or math.MaxInt64 if no key waits.
-func (r *Rereads) Next() int64 {
+func (r *rereadSchedule) Next() int64 {
 	next := int64(math.MaxInt64)
 	for read := range reads {
 		next = min(next, r.dueAt(read))
@@ -83,7 +83,7 @@ func (r *Rereads) Next() int64 {
 
 // Due removes and returns at most limit keys to read now, the youngest first. The caller passes each to Read, in this order, unless
 // the key needs no further reads.
-func (r *Rereads) Due(limit int, now int64) (due []Key) {
+func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 	for read := range reads {
 		for len(due) < limit && r.dueAt(read) <= now {
 			due = append(due, r.pop(read))
@@ -94,7 +94,7 @@ func (r *Rereads) Due(limit int, now int64) (due []Key) {
 
 // Read takes the result of a read, and schedules the next one. For the first change of a key, it returns how long that change
 // can have been unnoticed, and otherwise 0.
-func (r *Rereads) Read(k Key, changed bool, now int64) (unnoticed time.Duration) {
+func (r *rereadSchedule) Read(k recentKey, changed bool, now int64) (unnoticed time.Duration) {
 	if changed {
 		if k.changes++; k.changes == 1 {
 			r.unchanged = max(r.unchanged-changeWorth, -maxCredit)
@@ -114,7 +114,7 @@ func (r *Rereads) Read(k Key, changed bool, now int64) (unnoticed time.Duration)
 
 // dueAt returns when the oldest key of a queue is due. It rounds up by less than a quarter of the age, so that keys of all maps
 // share their wake-ups.
-func (r *Rereads) dueAt(read int) int64 {
+func (r *rereadSchedule) dueAt(read int) int64 {
 	if len(r.queues[read]) == 0 {
 		return math.MaxInt64
 	}
@@ -123,12 +123,12 @@ func (r *Rereads) dueAt(read int) int64 {
 	return (r.queues[read][0].born + age + grid - 1) / grid * grid
 }
 
-func (r *Rereads) push(k Key) {
+func (r *rereadSchedule) push(k recentKey) {
 	r.queues[k.read] = append(r.queues[k.read], k)
 	r.len++
 }
 
-func (r *Rereads) pop(read int) Key {
+func (r *rereadSchedule) pop(read int) recentKey {
 	k := r.queues[read][0]
 	r.queues[read] = r.queues[read][1:]
 	r.len--

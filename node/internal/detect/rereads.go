@@ -12,7 +12,7 @@ import (
 
 const (
 	// youngLimit is how many keys of a map are read in one round. Rounds are at least settleTick apart.
-	youngLimit = 512
+	rereadLimit = 512
 	// An iteration with bulkKeys new keys is a part of a bulk fill, or of a backlog. These keys are not read again.
 	bulkKeys = feature.MergeLimit
 )
@@ -22,47 +22,47 @@ const (
 type rereads struct {
 	host     feature.Host
 	sc       *Scanner
-	ofMap    map[*feature.Map]*youngKeys
+	ofMap    map[*feature.Map]*recentKeys
 	timer    *time.Timer
 	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
 }
 
 // youngKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the keys
 // that it receives, but must read all keys that its program inserts after a failover.
-type youngKeys [reconcile.Births]Rereads
+type recentKeys [reconcile.Births]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
-	reset := func(b *feature.Map) { delete(f.ofMap, b) }
+	reset := func(m *feature.Map) { delete(f.ofMap, m) }
 	on.Rebound.Add(reset)
 	on.Removed.Add(reset)
 	on.Executed.Add(f.add)
 }
 
 // add schedules the young keys of an iteration.
-func (f *rereads) add(b *feature.Map, r reconcile.Ready) {
-	if len(r.Young) == 0 || len(r.Young) >= bulkKeys || b.Stage != feature.Live {
+func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
+	if len(r.Young) == 0 || len(r.Young) >= bulkKeys || m.Stage != feature.Live {
 		return
 	}
-	young := f.ofMap[b]
-	if young == nil {
-		young = new(youngKeys)
-		f.ofMap[b] = young
+	recent := f.ofMap[m]
+	if recent == nil {
+		recent = new(recentKeys)
+		f.ofMap[m] = recent
 	}
 	now := f.host.Now()
-	old := f.host.Wall(now) - int64(Youth+f.sc.MaxClockSkew)
+	old := f.host.Wall(now) - int64(lastReadAge+f.sc.MaxClockSkew)
 	for _, k := range r.Young {
-		if k.Birth != reconcile.Received || b.State.Store.VersionAt(k.Slot).Time.Wall > old {
-			young[k.Birth].Add(k.Slot, now)
+		if k.Birth != reconcile.Received || m.State.Store.VersionAt(k.Slot).Time.Wall > old {
+			recent[k.Birth].Add(k.Slot, now)
 		}
 	}
-	f.schedule(young, now)
+	f.schedule(recent, now)
 }
 
 // schedule makes the timer fire no later than the next due read of one map's young keys.
-func (f *rereads) schedule(young *youngKeys, now int64) {
+func (f *rereads) schedule(recent *recentKeys, now int64) {
 	due := int64(math.MaxInt64)
-	for i := range young {
-		due = min(due, max(young[i].Next(), now+int64(feature.SettleTick)))
+	for i := range recent {
+		due = min(due, max(recent[i].Next(), now+int64(feature.SettleTick)))
 	}
 	if due == math.MaxInt64 || f.timerDue != 0 && f.timerDue <= due {
 		return
@@ -78,22 +78,22 @@ func (f *rereads) schedule(young *youngKeys, now int64) {
 func (f *rereads) round() {
 	f.timerDue = 0
 	changed, now := false, f.host.Now()
-	for _, b := range f.sc.maps {
-		young := f.ofMap[b.Map]
-		if young == nil || b.Stage != feature.Live || b.Replaced {
+	for _, m := range f.sc.maps {
+		recent := f.ofMap[m.Map]
+		if recent == nil || m.Stage != feature.Live || m.Replaced {
 			continue
 		}
-		left := youngLimit
-		if f.sc.Capture.Backlog() || b.State.Unsettled.Len() >= feature.LookupLimit && b.State.Unsettled.Behind(now) > 0 {
+		left := rereadLimit
+		if f.sc.Capture.Backlog() || m.State.Unsettled.Len() >= feature.LookupLimit && m.State.Unsettled.Behind(now) > 0 {
 			left = 0
 		}
-		for i := range young {
-			if due := young[i].Due(left, now); len(due) > 0 {
+		for i := range recent {
+			if due := recent[i].Due(left, now); len(due) > 0 {
 				left -= len(due)
-				changed = reread(b, &young[i], due, now) || changed
+				changed = reread(m, &recent[i], due, now) || changed
 			}
 		}
-		f.schedule(young, now)
+		f.schedule(recent, now)
 	}
 	if changed {
 		f.sc.LookUp()
@@ -102,19 +102,19 @@ func (f *rereads) round() {
 
 // reread reads some keys of a schedule, and reports whether any has changed. Only plain hash maps are read in batches: a
 // lookup by a BPF program would mark the element of an LRU map as used.
-func reread(b *Map, schedule *Rereads, due []Key, now int64) (some bool) {
+func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
 	keys, living := make([]string, 0, len(due)), due[:0]
 	for _, k := range due {
-		if key := b.State.Young.Key(k.Slot); key != nil {
+		if key := m.State.Young.Key(k.Slot); key != nil {
 			keys, living = append(keys, string(key)), append(living, k)
 		}
 	}
-	for i, found := range hostmap.ContentsOf(b.Kernel, keys) {
+	for i, found := range hostmap.ContentsOf(m.Kernel, keys) {
 		if found == nil {
-			found, _ = b.Kernel.Contents([]byte(keys[i])) // The next scan reports an unreadable map.
+			found, _ = m.Kernel.Contents([]byte(keys[i])) // The next scan reports an unreadable map.
 		}
-		changed := b.State.Young.Reread(living[i].Slot, found, now)
-		b.delays.hooked.Observe(schedule.Read(living[i], changed, now), now)
+		changed := m.State.Young.Reread(living[i].Slot, found, now)
+		m.delays.hooked.Observe(schedule.Read(living[i], changed, now), now)
 		some = some || changed
 	}
 	return some

@@ -17,7 +17,7 @@ type scanPurpose uint8
 const (
 	scanCompare   scanPurpose = iota // at each interval, and after records were lost
 	scanImport                       // the first scan of a kernel map
-	scanLast                         // before the member leaves
+	scanFinal                        // before the member leaves
 	scanRequested                    // for Node.Scan: without rests
 )
 
@@ -38,50 +38,50 @@ func restBetweenChunks() scan.Rest {
 // scan passes a kernel map to the event loop, one chunk at a time, and then makes it find what
 // the kernel map lacks. It returns errReplaced if the map was bound anew meanwhile. kernel
 // nil means the present one. report may be nil.
-func (sc *Scanner) scan(ctx context.Context, b *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
+func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
 	drained := false // this scan takes over b.Drained
 	vouched := true
 	var features []feature.ScanHooks
-	var m feature.Lease
+	var lease feature.Lease
 	var began int64
 	var is equality
 	if err := sc.host.Loop.Call(ctx, func() {
 		if kernel == nil {
-			kernel = b.Kernel
-		} else if kernel != b.Kernel {
+			kernel = m.Kernel
+		} else if kernel != m.Kernel {
 			kernel = nil
 			return
 		}
-		if purpose != scanImport && (b.Stage == feature.Bound || b.Stage == feature.Importing) {
+		if purpose != scanImport && (m.Stage == feature.Bound || m.Stage == feature.Importing) {
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, b.Drained, m, vouched = b.Drained, false, b.Lease(sc.host.Loop.Call), b.State.Standby.Vouches()
-		b.scanBegan, b.equal, is.store = sc.host.Now(), nil, b.State.Store.Digest()
-		began = b.scanBegan
-		s = b.State.BeginScan(began, report, drained)
+		drained, m.Drained, lease, vouched = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.Vouches()
+		m.scanBegan, m.equal, is.store = sc.host.Now(), nil, m.State.Store.Digest()
+		began = m.scanBegan
+		s = m.State.BeginScan(began, report, drained)
 		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // the last scan may be cut short before Unseen
 		for _, f := range sc.on.Scanning {
-			features = append(features, f(b.Map))
+			features = append(features, f(m.Map))
 		}
 	}); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil && drained {
-			_ = sc.host.Loop.Call(ctx, func() { b.Drained = b.Drained || b.Kernel == kernel })
+			_ = sc.host.Loop.Call(ctx, func() { m.Drained = m.Drained || m.Kernel == kernel })
 		}
 	}()
 	if kernel == nil {
 		return feature.ErrReplaced
 	}
-	still := func(f func()) error { return m.Call(ctx, f) }
+	still := func(f func()) error { return lease.Call(ctx, f) }
 	wait := func() error {
 		if !s.Ahead() {
 			return nil
 		}
-		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(b.State) })
+		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
 	}
 	var work, waited time.Duration
 	reader, elements := scan.Reader{Now: sc.host.Now, Wait: wait, Work: &work}, 0
@@ -96,16 +96,16 @@ func (sc *Scanner) scan(ctx context.Context, b *Map, kernel hostmap.Map, purpose
 		}
 		is.chunks = append(is.chunks, sc.hashChunk(c))
 		elements += c.Len
-		return m.CallTimed(ctx, sc.host.Now, &waited, func(now int64) {
-			b.State.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
+		return lease.CallTimed(ctx, sc.host.Now, &waited, func(now int64) {
+			m.State.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
 			sc.SyncClocks()
-			b.State.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.host.Wall(c.ReadAt), now)
+			m.State.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.host.Wall(c.ReadAt), now)
 			for _, f := range features {
 				if f.Compared != nil {
 					f.Compared(c)
 				}
 			}
-			if b.State.Unsettled.Settling() {
+			if m.State.Unsettled.Settling() {
 				sc.Capture.Barrier()
 			}
 		})
@@ -117,7 +117,7 @@ func (sc *Scanner) scan(ctx context.Context, b *Map, kernel hostmap.Map, purpose
 		return err
 	}
 	for done := false; !done; {
-		if err := still(func() { done = b.State.Unseen(s, sc.host.Now()) }); err != nil {
+		if err := still(func() { done = m.State.Unseen(s, sc.host.Now()) }); err != nil {
 			return err
 		}
 		if err := wait(); err != nil {
@@ -125,32 +125,32 @@ func (sc *Scanner) scan(ctx context.Context, b *Map, kernel hostmap.Map, purpose
 		}
 	}
 	for done := false; !done; {
-		if err := still(func() { now := sc.host.Now(); done = b.State.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
+		if err := still(func() { now := sc.host.Now(); done = m.State.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
 			return err
 		}
 	}
 	return still(func() {
-		b.fullFrom = began
-		b.work.Add(work - waited)
-		b.noteScanned(began, sc.host.Now())
-		entries, _ := b.State.Store.Len()
+		m.fullFrom = began
+		m.work.Add(work - waited)
+		m.noteScanned(began, sc.host.Now())
+		entries, _ := m.State.Store.Len()
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
 		// twice what another lacks.
 		settled := purpose != scanImport && len(kernel.Watched()) == 1
-		if settled && s.Equal() == entries && elements == entries && is.store == b.State.Store.Digest() {
-			b.equal = &is
+		if settled && s.Equal() == entries && elements == entries && is.store == m.State.Store.Digest() {
+			m.equal = &is
 		}
-		if !vouched && b.State.Standby.Vouches() {
-			sc.Vouched() // the next run can believe the kernel map
+		if !vouched && m.State.Standby.Vouches() {
+			sc.SaveState() // the next run can believe the kernel map
 		}
 		for _, f := range features {
 			if f.Done != nil {
 				f.Done()
 			}
 		}
-		if purpose == scanImport && b.Stage != feature.Leaving {
-			b.LastScan = sc.Time()
-			sc.Imported(ctx, b.Map)
+		if purpose == scanImport && m.Stage != feature.Leaving {
+			m.LastScan = sc.Time()
+			sc.Imported(ctx, m.Map)
 		}
 	})
 }

@@ -20,7 +20,7 @@ type Config struct {
 	SyncClocks func()                              // SyncClocks must precede Host.Wall, because the wall clock may have been set.
 	LookUp     func()                              // LookUp looks up the unsettled keys that are due.
 	Imported   func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
-	Vouched    func()                              // Vouched runs when a scan has ended a standby's doubt about a kernel map.
+	SaveState  func()                              // Vouched runs when a scan has ended a standby's doubt about a kernel map.
 }
 
 // Capture is what a Scanner knows about the records of the kernel hooks.
@@ -58,32 +58,32 @@ func NewScanner(host feature.Host, on *feature.Hooks, c Config) *Scanner {
 // Subscribe adds the readers that work between two regular scans.
 func (sc *Scanner) Subscribe(on *feature.Hooks) {
 	inPlace{sc}.Subscribe(on)
-	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*youngKeys)}).Subscribe(on)
+	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*recentKeys)}).Subscribe(on)
 	(&quickScans{host: sc.host, sc: sc, running: make(map[*Map]*quickScanner)}).Subscribe(on)
 }
 
 // Add begins to track a new map.
-func (sc *Scanner) Add(m *feature.Map) *Map {
-	b := &Map{Map: m}
-	sc.maps, sc.byView[m] = append(sc.maps, b), b
-	return b
+func (sc *Scanner) Add(view *feature.Map) *Map {
+	m := &Map{Map: view}
+	sc.maps, sc.byView[view] = append(sc.maps, m), m
+	return m
 }
 
 // Remove forgets a map. Its running scans end by themselves, because the map has lost its kernel map.
-func (sc *Scanner) Remove(b *Map) {
-	sc.maps = slices.DeleteFunc(sc.maps, func(other *Map) bool { return other == b })
-	delete(sc.byView, b.Map)
+func (sc *Scanner) Remove(m *Map) {
+	sc.maps = slices.DeleteFunc(sc.maps, func(other *Map) bool { return other == m })
+	delete(sc.byView, m.Map)
 }
 
 // Watermark returns the boot time before which the agent has seen every insert into a map.
-func (sc *Scanner) Watermark(m *feature.Map) int64 {
-	if b := sc.byView[m]; sc.Capture.Mode(m) == mapwatch.ModeScan || b.Lost || b.recovering {
-		return m.Scans.ReadFrom
+func (sc *Scanner) Watermark(view *feature.Map) int64 {
+	if m := sc.byView[view]; sc.Capture.Mode(view) == mapwatch.ModeScan || m.Lost || m.recovering {
+		return view.Scans.ReadFrom
 	}
 	return sc.Capture.Watermark()
 }
 
 // withKernel returns the maps that have a kernel map.
 func (sc *Scanner) withKernel() []*Map {
-	return slices.DeleteFunc(slices.Clone(sc.maps), func(b *Map) bool { return b.Kernel == nil })
+	return slices.DeleteFunc(slices.Clone(sc.maps), func(m *Map) bool { return m.Kernel == nil })
 }

@@ -17,30 +17,30 @@ const hurryShare = 100
 // StartDue starts the scans that are due.
 func (sc *Scanner) StartDue(ctx context.Context) {
 	now := sc.host.Now()
-	for _, b := range sc.maps {
-		if b.Kernel != nil && (b.requested != nil || b.Lost || b.outdated(now)) {
-			sc.start(ctx, b)
+	for _, m := range sc.maps {
+		if m.Kernel != nil && (m.requested != nil || m.Lost || m.outdated(now)) {
+			sc.start(ctx, m)
 		}
-		sc.startPolling(ctx, b)
+		sc.startPolling(ctx, m)
 	}
 }
 
 // outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
 // less will do: else a tick of StartDue that comes a little early would be left out.
-func (b *Map) outdated(now int64) bool {
-	interval := b.ScansEvery()
-	if b.awaited > b.scanBegan {
-		interval = min(interval, hurryShare*time.Duration(b.took))
+func (m *Map) outdated(now int64) bool {
+	interval := m.ScansEvery()
+	if m.awaited > m.scanBegan {
+		interval = min(interval, hurryShare*time.Duration(m.took))
 	}
-	return now-b.scanBegan >= int64(interval-interval/10)
+	return now-m.scanBegan >= int64(interval-interval/10)
 }
 
 // hurry scans a map early if only a scan shows what programs have inserted until some time (boot), and its scans are short.
-func (sc *Scanner) Hurry(m *feature.Map, until int64) {
-	b := sc.byView[m]
-	if mode := sc.Capture.Mode(b.Map); mode == mapwatch.ModeScan && until > b.awaited {
-		if b.awaited = until; b.outdated(sc.host.Now()) {
-			sc.start(context.Background(), b) // the end of the event loop ends the scan
+func (sc *Scanner) Hurry(view *feature.Map, until int64) {
+	m := sc.byView[view]
+	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
+		if m.awaited = until; m.outdated(sc.host.Now()) {
+			sc.start(context.Background(), m) // the end of the event loop ends the scan
 		}
 	}
 }
@@ -49,52 +49,52 @@ func (sc *Scanner) Hurry(m *feature.Map, until int64) {
 func (sc *Scanner) Start(ctx context.Context, m *feature.Map) { sc.start(ctx, sc.byView[m]) }
 
 // start starts a scan of a live map, unless one is running.
-func (sc *Scanner) start(ctx context.Context, b *Map) {
-	if b.running || b.Replaced || b.Stage != feature.Live {
+func (sc *Scanner) start(ctx context.Context, m *Map) {
+	if m.running || m.Replaced || m.Stage != feature.Live {
 		return
 	}
-	b.running, b.recovering, b.Lost = true, b.Lost, false
-	purpose, request := scanCompare, b.requested
+	m.running, m.recovering, m.Lost = true, m.Lost, false
+	purpose, request := scanCompare, m.requested
 	if request != nil {
-		purpose, b.requested = scanRequested, nil
+		purpose, m.requested = scanRequested, nil
 	}
 	now := sc.host.Now()
-	if b.Scans.Early = request == nil && b.awaited > b.scanBegan && now-b.regular < int64(b.ScansEvery()); !b.Scans.Early {
-		b.regular = now
+	if m.Scans.Early = request == nil && m.awaited > m.scanBegan && now-m.regular < int64(m.ScansEvery()); !m.Scans.Early {
+		m.regular = now
 	}
 	shortcut := sc.unchanged
-	if b.Refresh > 0 {
+	if m.Refresh > 0 {
 		shortcut = sc.scanUses
 	}
 	sc.host.Loop.Go(func() {
 		done, err := false, error(nil)
 		if purpose == scanCompare {
-			done, err = shortcut(ctx, b)
+			done, err = shortcut(ctx, m)
 		}
 		if !done && err == nil {
-			err = sc.scan(ctx, b, nil, purpose, request.report())
+			err = sc.scan(ctx, m, nil, purpose, request.report())
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
-			sc.host.Log.Warn("cannot scan the map", "map", b.Name, "error", err)
+			sc.host.Log.Warn("cannot scan the map", "map", m.Name, "error", err)
 		}
 		var later []func(context.Context)
 		_ = sc.host.Loop.Call(ctx, func() {
-			b.running, b.recovering = false, false
+			m.running, m.recovering = false, false
 			if err == nil {
-				b.LastScan, b.took = sc.Time(), sc.host.Now()-b.scanBegan
-				if !b.Scans.Early {
-					b.Scans.Count = min(b.Scans.Count+1, advisor.SampledScans+1)
+				m.LastScan, m.took = sc.Time(), sc.host.Now()-m.scanBegan
+				if !m.Scans.Early {
+					m.Scans.Count = min(m.Scans.Count+1, advisor.SampledScans+1)
 				}
 				for _, f := range sc.on.Scanned {
-					if work := f(b.Map); work != nil {
+					if work := f(m.Map); work != nil {
 						later = append(later, work)
 					}
 				}
 			} else {
-				b.Lost = true
+				m.Lost = true
 			}
-			if b.requested != nil || b.outdated(sc.host.Now()) {
-				sc.start(ctx, b)
+			if m.requested != nil || m.outdated(sc.host.Now()) {
+				sc.start(ctx, m)
 			}
 		})
 		request.end(err)
@@ -111,8 +111,8 @@ func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	if err := sc.host.Loop.Call(ctx, func() { maps = sc.withKernel() }); err != nil {
 		return err
 	}
-	for _, b := range maps {
-		if err := sc.scan(ctx, b, nil, scanImport, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
+	for _, m := range maps {
+		if err := sc.scan(ctx, m, nil, scanImport, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
 			return err
 		}
 	}
@@ -120,20 +120,20 @@ func (sc *Scanner) ImportMaps(ctx context.Context) error {
 }
 
 // StartImport starts the first scan of a kernel map that was bound after the start.
-func (sc *Scanner) StartImport(ctx context.Context, b *Map) {
-	b.Stage = feature.Importing
-	kernel := b.Kernel
+func (sc *Scanner) StartImport(ctx context.Context, m *Map) {
+	m.Stage = feature.Importing
+	kernel := m.Kernel
 	sc.host.Loop.Go(func() {
-		err := sc.scan(ctx, b, kernel, scanImport, nil)
+		err := sc.scan(ctx, m, kernel, scanImport, nil)
 		if err == nil || errors.Is(err, feature.ErrReplaced) {
 			return
 		}
 		if ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) {
-			sc.host.Log.Warn("cannot bind the map; the agent retries", "map", b.Name, "error", err)
+			sc.host.Log.Warn("cannot bind the map; the agent retries", "map", m.Name, "error", err)
 		}
 		_ = sc.host.Loop.Call(ctx, func() {
-			if b.Kernel == kernel && b.Stage == feature.Importing {
-				b.Stage = feature.Bound
+			if m.Kernel == kernel && m.Stage == feature.Importing {
+				m.Stage = feature.Bound
 			}
 		})
 	})

@@ -30,21 +30,21 @@ var errChanged = errors.New("the kernel map has changed")
 // unchanged reports whether the kernel map and the store are as a scan found them when they were
 // equal. It reads the kernel map up to the first chunk that has changed. Most maps are idle at
 // night: this takes them half the time of a scan.
-func (sc *Scanner) unchanged(ctx context.Context, b *Map) (bool, error) {
+func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	var was *equality
-	var m feature.Lease
+	var lease feature.Lease
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
-		_, ages := b.ScanLimit()
-		more := b.Drained || !b.State.Standby.Vouches() || ages // to do than to compare
-		if b.Kernel != nil && b.equal != nil && b.equal.store == b.State.Store.Digest() && !more {
-			was, m = b.equal, b.Lease(sc.host.Loop.Call)
+		_, ages := m.ScanLimit()
+		more := m.Drained || !m.State.Standby.Vouches() || ages // to do than to compare
+		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
+			was, lease = m.equal, m.Lease(sc.host.Loop.Call)
 		}
 	}); err != nil || was == nil {
 		return false, err
 	}
 	left := was.chunks
-	err := scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, m.Kernel, func(c scan.Chunk) error {
+	err := scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel, func(c scan.Chunk) error {
 		if len(left) == 0 || left[0] != sc.hashChunk(c) {
 			return errChanged
 		}
@@ -54,8 +54,8 @@ func (sc *Scanner) unchanged(ctx context.Context, b *Map) (bool, error) {
 	if err != nil || len(left) > 0 {
 		return false, ctx.Err() // the scan that follows finds the reason
 	}
-	return true, m.Call(ctx, func() {
-		b.scanBegan = began
-		b.noteScanned(began, sc.host.Now())
+	return true, lease.Call(ctx, func() {
+		m.scanBegan = began
+		m.noteScanned(began, sc.host.Now())
 	})
 }

@@ -21,49 +21,49 @@ import (
 const useRepeats = 3
 
 // useScanSuffices reports whether the scan that is due at now (boot) can be a use scan.
-func (sc *Scanner) useScanSuffices(b *Map, now int64) bool {
-	t := b.Translation()
-	switch mode := sc.Capture.Mode(b.Map); {
-	case !t.HasTimes(), t.ManagedTimers() != nil, len(b.Kernel.Watched()) != 1, b.Into != "":
+func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
+	t := m.Translation()
+	switch mode := sc.Capture.Mode(m.Map); {
+	case !t.HasTimes(), t.ManagedTimers() != nil, len(m.Kernel.Watched()) != 1, m.Into != "":
 		return false // The bytes of one element do not show each use.
-	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, b.recovering, b.Drained, !b.State.Standby.Vouches():
+	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, m.recovering, m.Drained, !m.State.Standby.Vouches():
 		return false // Keys may be missing without a record.
-	case b.Scans.Count < advisor.SampledScans:
+	case m.Scans.Count < advisor.SampledScans:
 		return false // The first scans provide the advisor's samples.
 	}
 	// The next full scan is the one that is nearest to its due time.
-	return time.Duration(now-b.fullFrom)+b.ScansEvery()/2 < min(b.Scans.Interval, b.ExpiryScanLimit())
+	return time.Duration(now-m.fullFrom)+m.ScansEvery()/2 < min(m.Scans.Interval, m.ExpiryScanLimit())
 }
 
 // scanUses runs a use scan, and reports false if the map needs a full scan instead.
-func (sc *Scanner) scanUses(ctx context.Context, b *Map) (scanned bool, err error) {
+func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err error) {
 	var s *reconcile.Scan
-	var m feature.Lease
+	var lease feature.Lease
 	var uses *hostmap.Changes
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
-		if b.Stage != feature.Live || !sc.useScanSuffices(b, began) {
+		if m.Stage != feature.Live || !sc.useScanSuffices(m, began) {
 			return
 		}
-		if uses, b.uses = b.uses, nil; uses == nil { // Only a complete read is worth remembering.
-			uses = b.Translation().NewUses(useRepeats)
+		if uses, m.uses = m.uses, nil; uses == nil { // Only a complete read is worth remembering.
+			uses = m.Translation().NewUses(useRepeats)
 		}
-		s, m, b.scanBegan = b.State.BeginScan(began, nil, false), b.Lease(sc.host.Loop.Call), began
+		s, lease, m.scanBegan = m.State.BeginScan(began, nil, false), m.Lease(sc.host.Loop.Call), began
 	}); err != nil || s == nil {
 		return false, err
 	}
 	uses.Begin()
-	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, m.Kernel.Watched()[0], func(c scan.Chunk) error {
+	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel.Watched()[0], func(c scan.Chunk) error {
 		keys, values, n := uses.In(c)
 		if n == 0 {
 			return nil
 		}
-		return m.Call(ctx, func() {
+		return lease.Call(ctx, func() {
 			now := sc.host.Now()
-			b.State.Scanned(s, keys, values, n, false, c.ReadAt, now)
+			m.State.Scanned(s, keys, values, n, false, c.ReadAt, now)
 			sc.SyncClocks()
-			b.State.Age(keys, values, n, c.ReadAt, sc.host.Wall(c.ReadAt), now)
-			if b.State.Unsettled.Settling() {
+			m.State.Age(keys, values, n, c.ReadAt, sc.host.Wall(c.ReadAt), now)
+			if m.State.Unsettled.Settling() {
 				sc.Capture.Barrier()
 			}
 		})
@@ -71,8 +71,8 @@ func (sc *Scanner) scanUses(ctx context.Context, b *Map) (scanned bool, err erro
 	if err != nil {
 		return false, ctx.Err() // The full scan that follows reports the cause.
 	}
-	return true, m.Call(ctx, func() {
-		b.uses = uses
-		b.noteScanned(began, sc.host.Now())
+	return true, lease.Call(ctx, func() {
+		m.uses = uses
+		m.noteScanned(began, sc.host.Now())
 	})
 }

@@ -34,16 +34,16 @@ func newActivity(host feature.Host, scanInterval time.Duration) *activity {
 func (a *activity) Subscribe(on *feature.Hooks) {
 	on.Added.Add(a.findTimer)
 	on.Rebound.Add(a.findTimer)
-	on.Removed.Add(func(b *feature.Map) { delete(a.timed, b.Name) })
+	on.Removed.Add(func(m *feature.Map) { delete(a.timed, m.Name) })
 }
 
 // rules returns the options of a map in the form that reconcile.Map takes.
 func (a *activity) rules(c *option.Parsed) reconcile.Options {
 	o := a.host.Targets().Rules(c, a.scanInterval, a.hasTimer)
 	o.HasTimer, o.Static = a.hasTimer(c.Name), !c.HasVolatileField()
-	for _, b := range a.host.Maps() {
-		if b.Name == c.Name && c.ImpliedTimer() > 0 {
-			o.Timer = b.Translation().TimerIdle()
+	for _, m := range a.host.Maps() {
+		if m.Name == c.Name && c.ImpliedTimer() > 0 {
+			o.Timer = m.Translation().TimerIdle()
 		}
 	}
 	return o
@@ -53,36 +53,36 @@ func (a *activity) rules(c *option.Parsed) reconcile.Options {
 func (a *activity) hasTimer(name string) bool { return a.timed[name] }
 
 // findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
-func (a *activity) findTimer(b *feature.Map) {
-	if b.Kernel == nil {
+func (a *activity) findTimer(m *feature.Map) {
+	if m.Kernel == nil {
 		return
 	}
-	_, value, err := option.HostTypes(b.MapConfig, b.Kernel.Watched()[0])
-	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[b.Name] { // checkTarget has returned the error, if it matters
-		a.timed[b.Name] = timed
-		for _, b := range a.host.Maps() {
-			b.State.SetOptions(a.rules(&b.Parsed))
+	_, value, err := option.HostTypes(m.MapConfig, m.Kernel.Watched()[0])
+	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // checkTarget has returned the error, if it matters
+		a.timed[m.Name] = timed
+		for _, m := range a.host.Maps() {
+			m.State.SetOptions(a.rules(&m.Parsed))
 		}
 	}
 }
 
 // areBeside is option.Set.AreBeside for bound maps. Two lists without a group hold no connection together.
-func (a *activity) areBeside(b, other *feature.Map) bool {
-	return a.host.Targets().AreBeside(&b.Parsed, &other.Parsed) && (b.Group != "" || !isList(b) || !isList(other))
+func (a *activity) areBeside(m, other *feature.Map) bool {
+	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
 
 // isList reports whether the map holds rules about addresses or ports. The option key alone does not show that, because
 // a NAT's tables have such keys, too. A value of one byte is too small for a translation.
-func isList(b *feature.Map) bool {
-	s, declared := b.Shape, b.DeclaredKey().Kind != ""
-	return s.Type == mapwatch.TypeLPMTrie || declared && b.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
+func isList(m *feature.Map) bool {
+	s, declared := m.Shape, m.DeclaredKey().Kind != ""
+	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
 }
 
 // changedBeside returns the map beside b whose elements changed last, or nil if none have.
-func (a *activity) changedBeside(b *feature.Map) (latest *feature.Map) {
+func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	at := int64(0)
 	for _, other := range a.host.Maps() {
-		if other.State.Signs.Changed() > at && a.areBeside(b, other) {
+		if other.State.Signs.Changed() > at && a.areBeside(m, other) {
 			latest, at = other, other.State.Signs.Changed()
 		}
 	}
@@ -90,37 +90,37 @@ func (a *activity) changedBeside(b *feature.Map) (latest *feature.Map) {
 }
 
 // updateBeside tells a map when the maps beside it last changed.
-func (a *activity) updateBeside(b *feature.Map) {
-	if b.Expire == 0 || b.State.Signs.Last() != 0 {
+func (a *activity) updateBeside(m *feature.Map) {
+	if m.Expire == 0 || m.State.Signs.Last() != 0 {
 		return
 	}
 	at := int64(0)
-	if other := a.changedBeside(b); other != nil {
+	if other := a.changedBeside(m); other != nil {
 		at = other.State.Signs.Changed()
 	}
-	b.State.Signs.SetBeside(at)
-	b.State.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(a.host.Maps(), func(other *feature.Map) bool {
-		return (other.DeclaresActivity() || !other.State.Signs.WasUnused()) && a.areBeside(b, other)
+	m.State.Signs.SetBeside(at)
+	m.State.Signs.SetUnlinked(m.Group == "" && !slices.ContainsFunc(a.host.Maps(), func(other *feature.Map) bool {
+		return (other.DeclaresActivity() || !other.State.Signs.WasUnused()) && a.areBeside(m, other)
 	}))
 }
 
 // expireProblem says why entries stay that are old enough to expire, or returns "".
-func (a *activity) expireProblem(b *feature.Map) string {
+func (a *activity) expireProblem(m *feature.Map) string {
 	switch now := a.host.Now(); {
-	case b.State.Signs.Holds(now):
-		evidence := a.host.Targets().ConnectionEvidence(&b.Parsed, a.hasTimer)
-		if other := a.changedBeside(b); other != nil {
+	case m.State.Signs.Holds(now):
+		evidence := a.host.Targets().ConnectionEvidence(&m.Parsed, a.hasTimer)
+		if other := a.changedBeside(m); other != nil {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
-		declared := b.Parsed
-		if b.State.Signs.Mute() { // these show no packet, so the advice must not rely on them
+		declared := m.Parsed
+		if m.State.Signs.Mute() { // these show no packet, so the advice must not rely on them
 			declared.Refresh, declared.FieldList = 0, nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
-	case b.State.Uses.ExpireWaits(now):
+	case m.State.Uses.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
-			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
-	case b.State.Signs.Orphans(now):
+			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", m.Expire)
+	case m.State.Signs.Orphans(now):
 		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
 	return ""

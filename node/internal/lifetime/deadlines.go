@@ -27,20 +27,20 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	f.restorer.Lookup = f.lookUp
 	on.Finished.Add(f.restore)
 	on.Maintain.Add(f.startSweep)
-	on.Scanning.Add(func(b *feature.Map) feature.ScanHooks {
-		if b.State.Deadlines.Refills() {
-			f.sweepBeforeRefill(b)
+	on.Scanning.Add(func(m *feature.Map) feature.ScanHooks {
+		if m.State.Deadlines.Refills() {
+			f.sweepBeforeRefill(m)
 		}
 		return feature.ScanHooks{}
 	})
 }
 
 // lookUp implements reconcile.Restorer.Lookup.
-func (f *deadlines) lookUp(m *reconcile.Map, key []byte) (reconcile.Content, bool) {
+func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content, bool) {
 	f.host.Loop.Step()
-	for _, b := range f.host.Maps() {
-		if b.State == m && b.Kernel != nil {
-			if found, err := b.Kernel.Contents(key); err == nil && len(found) == 1 {
+	for _, m := range f.host.Maps() {
+		if m.State == state && m.Kernel != nil {
+			if found, err := m.Kernel.Contents(key); err == nil && len(found) == 1 {
 				return found[0], true
 			}
 		}
@@ -50,8 +50,8 @@ func (f *deadlines) lookUp(m *reconcile.Map, key []byte) (reconcile.Content, boo
 
 // restore advances the connections that are being restored, and reports whether that has queued writes.
 func (f *deadlines) restore() bool {
-	for _, b := range f.host.Maps() {
-		f.restorer.Take(b.State)
+	for _, m := range f.host.Maps() {
+		f.restorer.Take(m.State)
 	}
 	if !f.restorer.Due() {
 		return false
@@ -62,30 +62,30 @@ func (f *deadlines) restore() bool {
 
 // governed returns the maps whose entries deadlines govern.
 func (f *deadlines) governed() []*feature.Map {
-	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(b *feature.Map) bool { return !b.State.Deadlines.Applies() })
+	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Deadlines.Applies() })
 }
 
 // sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed
 // maps are new: no collector finds kept elements whose keeper is left out.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	maps, now := f.governed(), f.host.Now()
-	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(b *feature.Map) bool { return !b.State.Deadlines.Refills() }) {
+	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Deadlines.Refills() }) {
 		return
 	}
-	for _, b := range maps {
-		for slot := crdt.Slot(0); slot < b.State.Store.Slots(); slot += sweepSlots {
+	for _, m := range maps {
+		for slot := crdt.Slot(0); slot < m.State.Store.Slots(); slot += sweepSlots {
 			f.host.Loop.Step()
-			f.restorer.Sweep(b.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+			f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
 		}
 	}
-	for _, b := range maps {
-		b.State.Deadlines.EndSweep(now, now)
+	for _, m := range maps {
+		m.State.Deadlines.EndSweep(now, now)
 	}
 }
 
 // startSweep begins a sweep if b wants one. A sweep serves all maps.
-func (f *deadlines) startSweep(ctx context.Context, b *feature.Map, now int64) {
-	if f.sweeping || now < f.nextSweep || b.Kernel == nil || !b.State.Deadlines.WantsSweep() {
+func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
+	if f.sweeping || now < f.nextSweep || m.Kernel == nil || !m.State.Deadlines.WantsSweep() {
 		return
 	}
 	f.sweeping = true
@@ -101,19 +101,19 @@ func (f *deadlines) sweep(ctx context.Context) error {
 	var began, busy int64
 	err := f.host.Loop.Call(ctx, func() {
 		maps, began = f.governed(), f.host.Now()
-		for _, b := range maps {
-			b.State.Deadlines.BeginSweep()
+		for _, m := range maps {
+			m.State.Deadlines.BeginSweep()
 		}
 	})
 	if err != nil || len(maps) == 0 {
 		return err
 	}
-	for _, b := range maps {
+	for _, m := range maps {
 		for slot, more := crdt.Slot(0), true; more; slot += sweepSlots {
 			if err := f.host.Loop.Call(ctx, func() {
 				now := f.host.Now()
-				if more = b.Kernel != nil && b.State.Deadlines.Of != nil && slot < b.State.Store.Slots(); more {
-					f.restorer.Sweep(b.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+				if more = m.Kernel != nil && m.State.Deadlines.Of != nil && slot < m.State.Store.Slots(); more {
+					f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
 				}
 				busy += f.host.Now() - now
 			}); err != nil {
@@ -122,9 +122,9 @@ func (f *deadlines) sweep(ctx context.Context) error {
 		}
 	}
 	return f.host.Loop.Call(ctx, func() {
-		for _, b := range maps {
-			if b.Kernel != nil {
-				b.State.Deadlines.EndSweep(began, f.host.Now())
+		for _, m := range maps {
+			if m.Kernel != nil {
+				m.State.Deadlines.EndSweep(began, f.host.Now())
 			}
 		}
 		f.nextSweep = f.host.Now() + sweepPause*busy

@@ -21,13 +21,13 @@ import (
 // until it restarts.
 
 // rereadLimit is the longest time between two attempts to find the programs.
-const rereadLimit = time.Minute
+const maxProgramRetry = time.Minute
 
 // impliedTimers is the feature that makes the agent manage such timers.
 type impliedTimers struct {
 	host   feature.Host
 	kernel mapwatch.Kernel
-	apply  func(b *feature.Map) // the timers of b have changed
+	apply  func(m *feature.Map) // the timers of b have changed
 	maps   map[*feature.Map]*timerEvidence
 }
 
@@ -41,58 +41,58 @@ type timerEvidence struct {
 }
 
 func newImpliedTimers(host feature.Host, kernel mapwatch.Kernel, a *activity) *impliedTimers {
-	return &impliedTimers{host, kernel, func(b *feature.Map) { b.State.SetOptions(a.rules(&b.Parsed)) }, make(map[*feature.Map]*timerEvidence)}
+	return &impliedTimers{host, kernel, func(m *feature.Map) { m.State.SetOptions(a.rules(&m.Parsed)) }, make(map[*feature.Map]*timerEvidence)}
 }
 
 func (f *impliedTimers) Subscribe(on *feature.Hooks) {
-	bound := func(b *feature.Map) { f.update(context.Background(), b, f.host.Now()) }
+	bound := func(m *feature.Map) { f.update(context.Background(), m, f.host.Now()) }
 	on.Added.Add(bound)
 	on.Rebound.Add(bound)
 	on.Maintain.Add(f.update)
-	on.Removed.Add(func(b *feature.Map) { delete(f.maps, b) })
+	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }
 
 // update gives the timers of b the idle time that its options and its programs imply at present.
-func (f *impliedTimers) update(ctx context.Context, b *feature.Map, now int64) {
-	m := b.Translation()
-	if !m.MayImplyTimers() {
+func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
+	fields := m.Translation()
+	if !fields.MayImplyTimers() {
 		return
 	}
-	e := f.maps[b]
-	if e == nil || e.target != b.Target {
-		e = &timerEvidence{target: b.Target}
-		f.maps[b] = e
+	e := f.maps[m]
+	if e == nil || e.target != m.Target {
+		e = &timerEvidence{target: m.Target}
+		f.maps[m] = e
 	}
-	idle := b.ImpliedTimer()
-	if f.host.Targets().IsKept(b.Name) { // its elements are in use because of others
+	idle := m.ImpliedTimer()
+	if f.host.Targets().IsKept(m.Name) { // its elements are in use because of others
 		idle = 0
 	}
 	if idle > 0 && !e.deletes && !e.hidden && now >= e.retryAt {
-		f.readPrograms(ctx, b, e, now)
+		f.readPrograms(ctx, m, e, now)
 	}
-	if !e.deletes || idle == m.TimerIdle() {
+	if !e.deletes || idle == fields.TimerIdle() {
 		return
 	}
-	if err := m.ImplyTimers(idle); err != nil {
-		f.giveUp(b, e, err)
+	if err := fields.ImplyTimers(idle); err != nil {
+		f.leaveAlone(m, e, err)
 	}
-	f.apply(b)
+	f.apply(m)
 }
 
 // readPrograms can block for a second for each program that uses the map, the first time that it finds the program.
-func (f *impliedTimers) readPrograms(ctx context.Context, b *feature.Map, e *timerEvidence, now int64) {
-	id := b.Kernel.IDs()[0]
+func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *timerEvidence, now int64) {
+	id := m.Kernel.IDs()[0]
 	uses, err := f.kernel.Uses(ctx, []uint32{id})
 	if errors.Is(err, mapwatch.ErrPermission) || errors.Is(err, mapwatch.ErrUnsupported) {
-		f.giveUp(b, e, err)
+		f.leaveAlone(m, e, err)
 	}
 	e.deletes = sample.Does(sample.UsesOf(uses, id), code.DeletesByTimer)
-	e.pause = min(max(2*e.pause, feature.Tick), rereadLimit)
+	e.pause = min(max(2*e.pause, feature.Tick), maxProgramRetry)
 	e.retryAt = now + int64(e.pause)
 }
 
-func (f *impliedTimers) giveUp(b *feature.Map, e *timerEvidence, why error) {
+func (f *impliedTimers) leaveAlone(m *feature.Map, e *timerEvidence, why error) {
 	e.hidden, e.deletes = true, false
-	f.host.Log.Warn("the values of a map have a bpf_timer, and the agent leaves it alone", "map", b.Name, "why", why,
-		"todo", "if that timer deletes its element, add timer="+b.IdleTimeout.String())
+	f.host.Log.Warn("the values of a map have a bpf_timer, and the agent leaves it alone", "map", m.Name, "why", why,
+		"todo", "if that timer deletes its element, add timer="+m.IdleTimeout.String())
 }

@@ -45,28 +45,28 @@ type Lifetime struct {
 	Preexisting feature.Feature   // Preexisting decides about elements that are older than the agents.
 
 	activity  *activity
-	links     *keeps
+	links     *linkFollower
 	deadlines *deadlines
 }
 
 // New returns the features, which do nothing until the Node has subscribed them.
 func New(host feature.Host, c Config) *Lifetime {
 	activity := newActivity(host, c.ScanInterval)
-	l := &Lifetime{activity: activity, links: newKeeps(host, activity), deadlines: &deadlines{host: host}}
+	l := &Lifetime{activity: activity, links: newLinkFollower(host, activity), deadlines: &deadlines{host: host}}
 	l.Expiry = []feature.Feature{
 		activity,
 		newImpliedTimers(host, c.Kernel, activity),
-		&subsets{host: host, keeps: l.links},
+		&subsets{host: host, links: l.links},
 		l.links,
 		owners{host: host, cluster: c.Cluster, startedAt: c.StartedAt, forgetAfter: c.ForgetAfter},
 		l.deadlines,
-		&remnants{host: host, keeps: l.links},
-		&removed{host: host, watermark: c.Scanner.Watermark, hurry: c.Scanner.Hurry},
+		&impliedExpiry{host: host, links: l.links},
+		&sharedDependents{host: host, watermark: c.Scanner.Watermark, hurry: c.Scanner.Hurry},
 	}
 	l.Timers = &timers{host, l.links, c.Active}
 	l.References = &referenceCounter{host, l.links, make(map[*feature.Map]*references)}
-	l.Preexisting = &foundFeature{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, stateless: c.Stateless,
-		taking: func(name string) map[string]int64 { alive, _ := c.Cluster().Taking(name); return alive }}
+	l.Preexisting = &preexisting{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, stateless: c.Stateless,
+		living: func(name string) map[string]int64 { alive, _ := c.Cluster().Taking(name); return alive }}
 	return l
 }
 
@@ -89,7 +89,7 @@ func (l *Lifetime) Links(m *feature.Map) []Link { return l.links.linksOf(m) }
 func (l *Lifetime) Misled(name string) bool { return l.links.isMisled(name) }
 
 // Dependents returns the function by which package reconcile follows the links of a map.
-func (l *Lifetime) Dependents(m *feature.Map) reconcile.Referents { return l.links.referentsOf(m) }
+func (l *Lifetime) Dependents(m *feature.Map) reconcile.Referents { return l.links.dependentsOf(m) }
 
 // SweepDeadlines finds out which entries belong only to expired connections. It blocks, and must not run on the event loop.
 func (l *Lifetime) SweepDeadlines(ctx context.Context) error { return l.deadlines.sweep(ctx) }

@@ -16,11 +16,11 @@ import (
 
 // link is an option.Link, compiled for one kernel map.
 type Link struct {
-	Text  string // the line
-	To    string // name of the map that it leads to
-	Parts string // of the key, as written
-	Key   *schema.Reference
-	vain  int // how many uses led to no element there; -1: one did
+	Text   string // the line
+	To     string // name of the map that it leads to
+	Parts  string // of the key, as written
+	Key    *schema.Reference
+	misses int // how many uses led to no element there; -1: one did
 }
 
 // After this many uses of elements that led to none in the other map, the status says so. Without
@@ -49,7 +49,7 @@ func Compile(c option.Parsed, m hostmap.Map) (links []Link, err error) {
 }
 
 // Resolved reports whether the link has ever led to an element.
-func (l *Link) Resolved() bool { return l.vain < 0 }
+func (l *Link) Resolved() bool { return l.misses < 0 }
 
 // Misfit returns an error if the parts of a link have another size than the keys of the map.
 func (l *Link) Misfit(to hostmap.Map) error {
@@ -70,22 +70,22 @@ func (l *Link) Misfit(to hostmap.Map) error {
 
 // compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the
 // kernel map or the configuration has changed.
-func (m *linkedMap) compiled() []Link {
-	if b, s := m.b, &m.source; s.kernel != b.Kernel || s.types != b.Types || !slices.Equal(s.links, b.Links) {
-		s.links, s.types, s.kernel = b.Links, b.Types, b.Kernel
-		m.links, m.err = Compile(b.Parsed, b.Kernel)
-		m.generation++
+func (linked *linkedMap) compiled() []Link {
+	if m, s := linked.view, &linked.source; s.kernel != m.Kernel || s.types != m.Types || !slices.Equal(s.links, m.Links) {
+		s.links, s.types, s.kernel = m.Links, m.Types, m.Kernel
+		linked.links, linked.err = Compile(m.Parsed, m.Kernel)
+		linked.generation++
 	}
-	return m.links
+	return linked.links
 }
 
 // check returns an error for each link of maps whose parts do not make up a key of the other map.
 // If one of the two kernel maps is not bound yet, the status says so later.
-func (k *keeps) check(maps option.Set) error {
+func (k *linkFollower) check(maps option.Set) error {
 	kernels := make(map[string]hostmap.Map)
 	for _, c := range maps {
-		if m := k.byName[c.Name]; m != nil && m.b.Kernel != nil && m.b.Target == c.Target {
-			kernels[c.Name] = m.b.Kernel
+		if linked := k.byName[c.Name]; linked != nil && linked.view.Kernel != nil && linked.view.Target == c.Target {
+			kernels[c.Name] = linked.view.Kernel
 		}
 	}
 	var faults []error
@@ -106,36 +106,36 @@ func (k *keeps) check(maps option.Set) error {
 }
 
 // noteLed notes whether a use of an element led to one of the other map.
-func (k *keeps) noteLed(m *linkedMap, l *Link, there bool, to *feature.Map) {
+func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *feature.Map) {
 	entries, _ := to.State.Store.Len()
 	switch {
-	case l.vain < 0:
+	case l.misses < 0:
 	case there:
-		if slices.ContainsFunc(m.links, func(o Link) bool {
-			return o.vain >= MaxMisses && (o.Text == l.Text || to.IsPartial() && o.Parts == l.Parts)
+		if slices.ContainsFunc(linked.links, func(o Link) bool {
+			return o.misses >= MaxMisses && (o.Text == l.Text || to.IsPartial() && o.Parts == l.Parts)
 		}) {
-			m.err = nil
+			linked.err = nil
 		}
-		l.vain = -1
-	case to.IsPartial() && slices.ContainsFunc(m.links, func(o Link) bool { return o.vain < 0 && o.Parts == l.Parts }): // as with one map for TCP and one for UDP
-		l.vain = 0
-	case to == m.b && k.worksInTwin(m, l):
-		if l.vain >= MaxMisses {
-			m.err = nil
+		l.misses = -1
+	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }): // as with one map for TCP and one for UDP
+		l.misses = 0
+	case to == linked.view && k.worksInTwin(linked, l):
+		if l.misses >= MaxMisses {
+			linked.err = nil
 		}
-		l.vain = 0
+		l.misses = 0
 	case entries+to.Translation().Subset().Private() > 0:
-		if l.vain++; l.vain >= MaxMisses {
-			m.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.To)
+		if l.misses++; l.misses >= MaxMisses {
+			linked.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.To)
 		}
 	}
 }
 
 // worksInTwin reports whether a link from a map to itself has led to an element in the map for the other version of IP.
 // Then the line is right, and the program stores only one direction of this map's connections.
-func (k *keeps) worksInTwin(m *linkedMap, l *Link) bool {
+func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	for name, twin := range k.byName {
-		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.vain < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, m.b.Name) {
+		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.misses < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, linked.view.Name) {
 			return true
 		}
 	}
@@ -143,8 +143,8 @@ func (k *keeps) worksInTwin(m *linkedMap, l *Link) bool {
 }
 
 // isMisled reports whether a link to the named map has led to none of its elements so far, although it was followed.
-func (k *keeps) isMisled(name string) bool {
-	return slices.ContainsFunc(k.maps, func(keeper *linkedMap) bool {
-		return slices.ContainsFunc(keeper.links, func(l Link) bool { return l.To == name && l.vain > 0 })
+func (k *linkFollower) isMisled(name string) bool {
+	return slices.ContainsFunc(k.maps, func(parent *linkedMap) bool {
+		return slices.ContainsFunc(parent.links, func(l Link) bool { return l.To == name && l.misses > 0 })
 	})
 }

@@ -19,7 +19,7 @@ import (
 
 // keeps is the feature that follows links between maps. It notes each entry that got a new version, and follows
 // its links at the end of the iteration. So maps without links cost nothing.
-type keeps struct {
+type linkFollower struct {
 	host     feature.Host
 	activity *activity
 
@@ -30,9 +30,9 @@ type keeps struct {
 
 // linkedMap is what keeps knows of one map, which may have links, be their target, or neither.
 type linkedMap struct {
-	b       *feature.Map
-	awaited []awaitedKey // the oldest first
-	err     error        // nil: the links are right
+	view    *feature.Map
+	pending []pendingDependent // the oldest first
+	err     error              // nil: the links are right
 
 	links      []Link // see compiled
 	generation int    // how often they were compiled
@@ -45,7 +45,7 @@ type linkedMap struct {
 
 // awaitedKey is a key that an element of this host has led to, before there was an entry. A program writes the
 // elements of a connection one after the other.
-type awaitedKey struct {
+type pendingDependent struct {
 	key []byte
 	by  crdt.Version
 	at  int64 // boot
@@ -56,7 +56,7 @@ type awaitedKey struct {
 
 // linkedElement is an element of a map that has links.
 type linkedElement struct {
-	m    *linkedMap
+	of   *linkedMap
 	slot crdt.Slot
 }
 
@@ -67,66 +67,66 @@ type use struct {
 	by crdt.Version
 }
 
-func newKeeps(host feature.Host, a *activity) *keeps {
-	return &keeps{host: host, activity: a, byName: make(map[string]*linkedMap)}
+func newLinkFollower(host feature.Host, a *activity) *linkFollower {
+	return &linkFollower{host: host, activity: a, byName: make(map[string]*linkedMap)}
 }
 
-func (k *keeps) Subscribe(on *feature.Hooks) {
-	on.Added.Add(func(b *feature.Map) {
-		m := &linkedMap{b: b}
-		k.maps, k.byName[b.Name] = append(k.maps, m), m
-		b.State.Leftovers.SetReferents(k.referentsOf(b))
+func (k *linkFollower) Subscribe(on *feature.Hooks) {
+	on.Added.Add(func(m *feature.Map) {
+		linked := &linkedMap{view: m}
+		k.maps, k.byName[m.Name] = append(k.maps, linked), linked
+		m.State.Leftovers.SetReferents(k.dependentsOf(m))
 	})
-	on.Removed.Add(func(b *feature.Map) {
-		k.maps = slices.DeleteFunc(k.maps, func(m *linkedMap) bool { return m.b == b })
-		delete(k.byName, b.Name)
+	on.Removed.Add(func(m *feature.Map) {
+		k.maps = slices.DeleteFunc(k.maps, func(linked *linkedMap) bool { return linked.view == m })
+		delete(k.byName, m.Name)
 	})
-	on.Keys.Add(func(b *feature.Map, on *feature.KeyHooks) {
-		if m := k.keeper(b); m != nil {
-			on.Deleting.Add(func(_ *feature.Map, key []byte, first, now int64) { k.keepShortLived(m, key, first, now) })
+	on.Keys.Add(func(m *feature.Map, on *feature.KeyHooks) {
+		if linked := k.asParent(m); linked != nil {
+			on.Deleting.Add(func(_ *feature.Map, key []byte, first, now int64) { k.followShortLived(linked, key, first, now) })
 		}
 	})
 	on.Reloaded.Add(func(context.Context) {
-		for _, m := range k.maps {
-			if len(m.b.Links) == 0 {
-				m.compiled() // drops the earlier links and their error; nothing else compiles a map without links
+		for _, linked := range k.maps {
+			if len(linked.view.Links) == 0 {
+				linked.compiled() // drops the earlier links and their error; nothing else compiles a map without links
 			}
 		}
 	})
 	on.Saved.Add(k.noteUsed)
-	on.Finished.Add(k.keepUsed)
+	on.Finished.Add(k.followUses)
 	on.Tick.Add(k.advanceWatermark)
-	on.Maintain.Add(k.keepAwaited)
-	on.Fault.Add(func(b *feature.Map) error {
-		if m := k.byName[b.Name]; m != nil {
-			return m.err
+	on.Maintain.Add(k.keepPending)
+	on.Fault.Add(func(m *feature.Map) error {
+		if linked := k.byName[m.Name]; linked != nil {
+			return linked.err
 		}
 		return nil
 	})
 }
 
 // keeper returns the state of a map that has links, and nil for other maps.
-func (k *keeps) keeper(b *feature.Map) *linkedMap {
-	if len(b.Links) == 0 {
+func (k *linkFollower) asParent(m *feature.Map) *linkedMap {
+	if len(m.Links) == 0 {
 		return nil
 	}
-	return k.byName[b.Name]
+	return k.byName[m.Name]
 }
 
 // linksOf returns the links of a map; nil if it has none, or no kernel map.
-func (k *keeps) linksOf(b *feature.Map) []Link {
-	if m := k.keeper(b); m != nil && b.Kernel != nil {
-		return m.compiled()
+func (k *linkFollower) linksOf(m *feature.Map) []Link {
+	if linked := k.asParent(m); linked != nil && m.Kernel != nil {
+		return linked.compiled()
 	}
 	return nil
 }
 
 // referents yields the maps and keys that an entry of b refers to.
-func (k *keeps) referents(b *feature.Map, e crdt.Entry) iter.Seq2[*feature.Map, []byte] {
+func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*feature.Map, []byte] {
 	return func(yield func(*feature.Map, []byte) bool) {
-		for _, l := range k.linksOf(b) {
-			if to := k.byName[l.To]; to != nil && to.b.Kernel != nil {
-				if key, fits := hostmap.Refer(l.Key, b.Kernel, e, to.b.Kernel); fits && !yield(to.b, key) {
+		for _, l := range k.linksOf(m) {
+			if to := k.byName[l.To]; to != nil && to.view.Kernel != nil {
+				if key, fits := hostmap.Refer(l.Key, m.Kernel, e, to.view.Kernel); fits && !yield(to.view, key) {
 					return
 				}
 			}
@@ -135,61 +135,61 @@ func (k *keeps) referents(b *feature.Map, e crdt.Entry) iter.Seq2[*feature.Map, 
 }
 
 // referentsOf is referents for package reconcile.
-func (k *keeps) referentsOf(b *feature.Map) reconcile.Referents {
+func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Referents {
 	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
 		return func(yield func(*reconcile.Map, []byte) bool) {
-			k.referents(b, e)(func(to *feature.Map, key []byte) bool { return yield(to.State, key) })
+			k.dependents(m, e)(func(to *feature.Map, key []byte) bool { return yield(to.State, key) })
 		}
 	}
 }
 
 // noteUsed notes the entries that won.
-func (k *keeps) noteUsed(b *feature.Map, r reconcile.Ready) {
-	m := k.keeper(b)
-	if m == nil {
+func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
+	linked := k.asParent(m)
+	if linked == nil {
 		return
 	}
 	for _, slot := range r.Spread {
-		if e, known := b.State.Store.At(slot); known && !e.Deleted && !b.State.Standby.IsRelease(e, r.From) {
-			k.used = append(k.used, use{linkedElement{m, slot}, e.Version})
-			if b.Expire > 0 && b.AdoptsTimers() && e.Version.Member == k.host.Self { // after a stall, a new entry can expire before the next scan
-				k.noteUntilTimer(m, e.Key, k.host.Wall(k.host.Now()))
+		if e, known := m.State.Store.At(slot); known && !e.Deleted && !m.State.Standby.IsRelease(e, r.From) {
+			k.used = append(k.used, use{linkedElement{linked, slot}, e.Version})
+			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self { // after a stall, a new entry can expire before the next scan
+				k.noteUntilTimer(linked, e.Key, k.host.Wall(k.host.Now()))
 			}
 		}
 	}
 }
 
 // noteTimed notes a use of the scanned elements that show no use until their timer ends them.
-func (k *keeps) noteTimed(b *feature.Map, c scan.Chunk) {
-	m := k.keeper(b)
-	if m == nil {
+func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
+	linked := k.asParent(m)
+	if linked == nil {
 		return
 	}
 	wall := k.host.Wall(k.host.Now())
 	for i := range c.Len {
-		k.noteUntilTimer(m, c.Key(i), wall)
+		k.noteUntilTimer(linked, c.Key(i), wall)
 	}
 }
 
-func (k *keeps) noteUntilTimer(m *linkedMap, key []byte, wall int64) {
-	if slot, by, used := m.b.State.InUseUntilTimer(key, wall); used {
-		k.used = append(k.used, use{linkedElement{m, slot}, by})
+func (k *linkFollower) noteUntilTimer(linked *linkedMap, key []byte, wall int64) {
+	if slot, by, used := linked.view.State.InUseUntilTimer(key, wall); used {
+		k.used = append(k.used, use{linkedElement{linked, slot}, by})
 	}
 }
 
 // keepShortLived follows the links of an element that a program has deleted, if it was written after some time (boot), and so in
 // this iteration: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
-func (k *keeps) keepShortLived(m *linkedMap, key []byte, after, now int64) {
-	slot, known := m.b.State.Store.Find(key)
-	if e, _ := m.b.State.Store.At(slot); known && e.Version.Member == k.host.Self && e.Version.Time.Wall >= k.host.Wall(after) {
-		k.keep(use{linkedElement{m, slot}, e.Version}, k.host.Wall(now), now)
+func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, now int64) {
+	slot, known := linked.view.State.Store.Find(key)
+	if e, _ := linked.view.State.Store.At(slot); known && e.Version.Member == k.host.Self && e.Version.Time.Wall >= k.host.Wall(after) {
+		k.follow(use{linkedElement{linked, slot}, e.Version}, k.host.Wall(now), now)
 	}
 }
 
 // keepUsed follows the links of the noted entries, and those of the elements that they lead to,
 // each once for a version: they may go in circles. It reports whether there were any. The event loop then executes
 // what follows, which may note others. That ends: what has just got a version gets no other.
-func (k *keeps) keepUsed() bool {
+func (k *linkFollower) followUses() bool {
 	if len(k.used) == 0 {
 		return false
 	}
@@ -199,7 +199,7 @@ func (k *keeps) keepUsed() bool {
 	for i := 0; i < len(k.used); i++ {
 		if u := k.used[i]; u.by.Compare(followed[u.linkedElement]) > 0 {
 			followed[u.linkedElement] = u.by
-			k.keep(u, wall, now)
+			k.follow(u, wall, now)
 		}
 	}
 	k.used = k.used[:0]
@@ -207,56 +207,56 @@ func (k *keeps) keepUsed() bool {
 }
 
 // keep follows the links of one element, and notes the kept elements that keep others.
-func (k *keeps) keep(u use, wall, now int64) {
-	m, b := u.m, u.m.b
-	if b.Kernel == nil {
+func (k *linkFollower) follow(u use, wall, now int64) {
+	linked, m := u.of, u.of.view
+	if m.Kernel == nil {
 		return
 	}
-	links := m.compiled()
+	links := linked.compiled()
 	for i := range links {
 		l := &links[i]
-		e, known := b.State.Store.At(u.slot) // anew each time: Keep may merge into this map, too
+		e, known := m.State.Store.At(u.slot) // anew each time: Keep may merge into this map, too
 		if !known || e.Deleted {
 			return
 		}
 		to := k.byName[l.To]
-		if to == nil || to.b.Kernel == nil {
+		if to == nil || to.view.Kernel == nil {
 			continue
 		}
-		key, fits := hostmap.Refer(l.Key, b.Kernel, e, to.b.Kernel)
+		key, fits := hostmap.Refer(l.Key, m.Kernel, e, to.view.Kernel)
 		if !fits {
-			m.err = l.Misfit(to.b.Kernel)
+			linked.err = l.Misfit(to.view.Kernel)
 			continue
 		}
-		there := k.keepKey(to, key, u.by, wall, now)
+		there := k.keepDependent(to, key, u.by, wall, now)
 		if there || u.by.Member == k.host.Self { // else the other entry may still be on its way
-			k.noteLed(m, l, there, to.b)
-			if !there && to.b.Expire > 0 {
-				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})
+			k.noteResult(linked, l, there, to.view)
+			if !there && to.view.Expire > 0 {
+				to.pending = append(to.pending, pendingDependent{key, u.by, now, linked, l})
 			}
 			// Without a search, the kept element and its own links would stay unknown until the next scan of its map.
-			travels := to.b.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
-			if !there && to.b.Stage == feature.Live && (travels || len(to.b.Links) > 0 && to.b.ScansEvery() > b.ScansEvery()) {
-				to.b.State.Found.Search(key, now)
+			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
+			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
+				to.view.State.Found.Search(key, now)
 			}
 		}
 	}
 }
 
 // keepKey keeps one element, and notes it if it keeps others. It returns false if there is no such entry.
-func (k *keeps) keepKey(m *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
-	slot, there := m.b.State.Keep(key, by, wall, now)
-	if there && len(m.b.Links) > 0 {
-		k.used = append(k.used, use{linkedElement{m, slot}, by})
+func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
+	slot, there := linked.view.State.Keep(key, by, wall, now)
+	if there && len(linked.view.Links) > 0 {
+		k.used = append(k.used, use{linkedElement{linked, slot}, by})
 	}
 	return there
 }
 
 // keepAwaited keeps the awaited elements that a scan has had the time to find.
-func (k *keeps) keepAwaited(_ context.Context, b *feature.Map, now int64) {
-	for m := k.byName[b.Name]; len(m.awaited) > 0 && m.awaited[0].at+int64(feature.Tick) < b.Scans.ReadFrom; m.awaited = m.awaited[1:] {
-		if a := m.awaited[0]; k.keepKey(m, a.key, a.by, k.host.Wall(now), now) {
-			k.noteLed(a.from, a.link, true, b)
+func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64) {
+	for linked := k.byName[m.Name]; len(linked.pending) > 0 && linked.pending[0].at+int64(feature.Tick) < m.Scans.ReadFrom; linked.pending = linked.pending[1:] {
+		if a := linked.pending[0]; k.keepDependent(linked, a.key, a.by, k.host.Wall(now), now) {
+			k.noteResult(a.from, a.link, true, m)
 		}
 	}
 }
@@ -264,41 +264,41 @@ func (k *keeps) keepAwaited(_ context.Context, b *feature.Map, now int64) {
 // advanceWatermark tells the maps up to when each use of elements is known. Only a scan finds what a program uses in
 // place, and gives it a version once in each Refresh. All maps wait for all of these scans: an element can keep
 // another one through a third.
-func (k *keeps) advanceWatermark(now int64) {
+func (k *linkFollower) advanceWatermark(now int64) {
 	at, scanned := now, now
-	for _, m := range k.maps {
-		switch b, linked := m.b, len(m.b.Links) > 0; {
-		case b.Kernel == nil:
-		case linked && b.State.Unsettled.Reviving():
+	for _, linked := range k.maps {
+		switch m, linked := linked.view, len(linked.view.Links) > 0; {
+		case m.Kernel == nil:
+		case linked && m.State.Unsettled.Reviving():
 			return
-		case !linked && b.Refresh == 0 && !k.host.Targets().HasBeside(&b.Parsed):
-		case b.Scans.ReadFrom == 0: // its first scan is not over
+		case !linked && m.Refresh == 0 && !k.host.Targets().HasBeside(&m.Parsed):
+		case m.Scans.ReadFrom == 0: // its first scan is not over
 			return
 		default:
-			at = min(at, b.Scans.ReadFrom-int64(b.Refresh))
+			at = min(at, m.Scans.ReadFrom-int64(m.Refresh))
 			if linked {
-				scanned = min(scanned, b.Scans.ReadFrom)
+				scanned = min(scanned, m.Scans.ReadFrom)
 			}
 		}
 	}
-	for _, m := range k.maps {
-		m.b.State.Uses.Heard(at)
-		m.b.State.Endings.KeepersKnown(scanned, now)
-		m.b.State.Uses.SetMisled(k.isMisled(m.b.Name) || m.b.Expire > 0 && k.hasMuteKeeper(m))
-		k.activity.updateBeside(m.b)
+	for _, linked := range k.maps {
+		linked.view.State.Uses.Heard(at)
+		linked.view.State.Endings.KeepersKnown(scanned, now)
+		linked.view.State.Uses.SetMisled(k.isMisled(linked.view.Name) || linked.view.Expire > 0 && k.hasSilentParent(linked))
+		k.activity.updateBeside(linked.view)
 	}
 }
 
 // hasMuteKeeper reports whether elements whose use does not show keep those of m, also through other maps.
-func (k *keeps) hasMuteKeeper(m *linkedMap) bool {
-	reached := []*linkedMap{m}
+func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
+	reached := []*linkedMap{linked}
 	for i := 0; i < len(reached); i++ {
-		for _, keeper := range k.maps {
-			if keeper.b.KeepsMap(reached[i].b.Name) && !slices.Contains(reached, keeper) {
-				if keeper.b.State.Signs.Mute() {
+		for _, parent := range k.maps {
+			if parent.view.KeepsMap(reached[i].view.Name) && !slices.Contains(reached, parent) {
+				if parent.view.State.Signs.Mute() {
 					return true
 				}
-				reached = append(reached, keeper)
+				reached = append(reached, parent)
 			}
 		}
 	}

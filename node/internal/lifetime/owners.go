@@ -19,21 +19,21 @@ type owners struct {
 }
 
 func (o owners) Subscribe(on *feature.Hooks) {
-	on.Added.Add(func(b *feature.Map) { o.update(b, o.host.Now()) }) // entries can arrive before the first maintenance
-	on.Maintain.Add(func(_ context.Context, b *feature.Map, now int64) { o.update(b, now) })
+	on.Added.Add(func(m *feature.Map) { o.update(m, o.host.Now()) }) // entries can arrive before the first maintenance
+	on.Maintain.Add(func(_ context.Context, m *feature.Map, now int64) { o.update(m, now) })
 }
 
 // update gives a map the answers for the next second. A map's Progress is saved and exchanged, so it also knows members
 // that this run never met, and those that only other members reach.
-func (o owners) update(b *feature.Map, now int64) {
+func (o owners) update(m *feature.Map, now int64) {
 	var alive map[string]int64
-	b.State.Owners.Update(func(member string) reconcile.Presence {
+	m.State.Owners.Update(func(member string) reconcile.Presence {
 		cluster := o.cluster()
 		if cluster == nil {
 			return reconcile.Presence{Unmet: true}
 		}
 		if alive == nil {
-			alive, _ = cluster.Taking(b.Name)
+			alive, _ = cluster.Taking(m.Name)
 		}
 		if _, is := alive[member]; is || cluster.ExpectsEarlier(member) {
 			return reconcile.Presence{}
@@ -44,7 +44,7 @@ func (o owners) update(b *feature.Map, now int64) {
 		if !ready && !dismissed && now-o.startedAt < int64(gossip.RestartTime) {
 			return reconcile.Presence{Unmet: true}
 		}
-		progress, wall := b.State.Store.Progress(), o.host.Wall(now)
+		progress, wall := m.State.Store.Progress(), o.host.Wall(now)
 		silence := max(wall-progress.Seen(member), 0)
 		return reconcile.Presence{
 			AbsentSince: max(now-silence, o.startedAt, 1), // uses on this host are unknown before this run

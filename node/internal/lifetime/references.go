@@ -33,7 +33,7 @@ const referencesLimit = 4096
 // referenceCounter is the feature that does this.
 type referenceCounter struct {
 	host  feature.Host
-	keeps *keeps
+	links *linkFollower
 	maps  map[*feature.Map]*references
 }
 
@@ -41,7 +41,7 @@ func (c *referenceCounter) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(c.follow)
 	on.Fault.Add(c.fault)
 	on.Maintain.Add(c.maintain)
-	on.Removed.Add(func(b *feature.Map) { delete(c.maps, b) })
+	on.Removed.Add(func(m *feature.Map) { delete(c.maps, m) })
 }
 
 // references are the counts in the elements of one kernel map.
@@ -50,7 +50,7 @@ type references struct {
 	self    string          // the node ID
 	adopted map[string]bool // by the keys of bindings, in the form of the store
 
-	from   []keeperOf           // what the rest is made of
+	from   []parentMap          // what the rest is made of
 	keyOf  map[reference]string // in the form of the store
 	counts map[string]int       // by these keys
 	due    []string             // keys to look at
@@ -62,8 +62,8 @@ type references struct {
 type excess struct{ by, since int64 }
 
 // keeperOf is a map that keeps another one, as it was configured and bound.
-type keeperOf struct {
-	m          *linkedMap
+type parentMap struct {
+	of         *linkedMap
 	generation int // of its links
 }
 
@@ -74,47 +74,47 @@ type reference struct {
 }
 
 // of returns nil if b counts no references, or has no kernel map. Another kernel map begins with nothing.
-func (c *referenceCounter) of(b *feature.Map) *references {
-	field := b.Translation().References()
+func (c *referenceCounter) of(m *feature.Map) *references {
+	field := m.Translation().References()
 	if field == nil {
 		return nil
 	}
-	if r := c.maps[b]; r == nil || r.field != field {
-		c.maps[b] = &references{field: field, self: c.host.Self, adopted: make(map[string]bool)}
+	if r := c.maps[m]; r == nil || r.field != field {
+		c.maps[m] = &references{field: field, self: c.host.Self, adopted: make(map[string]bool)}
 	}
-	return c.maps[b]
+	return c.maps[m]
 }
 
 // fault says why the counts of a map may be wrong.
-func (c *referenceCounter) fault(b *feature.Map) error {
-	if r := c.of(b); r != nil && r.err != nil {
+func (c *referenceCounter) fault(m *feature.Map) error {
+	if r := c.of(m); r != nil && r.err != nil {
 		return fmt.Errorf("elements count too few or too many references: %w", r.err)
 	}
 	return nil
 }
 
 // follow corrects the counts that r may have made wrong, once that is carried out.
-func (c *referenceCounter) follow(b *feature.Map, r reconcile.Ready) {
-	if own := c.of(b); own != nil {
-		own.followBindings(b, r)
+func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
+	if own := c.of(m); own != nil {
+		own.followBindings(m, r)
 	}
-	keeper := c.keeps.keeper(b)
-	if keeper == nil || b.Kernel == nil {
+	parent := c.links.asParent(m)
+	if parent == nil || m.Kernel == nil {
 		return
 	}
-	for i, l := range keeper.compiled() {
-		to := c.keeps.byName[l.To]
+	for i, l := range parent.compiled() {
+		to := c.links.byName[l.To]
 		if to == nil {
 			continue
 		}
-		refs := c.of(to.b)
-		if refs == nil || !slices.Contains(refs.from, keeperOf{keeper, keeper.generation}) {
+		refs := c.of(to.view)
+		if refs == nil || !slices.Contains(refs.from, parentMap{parent, parent.generation}) {
 			continue
 		}
 		before := len(refs.due)
 		adopt := func(op mapwatch.Op) {
-			if slot, known := b.State.Store.Find(op.Key); known {
-				if key := refs.keyOf[reference{linkedElement{keeper, slot}, i}]; key != "" {
+			if slot, known := m.State.Store.Find(op.Key); known {
+				if key := refs.keyOf[reference{linkedElement{parent, slot}, i}]; key != "" {
 					refs.adopted[key], refs.due = true, append(refs.due, key)
 				}
 			}
@@ -125,21 +125,21 @@ func (c *referenceCounter) follow(b *feature.Map, r reconcile.Ready) {
 			}
 		}
 		for _, slot := range r.Save {
-			refs.note(to.b, reference{linkedElement{keeper, slot}, i})
+			refs.note(to.view, reference{linkedElement{parent, slot}, i})
 		}
 		for _, op := range r.Write {
 			if !op.Delete { // it may undo a delete for which a program has counted down
 				adopt(op)
 			}
 		}
-		refs.raise(to.b, len(refs.due)-before)
+		refs.raise(to.view, len(refs.due)-before)
 	}
 }
 
 // followBindings adopts the bindings that the agent has written, and forgets those that are gone.
-func (r *references) followBindings(b *feature.Map, ready reconcile.Ready) {
+func (r *references) followBindings(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
-		if e, known := b.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
+		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
 			delete(r.adopted, string(e.Key))
 		}
 	}
@@ -149,14 +149,14 @@ func (r *references) followBindings(b *feature.Map, ready reconcile.Ready) {
 			r.adopted[string(op.Key)], r.due = true, append(r.due, string(op.Key))
 		}
 	}
-	r.raise(b, len(r.due)-before)
+	r.raise(m, len(r.due)-before)
 }
 
 // note follows an entry that has changed.
 func (r *references) note(to *feature.Map, ref reference) {
 	is := ""
-	if e, known := ref.m.b.State.Store.At(ref.slot); known && !e.Deleted {
-		key, _ := hostmap.Refer(ref.m.links[ref.link].Key, ref.m.b.Kernel, e, to.Kernel)
+	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
+		key, _ := hostmap.Refer(ref.of.links[ref.link].Key, ref.of.view.Kernel, e, to.Kernel)
 		if is = string(key); is != "" && e.Version.Member != r.self && reconcile.ShowsUse(e.Version) && !r.adopted[is] {
 			r.adopted[is], r.due = true, append(r.due, is)
 		}
@@ -179,33 +179,33 @@ func (r *references) note(to *feature.Map, ref reference) {
 }
 
 // maintain does each second what no event asks for.
-func (c *referenceCounter) maintain(_ context.Context, b *feature.Map, _ int64) {
-	r := c.of(b)
+func (c *referenceCounter) maintain(_ context.Context, m *feature.Map, _ int64) {
+	r := c.of(m)
 	if r == nil {
 		return
 	}
-	var from []keeperOf
-	for _, keeper := range c.keeps.maps {
-		if keeper.b.KeepsMap(b.Name) && keeper.b.Kernel != nil {
-			keeper.compiled()
-			from = append(from, keeperOf{keeper, keeper.generation})
+	var from []parentMap
+	for _, parent := range c.links.maps {
+		if parent.view.KeepsMap(m.Name) && parent.view.Kernel != nil {
+			parent.compiled()
+			from = append(from, parentMap{parent, parent.generation})
 		}
 	}
 	if !slices.Equal(from, r.from) {
-		r.recount(b, from)
+		r.recount(m, from)
 	}
-	r.raise(b, referencesLimit)
-	c.lowerCounts(b)
+	r.raise(m, referencesLimit)
+	c.lowerCounts(m)
 }
 
 // recount counts all references anew.
-func (r *references) recount(b *feature.Map, from []keeperOf) {
+func (r *references) recount(m *feature.Map, from []parentMap) {
 	r.from, r.due = from, nil
 	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]excess)
-	for _, keeper := range from {
-		for i, l := range keeper.m.links {
-			for slot := crdt.Slot(0); l.To == b.Name && slot < keeper.m.b.State.Store.Slots(); slot++ {
-				r.note(b, reference{linkedElement{keeper.m, slot}, i})
+	for _, parent := range from {
+		for i, l := range parent.of.links {
+			for slot := crdt.Slot(0); l.To == m.Name && slot < parent.of.view.State.Store.Slots(); slot++ {
+				r.note(m, reference{linkedElement{parent.of, slot}, i})
 			}
 		}
 	}
@@ -213,16 +213,16 @@ func (r *references) recount(b *feature.Map, from []keeperOf) {
 
 // surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
 // there is none, or if it is not adopted.
-func (r *references) surplus(b *feature.Map, key string) (by int64, own []byte) {
+func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) {
 	if !r.adopted[key] {
 		return 0, nil
 	}
-	m := b.Translation()
-	own, err := m.HostKey([]byte(key))
+	fields := m.Translation()
+	own, err := fields.HostKey([]byte(key))
 	if err != nil {
 		return 0, nil
 	}
-	value, err := m.Map.Lookup(own)
+	value, err := fields.Map.Lookup(own)
 	if err != nil {
 		return 0, nil
 	}
@@ -232,7 +232,7 @@ func (r *references) surplus(b *feature.Map, key string) (by int64, own []byte) 
 }
 
 // raise raises the counts that are too low, of so many of the latest keys that are due.
-func (r *references) raise(b *feature.Map, keys int) {
+func (r *references) raise(m *feature.Map, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
 	var ops []mapwatch.WindowOp
@@ -240,7 +240,7 @@ func (r *references) raise(b *feature.Map, keys int) {
 		if r.counts[key] == 0 {
 			continue
 		}
-		if by, own := r.surplus(b, key); by < 0 {
+		if by, own := r.surplus(m, key); by < 0 {
 			ops = append(ops, addOp(own, -by))
 		}
 		if _, waits := r.ended[key]; waits {
@@ -252,19 +252,19 @@ func (r *references) raise(b *feature.Map, keys int) {
 }
 
 // lowerCounts lowers the counts that were too high before the latest scans of the keepers began, and still are.
-func (c *referenceCounter) lowerCounts(b *feature.Map) {
-	r := c.of(b)
+func (c *referenceCounter) lowerCounts(m *feature.Map) {
+	r := c.of(m)
 	now := c.host.Now()
 	known := now
-	for _, keeper := range c.host.Targets() {
-		if !keeper.KeepsMap(b.Name) {
+	for _, parent := range c.host.Targets() {
+		if !parent.KeepsMap(m.Name) {
 			continue
 		}
-		m := c.keeps.byName[keeper.Name]
-		if m == nil || m.b.Stage != feature.Live || m.err != nil {
+		linked := c.links.byName[parent.Name]
+		if linked == nil || linked.view.Stage != feature.Live || linked.err != nil {
 			return
 		}
-		known = min(known, m.b.Scans.ReadFrom)
+		known = min(known, linked.view.Scans.ReadFrom)
 	}
 	var ops []mapwatch.WindowOp
 	left := referencesLimit
@@ -276,7 +276,7 @@ func (c *referenceCounter) lowerCounts(b *feature.Map) {
 			break
 		}
 		delete(r.ended, key)
-		if by, own := r.surplus(b, key); by > 0 && was.since == 0 {
+		if by, own := r.surplus(m, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
 			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since

@@ -11,7 +11,7 @@ import (
 // subsets is the feature for MapOptions.Only. It runs a hostmap.Holder for each such map, and for each link to one.
 type subsets struct {
 	host    feature.Host
-	keeps   *keeps
+	links   *linkFollower
 	holders []holder
 	current bool // no map or link has changed since holders were made
 }
@@ -29,13 +29,13 @@ func (f *subsets) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(outdate)
 	on.Reloaded.Add(func(context.Context) { outdate(nil) })
 	on.Scanning.Add(func(*feature.Map) feature.ScanHooks { f.update(); return feature.ScanHooks{} })
-	on.Saved.Add(func(b *feature.Map, r reconcile.Ready) { f.each(b, func(h holder) { h.Saved(r.Save) }) })
-	on.Executed.Add(func(b *feature.Map, r reconcile.Ready) { f.each(b, func(h holder) { h.Written(r.Write) }) })
-	on.Maintain.Add(func(_ context.Context, b *feature.Map, _ int64) { f.each(b, holder.Maintain) })
+	on.Saved.Add(func(m *feature.Map, r reconcile.Ready) { f.each(m, func(h holder) { h.Saved(r.Save) }) })
+	on.Executed.Add(func(m *feature.Map, r reconcile.Ready) { f.each(m, func(h holder) { h.Written(r.Write) }) })
+	on.Maintain.Add(func(_ context.Context, m *feature.Map, _ int64) { f.each(m, holder.Maintain) })
 	on.Finished.Add(func() (again bool) {
 		for _, h := range f.update() {
 			if h.Reveal(f.host.Now) {
-				f.keeps.noteLed(f.keeps.byName[h.from.Name], h.link, true, h.to)
+				f.links.noteResult(f.links.byName[h.from.Name], h.link, true, h.to)
 				again = true
 			}
 		}
@@ -44,9 +44,9 @@ func (f *subsets) Subscribe(on *feature.Hooks) {
 }
 
 // each calls do with the holders whose entries are those of b.
-func (f *subsets) each(b *feature.Map, do func(holder)) {
+func (f *subsets) each(m *feature.Map, do func(holder)) {
 	for _, h := range f.update() {
-		if h.from == b {
+		if h.from == m {
 			do(h)
 		}
 	}
@@ -61,12 +61,12 @@ func (f *subsets) update() []holder {
 		defer h.End() // a running scan must not miss a hold in between
 	}
 	f.holders, f.current = nil, true
-	for _, b := range f.host.Maps() {
-		f.add(b, b, &Link{})
-		links := f.keeps.linksOf(b)
+	for _, m := range f.host.Maps() {
+		f.add(m, m, &Link{})
+		links := f.links.linksOf(m)
 		for i := range links {
-			if to := f.keeps.byName[links[i].To]; to != nil {
-				f.add(b, to.b, &links[i])
+			if to := f.links.byName[links[i].To]; to != nil {
+				f.add(m, to.view, &links[i])
 			}
 		}
 	}

@@ -24,45 +24,45 @@ import (
 // timers is the feature that does this.
 type timers struct {
 	host   feature.Host
-	keeps  *keeps
-	active func(b *feature.Map) bool // this host carries all traffic of the map
+	links  *linkFollower
+	active func(m *feature.Map) bool // this host carries all traffic of the map
 }
 
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
-	on.LookingUp.Add(func(b *feature.Map, keys []string) {
+	on.LookingUp.Add(func(m *feature.Map, keys []string) {
 		// A delete of these elements is due unless they are in use, so a mark in an LRU map does no harm.
-		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
+		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
 	on.Fault.Add(f.fault)
 }
 
 // scanning polls the timers during a scan.
-func (f *timers) scanning(b *feature.Map) feature.ScanHooks {
-	t := b.Translation().ManagedTimers()
+func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
+	t := m.Translation().ManagedTimers()
 	if t == nil {
 		return feature.ScanHooks{}
 	}
 	var armed func(key []byte) bool
 	var err error
-	first := !t.Scanned && b.IdleTimeout > 0
+	first := !t.Scanned && m.IdleTimeout > 0
 	var stopped [][]byte
 	hooks := feature.ScanHooks{Compared: func(c scan.Chunk) {
 		if t.Unread = err; armed != nil {
 			if first {
-				stopped = append(stopped, b.Translation().FindStopped(b.State, c, armed, f.host.Now())...)
+				stopped = append(stopped, m.Translation().FindStopped(m.State, c, armed, f.host.Now())...)
 			}
-			f.poll(b, c.Len, c.Key, armed)
+			f.poll(m, c.Len, c.Key, armed)
 		}
-		f.keeps.noteTimed(b, c)
+		f.links.noteTimerUses(m, c)
 	}, Done: func() {
 		t.Scanned = true
-		b.Translation().ConfirmStopped(b.State, stopped)
+		m.Translation().ConfirmStopped(m.State, stopped)
 	}}
 	switch {
-	case b.Apply == option.ApplyTakeover: // the role says where timers run
-	case first || b.Shape.Evicts():
+	case m.Apply == option.ApplyTakeover: // the role says where timers run
+	case first || m.Shape.Evicts():
 		hooks.Read = func(context.Context, scan.Chunk) {
 			if armed == nil && err == nil {
 				armed, err = t.Armed()
@@ -76,24 +76,24 @@ func (f *timers) scanning(b *feature.Map) feature.ScanHooks {
 
 // follow stops and starts timers after r was carried out. Those that the kernel has no
 // memory for stay due.
-func (f *timers) follow(b *feature.Map, r reconcile.Ready) {
-	t := b.Translation().ManagedTimers()
+func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
+	t := m.Translation().ManagedTimers()
 	if t == nil {
 		return
 	}
-	m, active := b.Translation(), f.active(b)
+	fields, active := m.Translation(), f.active(m)
 	var stop [][]byte
 	for i := range r.Write {
 		op := &r.Write[i]
-		own, err := m.HostKey(op.Key)
+		own, err := fields.HostKey(op.Key)
 		switch {
 		case err != nil || op.Err != nil:
 		case op.Delete:
 			t.Forget(own)
 		case active:
 			t.Due[string(own)] = true
-		case b.Apply == option.ApplyTakeover:
-		case b.State.Owners.Owns(op.Key): // it came back after a reboot
+		case m.Apply == option.ApplyTakeover:
+		case m.State.Owners.Owns(op.Key): // it came back after a reboot
 			t.Due[string(own)] = true
 		default:
 			stop = append(stop, own)
@@ -103,10 +103,10 @@ func (f *timers) follow(b *feature.Map, r reconcile.Ready) {
 	if len(stop) > 0 {
 		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
-	for _, own := range m.HostKeysOf(b.State.Store, r.Used) {
+	for _, own := range fields.HostKeysOf(m.State.Store, r.Used) {
 		t.Due[string(own)] = true
 	}
-	if adopted := m.HostKeysOf(b.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
+	if adopted := fields.HostKeysOf(m.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
 		for _, own := range adopted { // only those can have failed that had no timer
 			t.Due[string(own)] = true
 		}
@@ -121,8 +121,8 @@ func (f *timers) follow(b *feature.Map, r reconcile.Ready) {
 		}
 	}
 	for _, slot := range r.Save {
-		if e, known := b.State.Store.At(slot); known && e.Deleted {
-			if own, err := m.HostKey(e.Key); err == nil {
+		if e, known := m.State.Store.At(slot); known && e.Deleted {
+			if own, err := fields.HostKey(e.Key); err == nil {
 				t.Forget(own)
 				delete(t.Due, string(own))
 			}
@@ -134,9 +134,9 @@ func (f *timers) follow(b *feature.Map, r reconcile.Ready) {
 }
 
 // poll finds the elements among some whose timers a program has started. It skips the keys, in host form, that are not armed.
-func (f *timers) poll(b *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
-	m := b.Translation()
-	t := m.ManagedTimers()
+func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
+	fields := m.Translation()
+	t := fields.ManagedTimers()
 	if t == nil {
 		return
 	}
@@ -145,10 +145,10 @@ func (f *timers) poll(b *feature.Map, keys int, keyAt func(i int) []byte, armed 
 	var shared, host [][]byte
 	for i := range keys {
 		key := keyAt(i)
-		if !b.State.AsksTimer(key) {
+		if !m.State.AsksTimer(key) {
 			continue
 		}
-		if own, err := m.HostKey(key); err == nil && armed(own) {
+		if own, err := fields.HostKey(key); err == nil && armed(own) {
 			shared, host = append(shared, key), append(host, own)
 		}
 	}
@@ -157,14 +157,14 @@ func (f *timers) poll(b *feature.Map, keys int, keyAt func(i int) []byte, armed 
 	}
 	running, err := t.Running(host)
 	for _, i := range running {
-		b.State.TimerRuns(shared[i], wall, now)
+		m.State.TimerRuns(shared[i], wall, now)
 	}
 	t.Unasked = err
 }
 
 // fault says why elements have no timer that should have one.
-func (*timers) fault(b *feature.Map) error {
-	if t := b.Translation().ManagedTimers(); t != nil {
+func (*timers) fault(m *feature.Map) error {
+	if t := m.Translation().ManagedTimers(); t != nil {
 		if err := cmp.Or(t.Err, t.Unasked, t.Unread); err != nil {
 			return fmt.Errorf("elements in use here may have no timer yet: %w", err)
 		}

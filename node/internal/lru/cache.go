@@ -18,13 +18,13 @@ import (
 const (
 	// Members take turns to ask those of earlier releases, this far apart. The first one leaves the others
 	// nothing to ask.
-	askStagger = 2 * time.Second
+	queryStagger = 2 * time.Second
 	// If the store has not grown, they are asked again after this time.
-	askAgain = 10 * time.Second
+	queryInterval = 10 * time.Second
 )
 
 // asking is the state of the questions to members of earlier releases, see dropUnheld.
-type asking struct {
+type legacyQuery struct {
 	running bool
 	due     int64 // boot: when this member's turn comes; 0: the store is within its bound
 	ended   int64 // boot: when the last answers came
@@ -42,65 +42,65 @@ type Cache struct {
 	Host       feature.Host
 	Cluster    func() Peers
 	Unmet      func(living int, now int64) bool // members of the earlier run may be about to come back
-	RaiseFloor func(b *feature.Map, now int64)  // forgets the dropped entries that all members know of
+	RaiseFloor func(m *feature.Map, now int64)  // forgets the dropped entries that all members know of
 
 	maps map[*feature.Map]*cacheState
 }
 
 // cacheState is about one LRU map.
 type cacheState struct {
-	asking   asking
+	query    legacyQuery
 	missedAt int64 // wall: when a member that has this map was last dead
 }
 
 func (c *Cache) Subscribe(on *feature.Hooks) {
 	c.maps = make(map[*feature.Map]*cacheState)
-	on.Added.Add(func(b *feature.Map) { c.maps[b] = new(cacheState) })
-	on.Removed.Add(func(b *feature.Map) { delete(c.maps, b) })
+	on.Added.Add(func(m *feature.Map) { c.maps[m] = new(cacheState) })
+	on.Removed.Add(func(m *feature.Map) { delete(c.maps, m) })
 	on.Handled.Add(c.react)
 	on.Saved.Add(evictDropped)
 	on.Maintain.Add(c.maintain)
 }
 
 // react lets an LRU map deal with the event of this iteration.
-func (c *Cache) react(b *feature.Map) {
-	if b.State.Cache.SurveyDue() { // the entries may be those of a member that has just joined
-		c.updatePeers(b, c.Host.Now())
+func (c *Cache) react(m *feature.Map) {
+	if m.State.Cache.SurveyDue() { // the entries may be those of a member that has just joined
+		c.updatePeers(m, c.Host.Now())
 	}
-	if b.State.Cache.Due() {
-		b.State.Maintain(false, c.Host.Now())
+	if m.State.Cache.Due() {
+		m.State.Maintain(false, c.Host.Now())
 	}
 }
 
 // updatePeers tells an LRU map about the other members. waits: no member of an earlier release is to be asked now.
-func (c *Cache) updatePeers(b *feature.Map, now int64) (others gossip.Capacities, waits bool) {
-	others = c.Cluster().Capacities(b.Name)
+func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, waits bool) {
+	others = c.Cluster().Capacities(m.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
-	peers.Filled = c.Host.Filled(b.Name) && !others.Living.Unknown
+	peers.Filled = c.Host.Filled(m.Name) && !others.Living.Unknown
 	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
 	// drops back as it holds tombstones back: until there are too many.
 	unmet := c.Unmet(others.Living.Members, now)
-	entries, _ := b.State.Store.Len()
-	capacity := b.State.Cache.Capacity()
+	entries, _ := m.State.Store.Len()
+	capacity := m.State.Cache.Capacity()
 	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+feature.TombstoneLimit(capacity)
 	peers.Earlier = others.Living.Earlier || waits
 	if others.Dead {
-		c.maps[b].missedAt = c.Host.Wall(now)
+		c.maps[m].missedAt = c.Host.Wall(now)
 	}
-	peers.Unheard = b.State.Store.Progress().Complete(c.Host.Self) < c.maps[b].missedAt
-	b.State.Cache.SetPeers(peers)
-	b.State.Cache.Owns = c.owners(b, others.Nodes)
+	peers.Unheard = m.State.Store.Progress().Complete(c.Host.Self) < c.maps[m].missedAt
+	m.State.Cache.SetPeers(peers)
+	m.State.Cache.Owns = c.owners(m, others.Nodes)
 	return others, waits
 }
 
 // owners returns reconcile.Cache.Owns. members are those that are living or expected back, sorted.
-func (c *Cache) owners(b *feature.Map, members []string) func(member string) bool {
-	m, _ := b.Kernel.(*hostmap.Copies)
+func (c *Cache) owners(m *feature.Map, members []string) func(member string) bool {
+	copies, _ := m.Kernel.(*hostmap.Copies)
 	switch {
-	case m != nil && m.NeverEvictsInto():
+	case copies != nil && copies.NeverEvictsInto():
 		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
 		return func(string) bool { return true }
-	case c.Host.Targets().NeedsEntries(&b.Parsed):
+	case c.Host.Targets().NeedsEntries(&m.Parsed):
 		return func(member string) bool {
 			_, counts := slices.BinarySearch(members, member)
 			return counts
@@ -110,60 +110,60 @@ func (c *Cache) owners(b *feature.Map, members []string) func(member string) boo
 }
 
 // maintain does each second what an LRU map needs.
-func (c *Cache) maintain(ctx context.Context, b *feature.Map, now int64) {
-	if !b.Shape.Evicts() {
+func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
+	if !m.Shape.Evicts() {
 		return
 	}
-	others, waits := c.updatePeers(b, now)
-	entries, tombstones := b.State.Store.Len()
-	capacity := b.State.Cache.Capacity()
-	b.State.Maintain(true, now)
+	others, waits := c.updatePeers(m, now)
+	entries, tombstones := m.State.Store.Len()
+	capacity := m.State.Cache.Capacity()
+	m.State.Maintain(true, now)
 
-	switch a := &c.maps[b].asking; {
+	switch a := &c.maps[m].query; {
 	case !others.Living.Earlier || waits || entries < 2*capacity-capacity/8:
 		a.due = 0
 	case a.due == 0:
-		a.due = now + int64(others.Before)*int64(askStagger)
+		a.due = now + int64(others.Before)*int64(queryStagger)
 		fallthrough
 	default:
-		if !a.running && now >= a.due && (entries > a.left+capacity/8 || now-a.ended > int64(askAgain)) {
-			c.dropUnheld(ctx, b)
+		if !a.running && now >= a.due && (entries > a.left+capacity/8 || now-a.ended > int64(queryInterval)) {
+			c.dropUnheld(ctx, m)
 		}
 	}
 
 	if tombstones > capacity/16 { // each step of the floor reads the whole store
-		c.RaiseFloor(b, now)
+		c.RaiseFloor(m, now)
 	}
 }
 
 // dropUnheld begins to drop the old entries that no member of an earlier release has in its kernel map. It does not block.
-func (c *Cache) dropUnheld(ctx context.Context, b *feature.Map) {
-	surplus := b.State.Surplus()
-	a := &c.maps[b].asking
+func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
+	surplus := m.State.Surplus()
+	a := &c.maps[m].query
 	a.running = true
 	c.Host.Loop.Go(func() {
-		unheld, err := c.Cluster().Unheld(ctx, b.Name, surplus)
+		unheld, err := c.Cluster().Unheld(ctx, m.Name, surplus)
 		if err != nil {
-			c.Host.Log.Debug("old entries stay", "map", b.Name, "error", err)
+			c.Host.Log.Debug("old entries stay", "map", m.Name, "error", err)
 		}
 		for some := range slices.Chunk(unheld, feature.MergeLimit) {
 			_ = c.Host.Loop.Call(ctx, func() { // it fails if the Node stops
 				now := c.Host.Now()
 				for _, e := range some {
-					b.State.Drop(e, now)
+					m.State.Drop(e, now)
 				}
 			})
 		}
 		_ = c.Host.Loop.Call(ctx, func() {
-			*a = asking{ended: c.Host.Now()}
-			a.left, _ = b.State.Store.Len()
+			*a = legacyQuery{ended: c.Host.Now()}
+			a.left, _ = m.State.Store.Len()
 		})
 	})
 }
 
 // evictDropped deletes the agent's copies of dropped entries from maps that cannot evict.
-func evictDropped(b *feature.Map, r reconcile.Ready) {
-	if m, is := b.Kernel.(*hostmap.Copies); is && len(r.Dropped) > 0 {
-		m.Evict(r.Dropped)
+func evictDropped(m *feature.Map, r reconcile.Ready) {
+	if copies, is := m.Kernel.(*hostmap.Copies); is && len(r.Dropped) > 0 {
+		copies.Evict(r.Dropped)
 	}
 }

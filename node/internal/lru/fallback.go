@@ -27,23 +27,23 @@ func NewSweeper(host feature.Host) feature.Feature {
 
 func (s sweeper) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(s.sweep)
-	on.Removed.Add(func(b *feature.Map) { delete(s.swept, b) })
+	on.Removed.Add(func(m *feature.Map) { delete(s.swept, m) })
 }
 
-func (s sweeper) sweep(ctx context.Context, b *feature.Map, _ int64) {
-	m, is := b.Kernel.(*hostmap.Copies)
-	if !is || s.swept[b] == m || b.Stage != feature.Live || !s.host.Filled(b.Name) {
+func (s sweeper) sweep(ctx context.Context, m *feature.Map, _ int64) {
+	copies, is := m.Kernel.(*hostmap.Copies)
+	if !is || s.swept[m] == copies || m.Stage != feature.Live || !s.host.Filled(m.Name) {
 		return
 	}
-	s.swept[b] = m
-	bound, into := b.Lease(s.host.Loop.Call), b.Into
+	s.swept[m] = copies
+	bound, into := m.Lease(s.host.Loop.Call), m.Into
 	s.host.Loop.Go(func() {
-		for one, evicts := range m.Into() {
+		for one, evicts := range copies.Into() {
 			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
 				return bound.Call(ctx, func() {
 					var left []mapwatch.Op
 					for i := range c.Len {
-						if e, known := b.State.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
+						if e, known := m.State.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
 							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
 						}
 					}
@@ -51,7 +51,7 @@ func (s sweeper) sweep(ctx context.Context, b *feature.Map, _ int64) {
 				})
 			})
 			if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
-				s.host.Log.Warn("old elements stay in a map", "map", b.Name, "into", into, "error", err)
+				s.host.Log.Warn("old elements stay in a map", "map", m.Name, "into", into, "error", err)
 			}
 		}
 	})
