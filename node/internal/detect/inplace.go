@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -46,15 +45,10 @@ func (p inPlace) poll(ctx context.Context, lease feature.Lease) feature.Poller {
 		if changes == nil {
 			return feature.PollHooks{}
 		}
-		s, changed := m.State.BeginScan(p.sc.host.Now(), nil, false), changes[index]
-		changed.Begin()
-		return feature.PollHooks{Read: func(c scan.Chunk) error {
-			keys, values, count := changed.In(c)
-			if count == 0 {
-				return nil
-			}
-			return lease.Call(ctx, func() { m.State.Scanned(s, keys, values, count, false, c.ReadAt, p.sc.host.Now()) })
-		}}
+		s := m.State.BeginScan(p.sc.host.Now(), nil, false)
+		return feature.PollHooks{Read: onlyChanged(changes[index], func(e elements) error {
+			return lease.Call(ctx, func() { m.State.Scanned(s, e.keys, e.values, e.n, false, e.readAt, p.sc.host.Now()) })
+		})}
 	}
 }
 

@@ -137,20 +137,15 @@ var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
 // scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
 func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
 	for i, kernel := range lease.Kernel.Watched() {
-		inserts[i].Begin()
-		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
-			keys, values, n := inserts[i].In(c)
-			hostmap.Sighted(lease.Kernel, i, keys, n)
-			if n == 0 {
-				return nil
-			}
+		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, onlyChanged(inserts[i], func(e elements) (left error) {
+			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
 			err := lease.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
-				if !lease.Map.State.Young.Scanned(keys, values, n, c.ReadAt, now) {
+				if !lease.Map.State.Young.Scanned(e.keys, e.values, e.n, e.readAt, now) {
 					left = errLeftKeys
 				}
 			})
 			return cmp.Or(err, left)
-		})
+		}))
 		if err != nil {
 			return waited, err
 		}

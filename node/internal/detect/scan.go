@@ -84,7 +84,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
 	}
 	var work, waited time.Duration
-	reader, elements := scan.Reader{Now: sc.host.Now, Wait: wait, Work: &work}, 0
+	reader, read := scan.Reader{Now: sc.host.Now, Wait: wait, Work: &work}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
 	}
@@ -95,19 +95,15 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			}
 		}
 		is.chunks = append(is.chunks, sc.hashChunk(c))
-		elements += c.Len
+		read += c.Len
 		return lease.CallTimed(ctx, sc.host.Now, &waited, func(now int64) {
-			m.State.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
-			sc.SyncClocks()
-			m.State.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.host.Wall(c.ReadAt), now)
+			sc.compare(m, s, elements{c.Keys, c.Values, c.Len, c.ReadAt}, purpose == scanImport, now)
 			for _, f := range features {
 				if f.Compared != nil {
 					f.Compared(c)
 				}
 			}
-			if m.State.Unsettled.Settling() {
-				sc.Capture.Barrier()
-			}
+			sc.settleSoon(m)
 		})
 	})
 	if err != nil {
@@ -137,7 +133,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
 		// twice what another lacks.
 		settled := purpose != scanImport && len(kernel.Watched()) == 1
-		if settled && s.Equal() == entries && elements == entries && is.store == m.State.Store.Digest() {
+		if settled && s.Equal() == entries && read == entries && is.store == m.State.Store.Digest() {
 			m.equal = &is
 		}
 		if !vouched && m.State.Standby.Vouches() {
@@ -153,4 +149,18 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			sc.Imported(ctx, m.Map)
 		}
 	})
+}
+
+// compare compares some elements with the store, and lets the map refresh or expire their entries.
+func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool, now int64) {
+	m.State.Scanned(s, e.keys, e.values, e.n, importing, e.readAt, now)
+	sc.SyncClocks()
+	m.State.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
+}
+
+// settleSoon asks for the records that a map needs in order to settle the keys that it has looked up.
+func (sc *Scanner) settleSoon(m *Map) {
+	if m.State.Unsettled.Settling() {
+		sc.Capture.Barrier()
+	}
 }

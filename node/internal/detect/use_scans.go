@@ -52,22 +52,12 @@ func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err erro
 	}); err != nil || s == nil {
 		return false, err
 	}
-	uses.Begin()
-	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel.Watched()[0], func(c scan.Chunk) error {
-		keys, values, n := uses.In(c)
-		if n == 0 {
-			return nil
-		}
+	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel.Watched()[0], onlyChanged(uses, func(e elements) error {
 		return lease.Call(ctx, func() {
-			now := sc.host.Now()
-			m.State.Scanned(s, keys, values, n, false, c.ReadAt, now)
-			sc.SyncClocks()
-			m.State.Age(keys, values, n, c.ReadAt, sc.host.Wall(c.ReadAt), now)
-			if m.State.Unsettled.Settling() {
-				sc.Capture.Barrier()
-			}
+			sc.compare(m, s, e, false, sc.host.Now())
+			sc.settleSoon(m)
 		})
-	})
+	}))
 	if err != nil {
 		return false, ctx.Err() // The full scan that follows reports the cause.
 	}
