@@ -22,7 +22,7 @@ import (
 // One exception: a member that is alone still reports the last departed member as missing, unless that member matches the
 // last row.
 //
-// A member that is not awaited is forgotten, except for a small wire.PastMember record, and no roster names it. If another
+// Any other departed member is forgotten, except for a small wire.PastMember record, and no roster names it. If another
 // member's roster still does, the next roster for that member corrects it (roster.go). So the decision reaches all members
 // that need it, and costs nothing afterwards.
 //

@@ -85,8 +85,8 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 	return all, err
 }
 
-// askRoster queries a member for its wire.Roster. A member of an earlier release returns only the Holdings, or
-// rpc.ErrUnknownKind.
+// askRoster queries a member for its wire.Roster. A release without wire.AskRoster returns only the Holdings, and the first
+// release fails with rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	stream := q.proofs.isOverdue(p)
 	if !p.poll.legacy.Load() {

@@ -144,8 +144,8 @@ func (re *relay) replySummaries(_ context.Context, _ *peer, body []byte) ([]byte
 	return re.summaries.table.Answer(ask, re.cfg.Boot()).Encode(), nil
 }
 
-// summarize evaluates the summaries of other members, and publishes this member's summary if one is due. A member whose
-// event loop stalls publishes nothing, so it soon stops counting as in sync everywhere.
+// summarize evaluates the summaries of other members, and publishes this member's summary if one is due. A member whose event
+// loop stalls publishes nothing, so the evidence that it is in sync expires everywhere.
 func (re *relay) summarize() {
 	now, t, self := re.cfg.Boot(), re.topology.Load(), overlay.ID(re.net.me().name)
 	held, err := re.queries.holdings(re.life.ctx)

@@ -259,8 +259,8 @@ func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Rep
 }
 
 // abridgeForAll prepares s for a push/pull, whose receiver memberlist does not reveal. It omits only the watermarks that all
-// living members have. For a join it shortens the report further, because the receiver is a stranger and a full exchange
-// follows.
+// living members have. The receiver of a join is a stranger that may be missing the omitted marks, so a join's report is
+// capped at the floor (crdt.Report.UpToFloor). A full exchange follows the join.
 func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	re.mu.Lock()
 	defer re.mu.Unlock()

@@ -208,7 +208,8 @@ func (su *summaries) wallTime(boot int64) time.Time {
 	return su.cfg.Now().Add(time.Duration(boot - su.cfg.Boot()))
 }
 
-// compareLocked records which digests in the member's summary equal ours. It returns the shared maps whose digests differ.
+// compareLocked records which digests in the member's summary equal ours. It returns the shared maps that the summary does
+// not prove equal.
 func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*localMap) {
 	for _, ours := range held.Maps {
 		m := su.maps.find(ours.Name)

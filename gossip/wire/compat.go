@@ -38,5 +38,5 @@ func ImpliedCapabilities(protocol int, name string) (c Capabilities) {
 }
 
 // KnowsGuests reports whether the named member has CapGuests, so that it admits members of the first release. It works from
-// the name alone, because memberlist's callbacks often have nothing else.
+// the name alone, because some callers know only the name, as when they send a packet.
 func KnowsGuests(name string) bool { return ImpliedCapabilities(Protocol, name).Has(CapGuests) }

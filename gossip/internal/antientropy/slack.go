@@ -28,8 +28,8 @@ func (s *Slack) Get() time.Duration { return time.Duration(s.ns.Load()) }
 // Slow reports whether the member is persistently late, so that its exchanges use the worker for slow members.
 func (s *Slack) Slow() bool { return s.slow.Load() }
 
-// Raise more than doubles the extra timeout. Call it when the member replies or returns after this member has stopped
-// waiting.
+// Raise doubles the extra timeout and adds ReplyTimeout, up to MaxSlack. Call it when the member replies or returns after
+// this member has stopped waiting.
 func (s *Slack) Raise() { s.set(2*s.Get() + ReplyTimeout) }
 
 // observe sets the extra timeout to twice the duration of the latest reply. The timeout falls by at most half at a time, because load fluctuates.

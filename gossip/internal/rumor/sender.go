@@ -182,8 +182,8 @@ func (s *Sender) packetTimeout() time.Duration {
 // silent reports whether the member's acknowledgements are overdue. Such a member is probably not forwarding rumors.
 func (s *Sender) silent() bool { return s.flights.silent(s.to.Link.RTT(), time.Now()) }
 
-// bypass hands the entries of lost packets to the members that forward in this member's place. If this member is silent, the
-// packets still in flight are handed over too, because the resend can block this goroutine for seconds.
+// bypass hands the entries of lost packets to the receiver's stand-ins, which forward in its place. If the receiver is
+// silent, the packets still in flight are handed over too, because the resend can block this goroutine for seconds.
 func (s *Sender) bypass(packets []*flight) {
 	if s.silent() {
 		packets = slices.Concat(packets, s.flights.inFlight())

@@ -228,9 +228,10 @@ type unsealedConn struct {
 	label string    // label is the cluster name that the sender gave.
 }
 
-// Write forwards memberlist's answer to a probe or a push/pull, which only a holder of a key can trigger. memberlist's only
-// other answer is an encrypted error, which anyone could provoke until the key's nonces run out. Write sends zeros instead
-// of that error, so the sender still learns that this member encrypts with another key.
+// Write forwards memberlist's answer to a probe or a push/pull, which memberlist sends only after it has decrypted the
+// request. memberlist's only other answer is an encrypted error, which anyone could provoke until the key has encrypted more
+// messages than is safe. Write sends zeros instead of that error, so the sender still learns that this member encrypts with
+// another key.
 func (u *unsealedConn) Write(b []byte) (int, error) {
 	if plain := u.keys.decryptStream(b, u.label); len(plain) > 0 && (plain[0] == ackByte || plain[0] == pushPullByte) {
 		return u.Conn.Write(b)
