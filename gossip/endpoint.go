@@ -21,7 +21,7 @@ type endpoint struct {
 	under     memberlist.Transport // under is Config.Transport if that is set, else transport.
 	transport *transport.Transport // transport is nil if Config.Transport is set.
 	keys      *swim.Keyring        // keys is nil without encryption.
-	current   atomic.Pointer[run]  // Read current through me.
+	current   atomic.Pointer[run]  // The method me reads current.
 	refused   refusedSenders
 }
 
@@ -41,7 +41,8 @@ func (e *endpoint) nextPacket() (memberlist.Packet, bool) {
 	}
 }
 
-// writePacket sends a packet in memberlist's format. It adds the outer encryption layer if the receiver supports that layer.
+// writePacket sends a packet in memberlist's format. With encryption on, it adds the outer encryption layer if the receiver
+// supports that layer.
 func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.Time, err error) {
 	if e.keys != nil && wire.KnowsGuests(to.Name) {
 		if packet, err = e.keys.SealPacket(packet); err != nil {

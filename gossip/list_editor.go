@@ -69,7 +69,7 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
-		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // Its only seed is itself.
+		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // Such a member is its own only seed.
 	}
 	switch {
 	case t.call == nil && foreign:

@@ -10,8 +10,8 @@ import (
 
 // An outline is the field layout of a map's key and value (package outline). Maps of equal type and sizes can still have
 // their fields at different offsets, so reports and batches carry the ID of the sender's outline. Equal IDs mean equal
-// layouts. Different IDs may only mean a renamed field, so a report to a member with another ID includes the outline, and
-// the receiver compares the offsets.
+// layouts. Different IDs can also result from a renamed field, so a report to a member with another ID includes the outline,
+// and the receiver compares the offsets.
 //
 // Until that comparison, the receiver accepts neither entries nor digests. But it still counts the sender as replicating the
 // map, because a member that stops replicating loses its connections, and tombstones do not wait for it.

@@ -14,7 +14,8 @@ import (
 //   - Afterwards, the members share the work of dialling the listed addresses that belong to no member. Each such
 //     address gets about rejoiners attempts per round, so separate clusters behind one name still find each other.
 
-// joinPatience is how long a pending join at one address of a long DNS answer delays the attempt at the next address.
+// joinPatience is how long a member that looks for peers waits for a join at one address of a long DNS answer, before it also
+// dials the next address.
 const joinPatience = time.Second
 
 // isLong reports whether the seed has more addresses than one round would try.

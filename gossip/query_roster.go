@@ -140,7 +140,7 @@ func (q *queries) askPast(p *peer) {
 		p.poll.queriedPast.Store(false)
 		return
 	}
-	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // An empty list may only mean that the member is new too.
+	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // A member with an empty list may be new itself.
 		q.roster.takePast(past)
 	}
 }

@@ -282,8 +282,8 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	return s
 }
 
-// noteReceipts records, for each reported map, up to which time the reporting member has this member's entries. self is this
-// member's node ID.
+// noteReceipts records, for each reported map whose initial sync is done, up to which time the reporting member has this
+// member's entries. self is this member's node ID.
 func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 	receipts := make(map[string]int64, len(mr.receipts))
 	for _, m := range reported {

@@ -194,7 +194,7 @@ func TestSeedIntoAnotherCluster(t *testing.T) {
 // yet.
 func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	need.Long(t)
-	for jitter := range uint64(60) { // Some of these random seeds make the next join come early enough.
+	for jitter := range uint64(60) { // With some jitter values, the next join comes early enough.
 		t.Run(fmt.Sprint(jitter), func(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
 				w.seed += jitter

@@ -24,7 +24,8 @@ const (
 	MaxPacketBytes = 64 << 10
 	// SealedByte starts a packet or stream message that has a second, outer encryption layer.
 	SealedByte = swim.SealedByte
-	// packetQueueBytes is the requested size of the UDP receive buffer. The kernel may grant less.
+	// packetQueueBytes is the requested size of the UDP receive buffer, beyond which packets are dropped. The kernel may
+	// grant less.
 	packetQueueBytes = 2 << 20
 )
 

@@ -45,8 +45,8 @@ func DecodeHandoverAsk(body []byte) (HandoverAsk, error) {
 // HandoverState answers an AskHandover.
 type HandoverState struct {
 	Role string // Role is RoleActive if any map is active, else RoleStandby.
-	To   string // To is the member to which the sender hands over, or is about to.
-	From string // From is the member that hands over to the sender.
+	To   string // To is the member to which the answering member hands over, or is about to.
+	From string // From is the member that hands over to the answering member.
 
 	// The remaining fields describe the latest step that continues in the background after its answer.
 	Busy    bool

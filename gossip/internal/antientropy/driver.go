@@ -204,7 +204,7 @@ func (p *Peer) serve(start wire.SyncStart) {
 		return
 	case !inbound.TryAcquire(1):
 		refuse("too many sessions")
-		// The other member wins the tie, so it has ignored our simultaneous session.
+		// If the other member wins the tie, it has ignored the session that we started at the same time.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
 			d.cancel(errors.New("the member began one itself, and there are too many"))
 		}

@@ -24,7 +24,7 @@ type flight struct {
 	m        Map
 	lane     int
 	slots    []crdt.Slot // slots is set for a packet, so that its entries can be resent.
-	bypassed bool        // The packet's entries were also queued for substitute receivers. Only the flusher uses this field.
+	bypassed bool        // The packet's entries were also queued for the receiver's stand-ins. Only the flusher uses this field.
 	release  func()      // release returns a stream frame's share of its window.
 	transfer *Transfer   // transfer is nil for rumors.
 }

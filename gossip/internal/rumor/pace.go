@@ -14,7 +14,7 @@ const (
 	peakHalfLife = 5 * time.Second
 	// maxFlushDelay caps the pause between two flushes to an overloaded member.
 	maxFlushDelay = 500 * time.Millisecond
-	// A receiver with the pace shortcut gets shortcutBurst flushes without delay, and then one flush per shortcutInterval.
+	// A receiver whose pace is shortcut gets shortcutBurst flushes without delay, and then one flush per shortcutInterval.
 	shortcutBurst    = 32
 	shortcutInterval = 100 * time.Millisecond
 )
@@ -34,7 +34,7 @@ const (
 	shortcut
 )
 
-// flushBudget is a token bucket that limits the flushes to a receiver with the pace shortcut. The zero value is full.
+// flushBudget is a token bucket that limits the flushes to a receiver whose pace is shortcut. The zero value is full.
 type flushBudget struct{ refilled time.Time }
 
 // spend records a flush, and returns the pause that must follow.

@@ -135,7 +135,7 @@ func (r *Route) bypass(receiver *Sender, f *flight) {
 	}
 }
 
-// Addrs returns the addresses of all regular receivers, without their substitutes.
+// Addrs returns the addresses of all regular receivers, without the stand-ins that replace a silent receiver.
 func (r *Route) Addrs() (addrs []string) {
 	for _, h := range r.local {
 		addrs = append(addrs, h.members[0].Sender.to.Addr)

@@ -97,5 +97,5 @@ func (o *Opening) Inspect(b []byte) error {
 	return nil
 }
 
-// Complete reports whether the stream's message is encrypted and ends within the first read bytes.
+// Complete reports whether the stream's message is encrypted and has arrived in full, given the number of bytes read so far.
 func (o *Opening) Complete(read int64) bool { return o.length > 0 && read >= int64(o.length) }
