@@ -74,7 +74,7 @@ func (c *candidate) linkTo(to *candidate) {
 		c.addLink(to.Name, key)
 		for part := range strings.SplitSeq(key, "+") {
 			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 {
-				// A single constant byte is usually a version number.
+				// A single constant byte gets no question, because it is usually the IP version or the like.
 				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program also uses other values, those connections can lose an element in a failover: correct that line", part)
 			}
 		}

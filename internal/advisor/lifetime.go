@@ -76,7 +76,7 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	case !c.used || !byPackets || hintsAtBans(c.Name):
 		return false
 	}
-	// Counters are weak evidence, because bans have them too.
+	// Plain counters, which have the kind local, are no evidence, because bans have them too.
 	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
 }
 

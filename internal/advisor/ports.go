@@ -222,7 +222,7 @@ func counterText(target string, r sample.Round) string {
 
 // proposeSubscriberCounters finds port counters that are stored in an element next to a port range, as a NAT does for each
 // subscriber. Each host keeps its own counter, and the agent advances it past the ports that other hosts use. A replicated
-// counter would be right only for the host that wrote it last.
+// counter would be right only for the host that wrote it last, and two hosts that start separately have different counters.
 func proposeSubscriberCounters(all []*candidate) {
 	for _, c := range all {
 		if !c.isTable() {

@@ -54,7 +54,7 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 			default:
 				found, revised = append(found, known), append(revised, withProfile(p, known, m))
 				for _, t := range m.Tables {
-					d, _ := kernel.Describe(t.Name) // This cannot fail, because FitsTables has opened the table.
+					d, _ := kernel.Describe(t.Name) // No error is expected, because FitsTables has just opened the table.
 					tables[d.ID] = true
 				}
 			}

@@ -85,7 +85,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 		return nil, err
 	}
 	observed := make([]observation, len(targets))
-	defer closeAll(observed) // The maps stay open until here, because propose looks keys up in them.
+	defer closeAll(observed) // The maps must stay open after observe, because propose looks keys up in them.
 	if err := observe(ctx, kernel, view, observed, targets, types, duration); err != nil {
 		return nil, err
 	}

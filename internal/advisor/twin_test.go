@@ -167,8 +167,8 @@ func TestTwinWithoutFields(t *testing.T) {
 	}
 }
 
-// TestTwinGetsAllFields checks that a busy twin's values correct the fields that the code suggests for an empty map, here a
-// counter and a false interface.
+// TestTwinGetsAllFields checks that an empty map gets its busy twin's time field beside the counter that the code shows. A
+// false interface gets the kind same, because the twin's values refute it.
 func TestTwinGetsAllFields(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.IsInterface}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)

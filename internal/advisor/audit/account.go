@@ -149,8 +149,8 @@ func localLine(target string, confirmed bool) string {
 	return "local: [" + target + "]"
 }
 
-// account adds a finding for each unreplicated map of the programs, unless the map clearly needs no replication. Maps that need
-// a comparison with another host go to r.others. uses is nil if the code cannot be read.
+// account adds a finding for each unreplicated map that may need replication, as far as this host alone can tell. Maps that are
+// local, or need a comparison with another host, go to r.others. uses is nil if the code cannot be read.
 func (r *Result) account(ctx context.Context, in reach, replicated, allocators []uint32, uses []code.Use) {
 	s, pins := r.setup, r.setup.pins()
 	known := slices.Concat(replicated, allocators)

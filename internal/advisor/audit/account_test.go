@@ -367,8 +367,8 @@ func TestGuessedInterface(t *testing.T) {
 	}
 }
 
-// TestOldPinLikeADaemonsMap checks that only a host whose programs use a map tells an old pin on the other host from a daemon's
-// own map.
+// TestOldPinLikeADaemonsMap covers a map that no program uses on the other host. It counts as an old pin if this host's
+// programs use the map, and as a daemon's own map otherwise.
 func TestOldPinLikeADaemonsMap(t *testing.T) {
 	withLeases := func(used bool) Setup {
 		a, pin := newAgent(""), dir+"leases"

@@ -73,7 +73,7 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 		c := option.MapConfig{Name: m.Name, Target: m.Target}
 		if i >= 0 {
 			c.MapOptions = configured[i].MapOptions
-			c.Members = "" // The agent replicates the map, so the option members includes it.
+			c.Members = "" // The agent replicates the map, so the option members must not exclude this host.
 		}
 		if c.Fields == "" && c.Profile == "" { // An earlier release leaves the fields out of /v1/config.
 			c.Fields = fieldsAt(m.Fields)

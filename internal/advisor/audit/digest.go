@@ -51,8 +51,8 @@ func (d Digest) sum(row int, key, value form) *uint64 {
 
 func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
 
-// lacksMostOf reports whether the other host's map is populated and this host's is mostly empty. An array has the same number
-// of elements on both hosts, so it counts as empty if all its values are zero.
+// lacksMostOf reports whether the other host's map is populated and this host's has less than half as many elements. An array
+// has the same number of elements on both hosts, so it counts as empty if all its values are zero.
 func (d Digest) lacksMostOf(there Digest) bool {
 	blank := func(d Digest) bool { return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 }) }
 	return 2*d.Elements < there.Elements || d.Elements > 1 && blank(d) && !blank(there)

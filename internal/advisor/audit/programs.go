@@ -91,8 +91,8 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	return advisor.HostLocalMember(key) == "" && !sample.IsStatistics(of.title()) && (refreshed || sample.Does(of.uses, code.DeletesByTimer) || copied && !counters)
 }
 
-// unnamedAllocators returns a finding for each queue or port counter that programs allocate from, but that no option free
-// names. It also returns the IDs of those maps.
+// unnamedAllocators returns a finding for each queue or port counter that no option free names, although programs allocate from
+// it for elements of the replicated maps. It also returns the IDs of those maps.
 func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list finding.List, ids []uint32) {
 	sources := make(map[uint32]code.Use) // Only the code shows what a queue is for.
 	for _, u := range uses {

@@ -91,7 +91,7 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
 }
 
-// weigh returns the finding about bytes that may be host-specific, or nil if the values on both hosts refute the suspicion.
+// weigh returns the finding about bytes that may be host-specific, or nil if the values on both hosts leave no question.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
 	o, own := s.examine(ctx, m, probe, false), true

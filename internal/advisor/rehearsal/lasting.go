@@ -57,7 +57,7 @@ func (r *run) postpone(t *tally, why cause) bool {
 	return true
 }
 
-// awaitPostponed counts each postponed connection as soon as all its elements are present, or when the wait times out.
+// awaitPostponed counts each postponed connection once its obstacle has cleared, or when the wait times out.
 //
 // A connection that its owner deletes during the wait is normally left out, because this host's cleanup was merely
 // earlier. If most connections of a map are deleted before their copies are restored, they count as lost.

@@ -20,7 +20,8 @@ import (
 type Obstacle struct {
 	Map  string `json:"map"`  // Map is empty if the obstacle concerns the whole host.
 	Kind string `json:"kind"` // Kind is one of the Kind constants.
-	// Ends counts the connections lost, each under one obstacle. It is 0 if unknown or if the harm comes later.
+	// Ends counts the connections that this obstacle would break. No connection is counted under two obstacles. Ends is 0 if
+	// the number is unknown, or if the harm comes later.
 	Ends int    `json:"ends"`
 	Text string `json:"text"` // Text gives the cause and the remedy.
 }

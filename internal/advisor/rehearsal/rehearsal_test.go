@@ -326,8 +326,8 @@ func TestShortReads(t *testing.T) {
 	}
 }
 
-// TestSelect checks that the live instance of a restarted member is chosen, and that a member that has left is chosen only by
-// name.
+// TestSelect checks that the live instance of a restarted member is chosen, and that a member that has left for good is chosen
+// only by name.
 func TestSelect(t *testing.T) {
 	members := []gossip.Member{{Node: "here", Self: true, State: gossip.StateAlive}, {Node: "c", State: gossip.StateLeft},
 		{Node: "b", State: gossip.StateDead, Absent: true}, {Node: "b", State: gossip.StateAlive}, {Node: "b", State: gossip.StateSuspect},

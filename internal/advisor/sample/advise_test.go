@@ -66,7 +66,7 @@ func (a Advice) text() string {
 	return strings.Join(lines, "\n")
 }
 
-// busyHost returns a host with a long uptime and some high interface indexes.
+// busyHost returns a host with some high interface indexes, as after a long uptime.
 func busyHost() *schema.Host {
 	h := &schema.Host{Booted: 1_700_000_000_000_000_000, Hz: 250, Jiffies: 1<<32 - 300*250}
 	h.Interfaces, _ = h.Interfaces.Update(map[string]int{"lo": 1, "eth0": 2, "eth1": 3, "veth7": 1041, "veth8": 1043}, nil)

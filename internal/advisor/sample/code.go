@@ -22,8 +22,8 @@ type evidence struct {
 	sent      bool        // Programs put the number into packets.
 	written   bool        // Programs write to the number in any way.
 	counts    bool        // Programs add or subtract, perhaps with another width.
-	others    bool        // Programs store a value that the analysis does not recognize.
-	resets    bool        // Programs store an unrecognized value or zero in existing elements.
+	others    bool        // Programs store some other value, such as data from a packet.
+	resets    bool        // Programs overwrite the number in existing elements with zero, the maximum or some other value.
 	adds      bool
 	subtracts bool
 	reads     bool // Programs read the number for more than incrementing it.

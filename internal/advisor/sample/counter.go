@@ -38,7 +38,7 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			if tried++; tried > maxVariants { // So many counters are per-session statistics, and trying them all takes seconds.
+			if tried++; tried > maxVariants { // Further counters are probably per session, and trying them all takes seconds.
 				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}

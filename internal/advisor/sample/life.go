@@ -134,7 +134,7 @@ func GuessTimeout(idle time.Duration) time.Duration {
 // short timeouts, which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) {
-		// With a Time field, the timer may only schedule a check of that field.
+		// The timer's delay counts only without a Time field, because it might merely schedule a check of that field.
 		for _, u := range w.Uses {
 			if u.Does == code.TimesOut && u.Key {
 				if u.After == 0 {

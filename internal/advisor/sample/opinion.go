@@ -253,7 +253,7 @@ func (c column) asTime(expected string) Opinion {
 		return o
 	}
 	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		// Wall-clock time is the same on all hosts, so one element is enough to refute the kind.
+		// A wall-clock time cannot be a stale monotonic time, so one element is enough to refute the kind.
 		from, to := uint64(c.w.host.Booted-year)/ns, uint64(c.w.host.Booted+now+year)/ns
 		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
 			o.Support = Refuted

@@ -10,7 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Watched has the samples of one map. It is ready to use once Key and Value are set. It is not safe for concurrent use.
+// Watched has the samples of one map. It is ready to use once Key, Value and, for a per-CPU map, CPUs are set. It is not safe
+// for concurrent use.
 type Watched struct {
 	Key, Value schema.Type
 	CPUs       int        // CPUs is the number of values per element in a per-CPU map, each padded to 8 bytes. It is 0 for other maps.
@@ -35,7 +36,8 @@ type Watched struct {
 	begins int64      // begins is when this read began, or 0 before its first Add.
 	fresh  []*element // fresh has the elements that this read saw first. They may have been in the map before.
 	place  int        // place counts the elements of this read so far.
-	// reach is the furthest position of the last read that this read has passed. A missing element before it was deleted.
+	// reach is the furthest position of the last read that this read has passed. An element before that position counts as
+	// deleted if this read has not found it.
 	reach int
 }
 
@@ -55,7 +57,7 @@ func (e *element) last() []byte { return e.values[len(e.values)-1].value }
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte
-	from, to int64 // from is 0 if the value was already there when the element was first read.
+	from, to int64 // from is 0 if unknown, because the value may be older than the sampling.
 }
 
 // MostWatched is the number of elements that a Watched remembers. It ignores further elements.
