@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keeper returns a Timekeeper that allows a skew of 5 s, at a boot time of 1000 s. own and others say how far this host's clock
-// and the other members' clocks are ahead of the true time.
+// keeper returns a Timekeeper that allows a skew of 5 s, and whose boot clock reads 1000 s. own and others say how far this
+// host's clock and the other members' clocks are ahead of the true time.
 func keeper(own time.Duration, others ...time.Duration) *Timekeeper {
 	k := NewTimekeeper(5 * time.Second)
 	var clocks []int64

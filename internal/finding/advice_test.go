@@ -36,7 +36,8 @@ func TestAdviseOfClocks(t *testing.T) {
 	}
 }
 
-// TestAdviseNothingHeldBack checks that removing a dead member is advised only if tombstones wait for that member.
+// TestAdviseNothingHeldBack checks that removing a dead member that is not expected back is advised only if tombstones wait for
+// that member.
 func TestAdviseNothingHeldBack(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true,
 		Members: []status.Member{{Node: "lb-2", State: "dead", Addr: "127.0.0.2:7946"}},
@@ -96,7 +97,7 @@ func TestAdviseOfFullMap(t *testing.T) {
 	}
 }
 
-// TestAdviseOfRefusingMember checks that the advice is not to wait if another host's kernel refuses entries, because
+// TestAdviseOfRefusingMember checks that waiting is not advised if another host's kernel refuses entries, because
 // anti-entropy cannot repair that.
 func TestAdviseOfRefusingMember(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
@@ -130,7 +131,8 @@ func TestAdviseFailover(t *testing.T) {
 	}
 }
 
-// TestAdviseOfReturned checks that the advice is not to start an agent that is running again, but whose messages are refused.
+// TestAdviseOfReturned checks that the user is not told to start an agent that is running again, but whose messages are
+// refused.
 func TestAdviseOfReturned(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{{Node: "lb-2", State: "left", Absent: true}},
 		Ways: []status.Way{{Member: "lb-2", Fault: "key", Advice: "lb-2 does not talk to lb-1: …"}}}

@@ -12,8 +12,8 @@
 //	                               Unhealthy and NotReady             a question for each, unless there are obstacles
 //	suggest                        Question                           a comment for each
 //
-// The severity of a finding says which verdicts it turns to no. Findings about programs are at most Harmful or Suspect, so they
-// fail no health probe. StaleMap is the exception, because it is certain.
+// The severity of a finding says which verdicts it turns to no. Findings about programs have no severity other than Harmful or
+// Suspect, so they fail no health probe. StaleMap is the exception, because it is certain.
 //
 // The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in facts.go.
 package finding

@@ -27,7 +27,7 @@ type Keys struct {
 // reading is one interpretation of a text. It matches the keys that equal key in the bits of mask.
 type reading struct{ key, mask []byte }
 
-// Parse reads a key as people type it, or as any command prints it: in hex or by Format. by is the key's type, which may be
+// Parse reads a key as people type it, or as it is printed in hex or by Format. by is the key's type, which may be
 // unknown. These forms need no type:
 //
 //   - all bytes in hex, in memory order: 0a000001, 0x0a000001, 0a 00 00 01, 0a:00:00:01, and what
