@@ -26,8 +26,8 @@ func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 	return all
 }
 
-// lookupAll reads n keys, given in shared form, in one batch. It returns values in host form, or nil if the map does not support
-// batch reads.
+// lookupAll reads n keys, given in shared form, in one batch. It returns values in host form, or nil if the key has fields or
+// the map does not support batch reads.
 func (m *Translated) lookupAll(n int, key func(i int) []byte) [][]byte {
 	if m.schema.Key.Has() {
 		return nil

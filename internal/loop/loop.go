@@ -132,7 +132,7 @@ func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
 	})
 }
 
-// Visit is like CallSoon, but skips the finish function of Run. Use it for functions that only read.
+// Visit is like CallSoon, but skips the finish function of Run. It is for functions that leave nothing to finish, such as reads.
 func (l *Loop) Visit(ctx context.Context, f func()) error {
 	return l.CallSoon(ctx, func() {}, func() {
 		f()

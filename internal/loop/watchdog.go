@@ -29,8 +29,8 @@ func (l *Loop) Step() { l.steps.Add(1) }
 // Guard calls run on another goroutine and returns its result. run must keep the event loop iterating
 // until ctx ends, and then return. If it fails at either, Guard returns ErrStuck and leaves it running.
 //
-// Guard counts its own ticks instead of elapsed time, so a stall of the whole process or machine
-// does not trigger it. align may move a tick, so that the CPU wakes up once for several timers.
+// Guard counts its own ticks instead of elapsed time, so a stall of the whole process or machine does not count as
+// lack of progress. align may move a tick, so that the CPU wakes up once for several timers.
 func (l *Loop) Guard(ctx context.Context, run func(context.Context) error, align func(time.Duration) time.Duration) error {
 	ended := make(chan error, 1)
 	go l.guarded(ctx, run, ended)

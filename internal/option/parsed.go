@@ -93,7 +93,7 @@ func (p *Parsed) KeepsMap(name string) bool {
 // HasFields reports whether the option Fields is set.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
-// HasLocalFields reports whether the map has a local field, whose bytes are not replicated.
+// HasLocalFields reports whether the map has a local field, in which each host keeps its own bytes.
 func (p *Parsed) HasLocalFields() bool { return schema.HasLocal(p.FieldList) }
 
 // IsPartial reports whether the option Only is set.

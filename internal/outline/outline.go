@@ -51,8 +51,8 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
-		// The second element's offset gives the array's stride. Arrays of numbers are skipped, so that __u8[16] may become
-		// __u32[4].
+		// The second element's offset gives the array's stride. The elements of an array of numbers are not listed, so that
+		// __u8[16] may become __u32[4].
 		if l.Count > 1 && len(b.words) > before {
 			b.add(path+"[1]", offset+8*l.Element.Bytes)
 		}

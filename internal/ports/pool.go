@@ -342,8 +342,8 @@ func (p *pool) holdAll(v view) {
 	}
 }
 
-// hold records that an entry is held until a takeover, and removes its port from the list. isNew is whether the list should still
-// have the port. Before the initial sync is done, a previous agent process may have removed it already.
+// hold records that an entry is held until a takeover, and marks its port for removal from the list. isNew is whether the
+// list should still have the port. Before the initial sync is done, a previous agent process may have removed it already.
 func (p *pool) hold(key, port string, isNew bool) {
 	if was, held := p.held[key]; held && was == port {
 		return

@@ -79,7 +79,7 @@ func (i Interfaces) Update(existing, second map[string]int) (next Interfaces, mo
 		if before, known := next.second[name]; known && before != index {
 			moved = true
 		}
-		if before, gone := next.indexes[name]; gone { // The name belonged to an interface that was removed.
+		if before, gone := next.indexes[name]; gone { // The name was the primary name of an interface that is renamed or removed.
 			delete(next.names, before)
 			delete(next.indexes, name)
 			moved = true

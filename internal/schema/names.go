@@ -279,8 +279,8 @@ func Rowless(s *Schema, value []byte) error {
 	return nil
 }
 
-// WithoutRows returns the variants of a value in shared form that result if table rows are missing: one for each Number field,
-// and one with all rows missing.
+// WithoutRows returns the variants of a value in shared form that result if table rows are missing: one for each Number field
+// that has a name, and one with all rows missing.
 func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {

@@ -333,9 +333,9 @@ func (p *Part) State(dst, b []byte) []byte {
 	return dst
 }
 
-// Normal appends a canonical form of b, which is in shared form: times are rounded as this host would store them, and Local and
-// Count fields are cleared. Two values are equal for this host if their canonical forms are. The canonical form of a kernel
-// element does not change when this host's clocks jump.
+// Normal appends a canonical form of b, which is in shared form: times become ticks of this host's clock, names become those
+// that this host would read back, and Local and Count fields are cleared. Two values are equal for this host if their canonical
+// forms are. The canonical form of a kernel element does not change when this host's clocks jump.
 func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	at := len(dst)
 	dst = append(dst, b...)
