@@ -201,7 +201,7 @@ type Saved struct {
 	Boot       string         `json:"boot"`
 	Booted     int64          `json:"booted"`            // schema.Host.Booted
 	Interfaces map[string]int `json:"interfaces"`        // indexes by name, including removed interfaces
-	Second     map[string]int `json:"second,omitempty"`  // indexes by alternative name (altname)
+	Second     map[string]int `json:"second,omitempty"`  // indexes by alternative name (altname), including removed names
 	Earlier    []int64        `json:"earlier,omitempty"` // the Booted field of each item of View.Earlier
 	Hz         int            `json:"hz,omitempty"`
 	Jiffies    uint64         `json:"jiffies,omitempty"` // schema.Host.Jiffies

@@ -52,8 +52,8 @@ func (m *Translated) IsZero(value []byte) bool {
 	return m.absent(value)
 }
 
-// Fingerprint returns a hash of the map's fields and Subset, or "" if it has neither. Dump files contain the hash, so its
-// computation must not change. m may be nil.
+// Fingerprint identifies the meaning of the shared form: it returns a hash of the map's fields and Subset, or "" if the map has
+// neither. Dump files contain the hash, so its computation must not change. m may be nil.
 func (m *Translated) Fingerprint() string {
 	fields := m.String()
 	if fields == "" {

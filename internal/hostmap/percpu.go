@@ -62,7 +62,7 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	return m.contents(own, element), nil
 }
 
-// contents translates the element that a lookup of the key own returned, both in host form. A nil element is absent.
+// contents translates the result of a lookup. The key (own) and the element are in host form. A nil element is absent.
 func (m *Translated) contents(own, element []byte) []reconcile.Content {
 	if element == nil || m.isPrivate(own, element, m.Host()) {
 		return []reconcile.Content{{}}

@@ -118,7 +118,7 @@ func (t *tables) readLocked() (changed bool) {
 	return changed
 }
 
-// noteLostLocked records the removal time of each row in before that table does not resolve.
+// noteLostLocked records the removal time of each row that the table has lost. before holds the rows of the previous read.
 func (t *tables) noteLostLocked(before []byte, table *schema.Table) {
 	now := t.view.Now()
 	maps.DeleteFunc(t.lost, func(_ string, at time.Time) bool { return now.Sub(at).Abs() >= removalTime })

@@ -27,7 +27,7 @@ const (
 type family struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	// report calls the function one for each series, with label values in the order of desc.
+	// report passes the value of each series to its callback, with label values in the order of desc.
 	report func(o *observed, one series)
 	// needsLoop omits the family from a scrape that the event loop did not answer.
 	needsLoop bool

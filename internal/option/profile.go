@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// Known returns the profile's description of a map, which it looks up by the map's cluster name and then by the last element of
-// its target. The table names in the result are full targets.
+// Known returns the profile's description of a map, which it looks up by the map's configured name and then by the last element
+// of its target. The table names in the result are full targets.
 func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	if outer, inner := target.Outer(); inner {

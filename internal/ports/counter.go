@@ -46,7 +46,7 @@ type counterMap struct {
 	due        map[string]bool    // keys of the counters that may have to move
 	started    bool               // whether all entries were read since counters was opened
 	adopted    bool               // whether the agent has written an element or seen a remote entry
-	notBefore  int64              // the boot time before which no new pass starts, see throttle
+	notBefore  int64              // the time (boot clock) before which no new pass starts, see throttle
 	validation counterValidation
 	err        error // why the counters may allocate ports that are in use
 }
@@ -166,7 +166,7 @@ func (c *counterMap) onlyKey() string { return string(make([]byte, c.counters.Sh
 // element returns the map value that contains the counter with this key, or nil.
 func (c *counterMap) element(key string) []byte {
 	value, err := c.counters.Lookup([]byte(key))
-	if shape := c.counters.Shape(); errors.Is(err, mapwatch.ErrNotFound) && shape.IsArray() { // Zeros read as missing.
+	if shape := c.counters.Shape(); errors.Is(err, mapwatch.ErrNotFound) && shape.IsArray() { // An all-zero element reads as missing.
 		return make([]byte, shape.ValueBytes)
 	}
 	return value
@@ -276,7 +276,7 @@ func (c *counterMap) maintain(v view) {
 		}
 	}
 	c.err = nil
-	if name, ok := v.Replicates(c.counters.Shape().ID, c.field); ok { // All hosts would allocate the same ports.
+	if name, ok := v.Replicates(c.counters.Shape().ID, c.field); ok { // A replicated counter leads all hosts to the same ports.
 		c.err = fmt.Errorf("map %s has the number of the next port, which each host needs for itself: leave that map out, or write there, in fields, %s: local initial", name, cmp.Or(c.spec.At, "value"))
 		return
 	}
@@ -310,8 +310,8 @@ func (c *counterMap) maintain(v view) {
 	c.throttle(began)
 }
 
-// throttle delays the next pass over the entries or counters in proportion to the duration of the current pass, which started at
-// the boot time began.
+// throttle delays the next pass over the entries or counters in proportion to the duration of the current pass. began is the
+// start of that pass on the boot clock.
 func (c *counterMap) throttle(began int64) {
 	end, t := c.kernel.Now(), throttle.Throttle{Factor: cpuShare, MaxWork: tick}
 	c.notBefore = end + int64(t.Cost(time.Duration(end-began)))

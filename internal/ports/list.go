@@ -25,13 +25,13 @@ type portList interface {
 
 	// markedPending is called for each port that becomes pending, see pendingPort.
 	markedPending(port string)
-	// removeNext removes the ports that programs would allocate next, as far as they are in use.
+	// removeNext removes ports in use from the part of the list that programs allocate from next.
 	removeNext(p *pool)
 	// rotate cycles through at least the given number of ports, calls passed for each, and resolves pending ports.
 	rotate(p *pool, ports int, passed func(port string))
 }
 
-// openList opens the list of free ports for the map with the shape of. target and at come from option.Allocator.
+// openList opens a list of free ports. target and at come from option.Allocator, and of describes the map that uses the ports.
 func openList(kernel mapwatch.Kernel, target, at string, of mapwatch.Shape) (portList, error) {
 	list, err := kernel.FreeList(target)
 	if err == nil && at != "" {
@@ -164,7 +164,7 @@ type partList struct {
 	popped   map[string][]byte // the whole popped elements, by port
 }
 
-// portsAt wraps a list whose elements store the port at the byte range at. After an error, list is closed.
+// portsAt wraps a list whose elements store the port in the given byte range. After an error, list is closed.
 func portsAt(list mapwatch.FreeList, at string) (mapwatch.FreeList, error) {
 	if r, err := schema.CompileReference(at, schema.Type{}, schema.Type{Bytes: list.Shape().ValueBytes}); err == nil {
 		if from, size, ok := r.InValue(); ok {

@@ -37,7 +37,7 @@ func (p *pool) markPending(port, key string, why portEvent) {
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
 	w.twice = pending && w.inUse()
 	if foundAgain := why == portFound && was.why == portFound; w.twice && !foundAgain {
-		p.shared[port] = true // Another element may use the port, and the list may hold only a program's release of it.
+		p.shared[port] = true // Even if the list has the port, another element may use it, because a program may have released it.
 	}
 	p.pending[port] = w
 	p.list.markedPending(port)

@@ -75,7 +75,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
 	m := kernel.AddMap(mapwatch.Shape{Target: mapPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10 * size})
-	ports := portlist.Add(t, kernel, portlist.Types()[seed%3], 2, size, size) // Arrays would race, so skip them.
+	ports := portlist.Add(t, kernel, portlist.Types()[seed%3], 2, size, size) // Not an array: a program and the agent could both take one of its ports.
 	theirs := ports.Free()                                                    // the free ports of the other host
 	clients := uint16(0)
 	connection := func(port []byte) (key []byte) {

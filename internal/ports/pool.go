@@ -120,7 +120,7 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			was, is := before[i], ""
-			if _, held := p.held[string(op.Key)]; op.Missing && !held { // A program has deleted it, and releases the port itself.
+			if _, held := p.held[string(op.Key)]; op.Missing && !held { // A program has deleted the element, and releases its port.
 				was = ""
 			}
 			delete(p.held, string(op.Key))
@@ -147,7 +147,7 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
-	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // The list may have had it twice.
+	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // The list may have had the port twice.
 		p.shared[port], p.sharers[other] = true, port
 	}
 	p.share(port, key)
@@ -259,7 +259,7 @@ func (p *pool) start() {
 		return
 	}
 	p.rotateAll(ignorePort)
-	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // Include new elements.
+	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // Programs have inserted more meanwhile.
 }
 
 // maintain starts a rotation that resolves the pending ports, and takes its first step. The rotation exceeds the time budget by

@@ -81,7 +81,7 @@ const maxRecent = 60
 // allocation is a sequence of ports that a program has allocated.
 type allocation struct {
 	from, ports uint64
-	at          int64 // the boot time at which the agent noticed the allocation
+	at          int64 // when the agent noticed the allocation, on the boot clock
 }
 
 // at returns r as updated for a new value of the counter.

@@ -155,7 +155,7 @@ func (c *counterMap) validate(v view) {
 	}
 	next := c.load(element)
 	allocated := r.distance(s.from, next)
-	if !s.started || allocated > 2*(v.LocalChanges-s.changes) { // After a jump, assume a reset of the counter.
+	if !s.started || allocated > 2*(v.LocalChanges-s.changes) { // A jump this large means that a daemon has reset the counter.
 		*s = counterValidation{started: true, from: next, changes: v.LocalChanges}
 		return
 	}

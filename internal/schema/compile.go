@@ -94,7 +94,7 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 	if err != nil {
 		return err
 	}
-	if f.Kind == Same { // Same translates nothing, so it is validated but not stored.
+	if f.Kind == Same { // Same translates nothing, so it is validated but not stored, and members need not agree on it.
 		for name, value := range f.When {
 			if _, err := s.condition(p, name, value); err != nil {
 				return fmt.Errorf("when %s=%s: %w", name, value, err)

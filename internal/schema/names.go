@@ -19,7 +19,7 @@ func (f *field) named() bool { return IsNamed(f.kind) }
 // IsNamed reports whether the shared form replaces a field of this kind with a name.
 func IsNamed(k Kind) bool { return k == Interface || k == Number || k == HardwareAddress }
 
-// copies reports whether the shared form keeps the field's original bytes when it has no name. Other fields are zeroed.
+// copies reports whether the shared form keeps the field's original bytes when there is no name. If not, they are zeroed.
 func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }
 
 // HasNames reports whether the shared form replaces any field of s with a name.
@@ -235,8 +235,8 @@ func (f *field) nameOf(number uint64, h *Host) string {
 	return ""
 }
 
-// Moved reports whether an element in host form contains a number that has lost the name it had under the old facts was. reused
-// reports that the number has another name under the new facts is, so a program may have written it since the change. row reports
+// Moved reports whether an element in host form contains a number that has lost its name between the old host facts (was) and the
+// new ones (is). reused reports that the number has another name now, so a program may have written it since the change. row reports
 // that the field is a Number. A copied hardware address in a key that has become this host's own counts as a reused row.
 func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {

@@ -81,7 +81,7 @@ func joinSorted(texts []string, by string) string {
 // host form and in shared form.
 type Selection []When
 
-// Select compiles the conditions in only for the map with schema s.
+// Select compiles the option "only" for the map with schema s.
 func Select(s *Schema, only Only) (Selection, error) {
 	selection := make(Selection, len(only))
 	for i, all := range only {

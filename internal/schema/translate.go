@@ -271,8 +271,8 @@ func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	return latest, by
 }
 
-// Reread appends how a value in shared form reads after a clock jump: its times are written to the kernel map with the old facts
-// was, and read back with the new facts is.
+// Reread appends how a value in shared form reads after a clock jump: its times are written to the kernel map with the old host
+// facts (was), and read back with the new ones (is).
 func (p *Part) Reread(dst, b []byte, was, is *Host) []byte {
 	at := len(dst)
 	dst = append(dst, b...)

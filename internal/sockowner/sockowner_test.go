@@ -18,7 +18,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// connect dials to with a socket that belongs to uid. It does not use net.Dial, which would choose AF_INET for a mapped address.
+// connect opens a connection from a socket that belongs to uid. It avoids net.Dial, which would use AF_INET for a mapped address.
 func connect(t *testing.T, to netip.AddrPort, uid int) *net.TCPConn {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {

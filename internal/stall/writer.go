@@ -21,7 +21,7 @@ const (
 // newest 1 MiB and drops older messages. Safe for concurrent use.
 type Writer struct {
 	to     io.Writer
-	notice func(dropped uint64) []byte // returns the message that reports dropped messages; may be nil
+	notice func(dropped uint64) []byte // returns the message that reports dropped messages; if nil, no such message is written
 
 	mu       sync.Mutex
 	queue    [][]byte
