@@ -1,7 +1,10 @@
 package reconcile
 
 import (
-	"math"
+	"encoding/binary"
+	"fmt"
+	"hash/maphash"
+	"runtime"
 	"testing"
 	"time"
 
@@ -64,156 +67,211 @@ func TestFoundAfterPromise(t *testing.T) {
 	}
 }
 
-func TestLagBuckets(t *testing.T) {
-	var h Lags
-	for _, lag := range []time.Duration{-time.Second, 0, 1, lagFirst - 1, lagFirst} { // all in the first
-		h.observe(lag)
+const (
+	benchKey, benchValue = 16, 64
+	writeLimit           = 4096
+)
+
+// benchElements returns n keys and values end to end, in an order that has
+// nothing to do with how they lie in a store filled from 0 up; n is a power of two.
+func benchElements(n int) (keys, values []byte) {
+	keys, values = make([]byte, n*benchKey), make([]byte, n*benchValue)
+	for i := range n {
+		at := i * 0x9E3779B1 & (n - 1)
+		binary.BigEndian.PutUint64(keys[at*benchKey+8:], uint64(i))
+		binary.BigEndian.PutUint64(values[at*benchValue:], uint64(i))
 	}
-	h.observe(lagFirst + 1)
-	h.observe(2 * lagFirst)
-	h.observe(2*lagFirst + 1)
-	h.observe(lagFirst << (lagBuckets - 1))
-	h.observe(lagFirst<<(lagBuckets-1) + 1)
-	h.observe(math.MaxInt64)
-	count, upTo := h.Total()
-	if count != 11 || len(upTo) != lagBuckets {
-		t.Fatalf("%d lags in %d buckets", count, len(upTo))
-	}
-	for bound, want := range map[float64]uint64{0.0005: 5, 0.001: 7, 0.002: 8, 0.004: 8, 32.768: 8, 65.536: 9} {
-		if upTo[bound] != want {
-			t.Errorf("%d lags up to %v s, want %d", upTo[bound], bound, want)
-		}
-	}
+	return keys, values
 }
 
-// TestCrossedByThreads: two threads of a program delete a key and write it, and it is
-// deleted once more, of which no record was read. That the kernel has no such key then
-// does not prove that the first delete came last. Were the next run told so, it would
-// undo the last one.
-func TestCrossedByThreads(t *testing.T) {
-	m := newMap(Options{})
+func benchMap() *Map {
+	return New(mapwatch.Shape{KeyBytes: benchKey, ValueBytes: benchValue}, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+}
+
+// filledMap returns a Map of n applied entries whose kernel holds keys and values.
+func filledMap(n int) (m *Map, keys, values []byte) {
+	m = benchMap()
 	now := int64(time.Hour)
-	slot, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
-	m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now + 1, Context: 1}, now+1, now+1)
-	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 2, Context: 2}, now+2, now+2)
-	r, _ := m.Ready(10)
-	if len(r.Lookup) == 0 {
-		t.Fatal("the order of the two threads is not in doubt")
+	var key [benchKey]byte
+	var value [benchValue]byte
+	for i := range n {
+		binary.BigEndian.PutUint64(key[8:], uint64(i))
+		binary.BigEndian.PutUint64(value[:], uint64(i))
+		m.merge(key[:], value[:], now+int64(i), now+int64(i))
+		if m.Backlog.writes.Len() == writeLimit || i == n-1 {
+			m.write(now+int64(i), now+int64(i))
+		}
 	}
-	m.Confirm(slot, Content{}, now+3)
-	e, _ := m.Store.At(slot)
-	if s := m.Backlog.Standing(slot, e); s.Outlived {
-		t.Errorf("%+v", s)
+	m.keys.forget(now + int64(time.Hour))
+	keys, values = benchElements(n)
+	return m, keys, values
+}
+
+func (m *Map) merge(key, value []byte, wall, now int64) {
+	e := crdt.Entry{Key: key, Value: value, Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "other"}}
+	if _, _, err := m.Receive(e, "other", false, now); err != nil {
+		panic(err)
 	}
 }
 
-// TestFoundThenDeletedElsewhere: a program wrote a key while no agent ran. The first scan
-// finds that. An older delete of another member that comes before the key is settled must
-// not undo the write, however long settling takes; a newer one must.
-func TestFoundThenDeletedElsewhere(t *testing.T) {
-	for _, newer := range []bool{false, true} {
-		m := newMap(Options{})
-		start := int64(time.Hour)
-		m.BeginRestore(true, 0)
-		if err := m.Restore(remoteEntry(1, start-int64(time.Minute)), Standing{}); err != nil {
-			t.Fatal(err)
-		}
-		m.EndRestore()
-		m.Scanned(m.BeginScan(start, nil, false), number(1), number(77), 1, true, start, start)
-		m.Imported()
-
-		deleted := remoteEntry(1, start-int64(time.Second))
-		deleted.Value, deleted.Deleted = nil, true
-		if newer {
-			deleted.Version.Time.Wall = start + int64(time.Second)
-		}
-		now := start + int64(time.Minute) // this host is slow
-		if _, won, err := m.Receive(deleted, "other", false, now); err != nil || !won {
-			t.Fatal(won, err)
-		}
-		if r, _ := m.Ready(10); len(r.Write) > 0 {
-			t.Fatal("the delete is written over a value that no agent has seen")
-		}
-		for _, key := range m.Unsettled.DueLookups(1, now+int64(time.Second)) {
-			m.Unsettled.LookedUp(key, Content{true, number(77)}, now)
-		}
-		m.Settle(now+1, now+1, asItIs)
-		r, _ := m.Ready(10)
-		if e, _ := m.Store.Get(number(1)); e.Deleted != newer || (len(r.Write) == 1) != newer {
-			t.Errorf("the delete is newer: %t; deleted: %t, %d writes", newer, e.Deleted, len(r.Write))
+// write applies what is due to a kernel that takes all.
+func (m *Map) write(start, end int64) {
+	for r, more := m.Ready(writeLimit); more; r, more = m.Ready(writeLimit) {
+		if len(r.Write) > 0 {
+			m.Written(start, end, end)
 		}
 	}
 }
 
-// TestStandingUntilWritten: as long as the kernel may hold older content than the entry, the
-// state on disk says so, also between the moment when the key is settled and the write.
-func TestStandingUntilWritten(t *testing.T) {
-	m := newMap(Options{})
-	now := int64(time.Hour)
-	slot, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
-	m.Ready(10)
-	m.Settle(now+1, now+1, asItIs)
+const benchEntries = 1 << 20
 
-	// A scan read the key before that write. An entry comes, and must wait.
-	m.Scanned(m.BeginScan(now, nil, false), number(1), number(0), 1, false, now, now+2)
-	newer := remoteEntry(1, now+3)
-	newer.Value = number(9)
-	if _, won, err := m.Receive(newer, "other", false, now+3); err != nil || !won {
-		t.Fatal(won, err)
-	}
-	e, _ := m.Store.At(slot)
-	if s := m.Backlog.Standing(slot, e); !s.Outlived || len(s.Older) != 1 || !s.Older[0].Equal(Content{true, number(1)}) {
-		t.Errorf("the entry waits for the lookup, and its standing is %+v", s)
-	}
-	m.Ready(10)
-
-	for _, key := range m.Unsettled.DueLookups(1, now+int64(time.Second)) {
-		m.Unsettled.LookedUp(key, Content{true, number(1)}, now+4)
-	}
-	m.Settle(now+5, now+5, asItIs)
-	r, _ := m.Ready(10)
-	if len(r.Write) != 1 || len(r.Save) > 0 {
-		t.Fatalf("%d writes, and %d entries are saved before", len(r.Write), len(r.Save))
-	}
-	m.Written(now+6, now+7, now+7)
-	if r, _ := m.Ready(10); len(r.Save) != 1 {
-		t.Errorf("%d entries are saved after the write", len(r.Save))
+// BenchmarkMerge is the yardstick of the others: the store alone.
+func BenchmarkMerge(b *testing.B) {
+	m, keys, values := filledMap(benchEntries)
+	now := int64(2 * time.Hour)
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		at := i % benchEntries
+		if at%PrefetchKeys == 0 { // as Node does
+			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
+		}
+		now += int64(time.Microsecond)
+		e := crdt.Entry{Key: keys[at*benchKey:][:benchKey], Value: values[at*benchValue:][:benchValue],
+			Version: crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "other"}}
+		if _, won, err := m.Store.Merge(e); !won || err != nil {
+			b.Fatal(won, err)
+		}
 	}
 }
 
-// TestStandingAfterOverwrite: a write ends what the kernel held, also if the key stays unsettled. Else
-// the next run would take what was written for a program's change, should a later entry not get there.
-func TestStandingAfterOverwrite(t *testing.T) {
-	m := newMap(Options{})
-	now := int64(time.Hour)
-	receive := func(value int, at int64) (crdt.Slot, crdt.Entry) {
-		e := remoteEntry(1, at)
-		e.Value = number(value)
-		slot, won, err := m.Receive(e, "other", false, at)
-		if err != nil || !won {
-			t.Fatal(won, err)
+// BenchmarkRecord updates a million keys in turn by local records.
+func BenchmarkRecord(b *testing.B) {
+	m, keys, values := filledMap(benchEntries)
+	now := int64(2 * time.Hour)
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		at := i % benchEntries
+		if at%PrefetchKeys == 0 { // as Node does
+			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
 		}
-		return slot, e
+		now += int64(time.Microsecond)
+		c := mapwatch.Change{Kind: mapwatch.Updated, Key: keys[at*benchKey:][:benchKey], Value: values[at*benchValue:][:benchValue], Captured: now}
+		if _, won := m.Record(c, now, now); !won {
+			b.Fatal("the record lost")
+		}
 	}
-	slot, _ := receive(1, now)
-	m.Ready(10)
-	m.Written(now+2, now+3, now+3)
-	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 1, Context: 1}, now+1, now+4)
-	m.Ready(10)
-	m.Confirm(slot, Content{true, number(1)}, now+4) // the agent has overwritten the program's write
-	m.Ready(10)
+	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
+}
 
-	_, e := receive(3, now+5)
-	m.Ready(10)
-	if s := m.Backlog.Standing(slot, e); !s.Outlived {
-		t.Fatalf("before the write, the standing is %+v", s)
+// BenchmarkRemote updates a million keys in turn by remote entries, and takes
+// and reports their writes in batches. The value is another one each time.
+func BenchmarkRemote(b *testing.B) {
+	m, keys, values := filledMap(benchEntries)
+	now := int64(2 * time.Hour)
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		at := i % benchEntries
+		if at%PrefetchKeys == 0 { // as Node does
+			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
+		}
+		now += int64(time.Microsecond)
+		value := values[at*benchValue:][:benchValue]
+		value[20]++
+		m.merge(keys[at*benchKey:][:benchKey], value, now, now)
+		if m.Backlog.writes.Len() == writeLimit {
+			m.write(now, now)
+		}
 	}
-	m.Written(now+6, now+7, now+7)
-	if r, _ := m.Ready(10); len(r.Save) != 1 {
-		t.Errorf("%d entries are saved after the write, want the one with its new standing", len(r.Save))
+	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
+}
+
+// BenchmarkIdle is what a million quiet entries cost each second.
+func BenchmarkIdle(b *testing.B) {
+	m, _, _ := filledMap(benchEntries)
+	b.Run("pendingApply", func(b *testing.B) {
+		for b.Loop() {
+			m.Backlog.Pending()
+		}
+	})
+	b.Run("retry", func(b *testing.B) {
+		for b.Loop() {
+			m.Backlog.Retry(256, 1)
+		}
+	})
+	b.Run("forget", func(b *testing.B) {
+		for b.Loop() {
+			m.keys.forget(0)
+		}
+	})
+}
+
+// BenchmarkMemory measures bytes an entry beyond the store's, after a million
+// remote entries: right after they were applied, once they are quiet, and where
+// nothing is ever written (direction=send).
+func BenchmarkMemory(b *testing.B) {
+	for _, options := range []Options{{}, {SendOnly: true}} {
+		b.Run(fmt.Sprintf("%+v", options), func(b *testing.B) {
+			for b.Loop() {
+				m := New(mapwatch.Shape{KeyBytes: benchKey, ValueBytes: benchValue}, options, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+				now := int64(time.Hour)
+				var key [benchKey]byte
+				var value [benchValue]byte
+				for i := range benchEntries {
+					binary.BigEndian.PutUint64(key[8:], uint64(i))
+					m.merge(key[:], value[:], now, now)
+					if m.Backlog.writes.Len() == writeLimit {
+						m.write(now, now)
+					}
+				}
+				busy := heapBytes()
+				m.keys.forget(now + 1)
+				quiet := heapBytes()
+				m.keys, m.Backlog.writes, m.Backlog.retries, m.out, m.Backlog.writing = keyTable{}, crdt.Queue{}, crdt.Queue{}, Ready{}, nil
+				store := heapBytes()
+				b.ReportMetric(float64(busy-store)/benchEntries, "busy-B/entry")
+				b.ReportMetric(float64(quiet-store)/benchEntries, "quiet-B/entry")
+				b.ReportMetric(float64(store)/benchEntries, "store-B/entry")
+				runtime.KeepAlive(m)
+			}
+		})
 	}
-	_, e = receive(4, now+8)
-	if s := m.Backlog.Standing(slot, e); s.Outlived {
-		t.Errorf("the kernel holds 3, and the standing is %+v", s)
+}
+
+func heapBytes() int64 {
+	runtime.GC()
+	var s runtime.MemStats
+	runtime.ReadMemStats(&s)
+	return int64(s.HeapAlloc)
+}
+
+// TestNoAllocations: in the steady state a record, and a remote entry with its
+// write, allocate nothing.
+func TestNoAllocations(t *testing.T) {
+	const entries = 1024
+	m, keys, values := filledMap(entries)
+	now := int64(2 * time.Hour)
+	all := func(each func(key, value []byte)) func() {
+		return func() {
+			now += int64(time.Second)
+			for i := range entries {
+				each(keys[i*benchKey:][:benchKey], values[i*benchValue:][:benchValue])
+			}
+			m.Ready(0)
+		}
+	}
+	records := all(func(key, value []byte) {
+		if _, won := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: key, Value: value, Captured: now, Context: 1}, now, now); !won {
+			t.Fatal("the record lost")
+		}
+	})
+	remotes := all(func(key, value []byte) {
+		value[20]++
+		m.merge(key, value, now, now)
+	})
+	for what, run := range map[string]func(){"records": records, "remote entries": func() { remotes(); m.write(now, now) }} {
+		m, keys, values = filledMap(entries)
+		if n := testing.AllocsPerRun(5, run); n > 0 { // it runs once before it counts
+			t.Errorf("%s: %v allocations for %d entries", what, n, entries)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"bytes"
 	"math/bits"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -340,4 +341,14 @@ func (b *Backlog) Tally(f *Findings) {
 		}
 	}
 	f.writing = f.writing[:0]
+}
+
+// findAgain is Store.Find for a key that is likely in slots[i].
+func findAgain(store *crdt.Store, key []byte, slots []crdt.Slot, i int) (crdt.Slot, bool) {
+	if i < len(slots) {
+		if e, known := store.At(slots[i]); known && bytes.Equal(e.Key, key) {
+			return slots[i], true
+		}
+	}
+	return store.Find(key)
 }

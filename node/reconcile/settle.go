@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Confirm takes what the kernel holds at a key of Ready.Lookup. The Map keeps kernel.
@@ -47,41 +46,6 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	}
 	if crossed {
 		u.crossed = append(u.crossed, f)
-	}
-}
-
-// recordKey takes a record that does not tell what its key has now, and returns false if it does.
-func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
-	switch {
-	case c.Kind == mapwatch.Touched:
-		if u := m.Unsettled.touch(c.Key, c.Captured, now); u.touched == c.Captured {
-			u.cpu = c.CPU
-		}
-	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
-	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Room.Private != nil):
-		m.Unsettled.touch(c.Key, c.Captured, now).told[byProgram] = true
-	default:
-		return false
-	}
-	return true
-}
-
-// doubt takes a record whose key needs a lookup: its order to another event is unknown, or it is to
-// be undone.
-func (m *Map) doubt(c *mapwatch.Change, k facts, now int64) {
-	u := m.Unsettled.add(c.Key, now)
-	switch {
-	case k.cause != byProgram:
-		u.told[byKernel], u.told[onStandby] = k.cause == byKernel, k.cause == onStandby
-		if u.lookup != nil { // it may have found the key before its removal
-			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
-		}
-	case k.fate == FateUndo:
-		deleted := c.Kind != mapwatch.Updated
-		if deleted { // an earlier lookup may have found the key
-			m.Unsettled.again(c.Key, now)
-		}
-		u.told[byProgram] = deleted
 	}
 }
 

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"container/heap"
-	"slices"
 	"time"
 )
 
@@ -168,12 +167,6 @@ func (s *Unsettled) HidesChanges() bool {
 	return false
 }
 
-// park makes a settled key unsettled, but schedules no lookup.
-func (s *Unsettled) park(key string, u *unsettledKey) {
-	s.keys[key], u.parked = u, true
-	s.parked++
-}
-
 // unpark makes a parked key an ordinary unsettled one at now (boot).
 func (s *Unsettled) unpark(u *unsettledKey, now int64) {
 	if !u.parked {
@@ -184,19 +177,6 @@ func (s *Unsettled) unpark(u *unsettledKey, now int64) {
 	}
 	u.parked = false
 	s.parked--
-}
-
-// spare notes that an element is in use although its entry has ended: a lookup brings that back.
-func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
-	u.held, u.scheduled = spared, false // lookups has it for later
-	s.schedule(string(key), u, now)
-	s.spared = append(s.spared, string(key))
-}
-
-// Reviving reports whether an entry is about to come back. What it keeps is not known until then.
-func (s *Unsettled) Reviving() bool {
-	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
-	return len(s.spared) > 0
 }
 
 // find returns what is known of an unsettled key; nil: it is settled.

@@ -19,7 +19,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an echo is stamped again",
-		file:  "../../node/reconcile/judge.go",
+		file:  "../../node/reconcile/decide.go",
 		old:   "case k.holds == holdsOlder, k.cause == byKernel",
 		new:   "case k.holds == holdsOlder:\n\t\treturn verdictStamp\n\tcase k.cause == byKernel",
 		story: "kernel-refuses-a-newer-entry.txt",
@@ -43,7 +43,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a local write is not stamped above what it overwrote",
-		file:  "../../node/reconcile/map.go",
+		file:  "../../node/reconcile/record.go",
 		old:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\tafter = cur.Time",
 		new:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\t_ = cur",
 		story: "writes-replace-an-entry-from-the-future.txt",
@@ -91,7 +91,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a late record counts as one of a later write than an apply",
-		file:  "../../node/reconcile/map.go",
+		file:  "../../node/reconcile/record.go",
 		old:   "ours.applyEnd < m.Unsettled.upto {",
 		new:   "ours.applyEnd < c.Captured {",
 		story: "records-come-after-later-writes.txt",
@@ -99,7 +99,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a late record counts as one of a later write than another one",
-		file:  "../../node/reconcile/map.go",
+		file:  "../../node/reconcile/record.go",
 		old:   "if r.captured >= m.Unsettled.upto && r.captured != 0",
 		new:   "if r.captured >= c.Captured && r.captured != 0",
 		story: "records-come-after-later-writes.txt",
@@ -123,7 +123,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an element whose entry expired is deleted although it is in use",
-		file:  "../../node/reconcile/use.go",
+		file:  "../../node/reconcile/conn_use.go",
 		old:   "return seen != u.shows(kernel) &&",
 		new:   "return false && seen != u.shows(kernel) &&",
 		story: "forgotten-while-in-use.txt",
@@ -131,7 +131,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a host that got a refresh takes it for a use of its own",
-		file:  "../../node/reconcile/age.go",
+		file:  "../../node/reconcile/conn_age.go",
 		old:   "if e.Deleted || r.active() >= at ||",
 		new:   "if e.Deleted || false && r.active() >= at ||",
 		story: "refresh-overtakes-a-scan.txt",
@@ -139,7 +139,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the use of an element says nothing about those that it refers to",
-		file:  "../../node/reconcile/keep.go",
+		file:  "../../node/reconcile/conn_links.go",
 		old:   "usedAt := now - max(int64(ageOf(by, wall)), 0)",
 		new:   "usedAt := int64(0)",
 		story: "forgotten-while-in-use.txt",
@@ -147,7 +147,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the next run does not know where the kernel held something older",
-		file:  "../../node/reconcile/restore.go",
+		file:  "../../node/reconcile/restart.go",
 		old:   "u != nil && u.older != nil {",
 		new:   "false && u.older != nil {",
 		story: "killed-before-the-older-content-was-replaced.txt",
@@ -171,7 +171,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the owner takes a delete that was made without it",
-		file:  "../../node/reconcile/keep.go",
+		file:  "../../node/reconcile/conn_links.go",
 		old:   "if from != \"\" && m.Owners.endsByProxy(",
 		new:   "if false && m.Owners.endsByProxy(",
 		story: "twin-owner-returns-to-an-idle-connection.txt",
@@ -179,7 +179,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a restored element stays although nothing refers to it",
-		file:  "../../node/reconcile/remnants.go",
+		file:  "../../node/reconcile/conn_implied_expiry.go",
 		old:   "r.keys.last(copiedAt, slot); at != 0 &&",
 		new:   "r.keys.last(copiedAt, slot); false &&",
 		story: "twin-incoming-host-refuses-a-delete.txt",

@@ -58,3 +58,16 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	m.out.Lookup = append(m.out.Lookup, slot)
 	return slot, won
 }
+
+// ofReplay is ofChange for a change that an earlier run may have stamped already. The change gets the same
+// time again, where the clock would give it one after all stamps of that run.
+func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
+	t := crdt.Timestamp{Wall: wall}
+	if t.Compare(after) <= 0 {
+		t = after.Next()
+	}
+	if t.Compare(s.promised) <= 0 || !c.Present && (s.options.connects() || isFound(crdt.Version{Time: after})) {
+		return s.ofChange(c, wall, after)
+	}
+	return crdt.Version{Time: t, Member: s.member}
+}

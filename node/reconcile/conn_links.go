@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"cmp"
+	"iter"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -34,10 +35,6 @@ const (
 	// After hearDelay, see again whether Heard has come.
 	hearDelay = int64(time.Second)
 )
-
-// spared is what unsettledKey.held becomes if the element must stay. No value has it as its
-// fingerprint.
-const spared = absence
 
 // Keep notes that an element refers to key. by is the version that the element got because a
 // program uses it. wall is now as wall time. Keep returns the slot of the key's entry, or false if
@@ -105,19 +102,6 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	}
 	m.renew(slot, e, next, now)
 	return slot, true
-}
-
-// renew gives an entry another version. It reports whether that is newer.
-func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
-	e.Version = v
-	_, won, err := m.mergeChange(e, now)
-	if err != nil || !won {
-		return false
-	}
-	m.Counters.Refreshed++
-	m.changed(slot, "")
-	m.out.Unrecorded = append(m.out.Unrecorded, slot)
-	return true
 }
 
 // refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
@@ -193,4 +177,18 @@ func (m *Map) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 // endsLater reports whether an entry that expires has a time that is still to come.
 func (m *Map) endsLater(e crdt.Entry, now int64) bool {
 	return m.options.Expire > 0 && m.booted != 0 && m.Values.latest(e.Value) > m.booted+now
+}
+
+// Referents yields the maps and keys that an entry keeps.
+type Referents func(crdt.Entry) iter.Seq2[*Map, []byte]
+
+// searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has inserted or deleted its element.
+// The program has probably done the same to them. Until the next scan of their maps, the agent would know only half of the connection.
+func (f *Found) searchKept(slot crdt.Slot, now int64) {
+	e, _ := f.m.Store.At(slot)
+	for to, key := range f.m.Leftovers.keptBy(e) {
+		if to.restored == nil && to.options.IdleTimeout > 0 {
+			to.Found.Search(key, now)
+		}
+	}
 }

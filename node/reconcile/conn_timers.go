@@ -19,14 +19,6 @@ import (
 // The caller scans the map at least TimerScans times in each Options.Timer.
 const TimerScans = 8
 
-// adoptsTimers reports whether the agent starts timers.
-func (o *Options) adoptsTimers() bool { return o.Timer > 0 }
-
-func (o *Options) sameTimers(p *Options) bool { return o.Timer == p.Timer }
-
-// movesTimers reports whether timers follow the owner.
-func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
-
 // onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
 func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.signs.last == 0 }
 

@@ -73,31 +73,6 @@ func (m *Map) Drop(e crdt.Entry, now int64) {
 	}
 }
 
-// mergeDrop is Receive for a drop.
-func (m *Map) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
-	kernel := absence
-	var value []byte
-	if slot, known := m.Store.Find(e.Key); known && !m.unbound {
-		cur, _ := m.Store.At(slot)
-		if kernel = m.keys.prior(slot); kernel == 0 {
-			kernel = m.Values.fingerprint(contentOf(cur))
-		}
-		if m.options.Apart && !cur.Deleted {
-			value = bytes.Clone(cur.Value)
-		}
-	}
-	if slot, won, err = m.mergeChange(e, now); !won {
-		return slot, false, err
-	}
-	if value != nil {
-		m.out.Dropped = append(m.out.Dropped, crdt.Entry{Key: bytes.Clone(e.Key), Value: value})
-	}
-	m.changed(slot, from)
-	m.keys.wait(slot, kernel)
-	m.Backlog.keep(slot)
-	return slot, true, nil
-}
-
 // keep takes the place of the write of a drop. The key waits.
 func (b *Backlog) keep(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
@@ -152,36 +127,4 @@ func (m *Map) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 		return dropOf(e)
 	}
 	return tombstone
-}
-
-// readmits reports whether an entry of an unknown key may have been dropped, and goes to the store alone. A member
-// that returns brings many, and they would push the elements in use out of a full kernel map.
-func (m *Map) readmits(e crdt.Entry) bool {
-	c, t := &m.Cache, e.Version.Time
-	if e.Deleted || !c.mayHaveDropped(e) || t.Wall > m.Store.Progress().Floor() {
-		return false
-	}
-	entries, _ := m.Store.Len()
-	return c.peers.Earlier || entries >= m.Room.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
-}
-
-// readmit takes such an entry back. Beside a member of an earlier release it never returns crdt.ErrDeleted: at the
-// answer, that member would delete its element.
-func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
-	merge := m.Store.Merge
-	if m.Cache.peers.Earlier {
-		merge = m.Store.Readmit
-	}
-	if slot, won, err = merge(e); won {
-		m.changed(slot, from)
-		m.Backlog.evict(slot)
-		m.keys.position(slot).state = staysOut
-	}
-	return slot, won, err
-}
-
-// answersForDrop reports whether the tombstone e may be what a member of an earlier release answers to cur
-// after it has forgotten a drop.
-func (m *Map) answersForDrop(cur, e crdt.Entry) bool {
-	return e.Deleted && !cur.Deleted && e.Version == cur.Version && m.Cache.peers.Earlier && m.Cache.Horizon() > 0 && m.options.Expire == 0
 }

@@ -38,11 +38,6 @@ func (l *List) ExpiresUnowned() bool {
 // FoundElements reports whether the kernel map had elements of unknown age when the agent first read it.
 func (l *List) FoundElements() bool { return l.m.Found.imported }
 
-// tracksUse reports whether options or types suggest that packets keep the elements alive.
-func (o *Options) tracksUse() bool {
-	return o.Refresh > 0 || o.Kept > 0 || o.IdleTimeout > 0 || o.Timer > 0 || o.HasTimer
-}
-
 // MissesRenewals reports whether Options.Expire deletes an element that a program keeps writing with the same value.
 // recorded means that hooks report the result of each update. A renewal changes a value that has a time.
 func (l *List) MissesRenewals(recorded bool) bool {

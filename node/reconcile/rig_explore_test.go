@@ -1,5 +1,3 @@
-// The worlds, their steps and their fingerprints change together: one file.
-
 package reconcile
 
 import (
@@ -15,6 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
+
+// The worlds, their steps and their fingerprints change together: one file.
 
 // The exploration runs the Map's own code through every interleaving of
 // local writers, their records (submitted later than the write, so in any

@@ -7,37 +7,6 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// An LRU map evicts keys to make room for others. That does not make the entry invalid: the
-// host that inserted it may still need it. So it stays in the store and on the other
-// members. This member does not write it again, because that would evict another key, until
-// a newer entry of the key comes. cache.go has the exception, and drop.go the end of such entries.
-
-// removed returns what the record of an eviction tells, or that of any removal on standby.
-func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
-	if !known {
-		return holdsKnown // its insertion was not replicated
-	}
-	if m.Standby.Outgoing() && c.Kind == mapwatch.Evicted {
-		m.Cache.left(slot)
-	}
-	e, _ := m.Store.At(slot)
-	r := m.keys.recent(slot)
-	crossed := r.captured != 0 && r.captured >= m.Unsettled.upto && !r.context.Ordered(c.Context) ||
-		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.upto
-	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
-		return holdsUnknown
-	}
-	return holdsChange
-}
-
-// evict notes that the kernel evicted a key's entry.
-func (m *Map) evict(slot crdt.Slot) {
-	m.Room.had(m.Room.elements())
-	m.Backlog.evict(slot)
-	m.Cache.evicted(slot)
-	m.Deadlines.evicted(slot)
-}
-
 // Room tells whether an LRU map can have evicted a key: it evicts nothing while it has few
 // elements. Between two scans, the number of elements is known from the entries of the store. What
 // a removal without a record means depends on the most that there can have been since the key was

@@ -34,16 +34,6 @@ const (
 	onStandby       // a program, but the entry outlives that: see takeover.go
 )
 
-// Fate is what becomes of a change that a program makes on this host.
-type Fate uint8
-
-const (
-	FateSpread Fate = iota // it becomes a version
-	FateStay               // it stays on this host
-	FateUndo
-	FateOwn // only in Options: FateSpread if this member wrote the entry last, else FateUndo
-)
-
 // verdict is what a key needs.
 type verdict uint8
 

@@ -1,6 +1,10 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
 
 // The packets of a connection can move to this host at any time, and the old owner's cleanup may end the connection before a scan
 // has seen them here. So with Options.IdleTimeout, the agent looks an element up just before it applies another member's delete.
@@ -147,4 +151,99 @@ func (e *Endings) LookedUp(key string, kernel []Content, now int64) {
 			e.unkeep(crdt.Entry{Key: []byte(key), Value: kernel[0].Value}, now)
 		}
 	}
+}
+
+// ending says how a tombstone ends an entry.
+type ending uint8
+
+const (
+	endDeleted   ending = iota // a program deleted the key, or there was no entry to end
+	endExpired                 // no member used the element: the tombstone has the version of the entry
+	endByProxy                 // a member ended it for another one, and may not know of a use here
+	endElsewhere               // Another host has ended the connection, but its packets may just have moved here.
+	endUnclear                 // one of these, but perhaps a program of this host uses the element: give it time to
+)
+
+// endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
+// holds if no program uses the element, see heldFingerprint; 0: that does not matter.
+func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
+	switch u := m.Unsettled.find(e.Key); {
+	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
+		return endUnclear, u.held
+	case cur.Deleted:
+		return endDeleted, 0
+	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot)) || isFound(cur.Version) && m.options.Expire > 0) &&
+		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
+		how = endUnclear
+	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, m.Found.watched) < int64(m.options.Refresh):
+		// The value may be younger than its version: a clock was behind, this host was suspended, or the agent has just read it.
+		how = endUnclear
+	case e.Version == cur.Version:
+		how = endExpired
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
+		how = endUnclear
+	case m.Owners.isAbsent(e.Version.Member):
+		how = endByProxy
+	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
+		how = endElsewhere
+	case m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
+		how = endByProxy
+	default:
+		return endDeleted, 0
+	}
+	// If cur waits for TakeOver, the kernel has something older, which proves no use.
+	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
+		if held = m.keys.moved(slot); held == 0 {
+			held = m.Values.heldFingerprint(contentOf(cur))
+		}
+		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) { // The kernel has an earlier entry. That difference shows no packet.
+			held = m.keys.prior(slot)
+		}
+	}
+	return how, held
+}
+
+// deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
+// program uses the element. held is as endOf returns it.
+func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
+	if how == endElsewhere && m.Unsettled.find(key) == nil {
+		return m.Endings.add(slot, key, held, now)
+	}
+	m.keys.unset(slot, flagWrite) // of the entry that has ended
+	m.Unsettled.again(key, now)
+	u := m.Unsettled.add(key, now)
+	u.held, u.endedAt = held, now
+	switch kept := m.keys.last(keptAnywhere, slot); {
+	case how == endUnclear:
+		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
+	case m.options.Expire > 0 && m.Uses.mayExpire(slot):
+		u.endedAt = 0
+	case m.options.Expire > 0 && how == endExpired && kept != 0:
+		m.Unsettled.schedule(string(key), u, max(now+lookupDelay, kept+int64(m.options.Expire)))
+	}
+	m.Backlog.postpone(slot)
+	return u
+}
+
+// spared is what unsettledKey.held becomes if the element must stay. No value has it as its
+// fingerprint.
+const spared = absence
+
+// park makes a settled key unsettled, but schedules no lookup.
+func (s *Unsettled) park(key string, u *unsettledKey) {
+	s.keys[key], u.parked = u, true
+	s.parked++
+}
+
+// spare notes that an element is in use although its entry has ended: a lookup brings that back.
+func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
+	u.held, u.scheduled = spared, false // lookups has it for later
+	s.schedule(string(key), u, now)
+	s.spared = append(s.spared, string(key))
+}
+
+// Reviving reports whether an entry is about to come back. What it keeps is not known until then.
+func (s *Unsettled) Reviving() bool {
+	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
+	return len(s.spared) > 0
 }

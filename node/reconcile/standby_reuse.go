@@ -1,10 +1,6 @@
 package reconcile
 
-import (
-	"iter"
-
-	"github.com/mapgossip/mapgossip/crdt"
-)
+import "github.com/mapgossip/mapgossip/crdt"
 
 // During a handover, a connection that the outgoing host removes lives on, because the removal may be a flush. But if that host
 // gives its port to another connection, it has really ended, and its cleanup would delete the other one's reverse element.
@@ -17,9 +13,6 @@ import (
 //     connections share the element, and its value may be any state.
 //
 // HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
-
-// Referents yields the maps and keys that an entry keeps.
-type Referents func(crdt.Entry) iter.Seq2[*Map, []byte]
 
 // Prune returns the Transfer that deletes the superseded entries. It does nothing unless this host is outgoing.
 func Prune(m *Map, referents Referents) *Transfer {

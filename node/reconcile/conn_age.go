@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"bytes"
 	"math/bits"
 	"time"
 
@@ -28,26 +27,6 @@ import (
 // A tombstone of an entry below the floor is obsolete at once. A member that offers the entry
 // later gets the answer that it was deleted (crdt.ErrDeleted), and looks in the same way.
 
-// ages reports whether entries are refreshed, are kept or expire.
-func (o *Options) ages() bool {
-	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.IdleTimeout > 0 || o.movesTimers()
-}
-
-// connects reports whether the elements are parts of connections: each has one owner, and a new version
-// while it is in use.
-func (o *Options) connects() bool { return o.OneHost && o.ages() || o.Kept > 0 }
-
-// madeAt returns when an entry got its version (wall).
-func madeAt(v crdt.Version) int64 {
-	if start, found := v.Time.FoundAt(); found {
-		return start
-	}
-	return v.Time.Wall
-}
-
-// ageOf returns how long ago, at wall, an entry got its version.
-func ageOf(v crdt.Version, wall int64) time.Duration { return time.Duration(wall - madeAt(v)) }
-
 // Age refreshes the entries that programs of this host use, and deletes those that are too
 // old. Its arguments are those of Scanned, which was called before, and at as wall time.
 func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
@@ -66,16 +45,6 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 			m.age(slot, Content{true, values[i*vb : (i+1)*vb]}, at, wall, now)
 		}
 	}
-}
-
-// findAgain is Store.Find for a key that is likely in slots[i].
-func findAgain(store *crdt.Store, key []byte, slots []crdt.Slot, i int) (crdt.Slot, bool) {
-	if i < len(slots) {
-		if e, known := store.At(slots[i]); known && bytes.Equal(e.Key, key) {
-			return slots[i], true
-		}
-	}
-	return store.Find(key)
 }
 
 func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
@@ -182,78 +151,6 @@ func (m *Map) expire(e crdt.Entry, now int64) {
 	if err == nil && won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
-}
-
-// ending says how a tombstone ends an entry.
-type ending uint8
-
-const (
-	endDeleted   ending = iota // a program deleted the key, or there was no entry to end
-	endExpired                 // no member used the element: the tombstone has the version of the entry
-	endByProxy                 // a member ended it for another one, and may not know of a use here
-	endElsewhere               // Another host has ended the connection, but its packets may just have moved here.
-	endUnclear                 // one of these, but perhaps a program of this host uses the element: give it time to
-)
-
-// endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
-// holds if no program uses the element, see heldFingerprint; 0: that does not matter.
-func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
-	switch u := m.Unsettled.find(e.Key); {
-	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
-		return endUnclear, u.held
-	case cur.Deleted:
-		return endDeleted, 0
-	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot)) || isFound(cur.Version) && m.options.Expire > 0) &&
-		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
-		how = endUnclear
-	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, m.Found.watched) < int64(m.options.Refresh):
-		// The value may be younger than its version: a clock was behind, this host was suspended, or the agent has just read it.
-		how = endUnclear
-	case e.Version == cur.Version:
-		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
-		how = endUnclear
-	case m.Owners.isAbsent(e.Version.Member):
-		how = endByProxy
-	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
-		how = endElsewhere
-	case m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
-		how = endByProxy
-	default:
-		return endDeleted, 0
-	}
-	// If cur waits for TakeOver, the kernel has something older, which proves no use.
-	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
-		if held = m.keys.moved(slot); held == 0 {
-			held = m.Values.heldFingerprint(contentOf(cur))
-		}
-		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) { // The kernel has an earlier entry. That difference shows no packet.
-			held = m.keys.prior(slot)
-		}
-	}
-	return how, held
-}
-
-// deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
-// program uses the element. held is as endOf returns it.
-func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
-	if how == endElsewhere && m.Unsettled.find(key) == nil {
-		return m.Endings.add(slot, key, held, now)
-	}
-	m.keys.unset(slot, flagWrite) // of the entry that has ended
-	m.Unsettled.again(key, now)
-	u := m.Unsettled.add(key, now)
-	u.held, u.endedAt = held, now
-	switch kept := m.keys.last(keptAnywhere, slot); {
-	case how == endUnclear:
-		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
-	case m.options.Expire > 0 && m.Uses.mayExpire(slot):
-		u.endedAt = 0
-	case m.options.Expire > 0 && how == endExpired && kept != 0:
-		m.Unsettled.schedule(string(key), u, max(now+lookupDelay, kept+int64(m.options.Expire)))
-	}
-	m.Backlog.postpone(slot)
-	return u
 }
 
 // AgeUnseen deletes the entries that are too old and that the kernel map lacks: it evicted or

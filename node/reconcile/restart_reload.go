@@ -32,9 +32,6 @@ func (f *Found) Reconfigured(was Options, imported bool, now int64) {
 // Reopened ends Map.Unbind if the kernel map is the same as before.
 func (f *Found) Reopened() { f.m.unbound = false }
 
-// isLocal reports whether a change with this fate never becomes a version.
-func (f Fate) isLocal() bool { return f == FateStay || f == FateUndo }
-
 // forgetFingerprints makes the first scan read anew which elements are older than their entries, because Options.Refresh
 // decides whether times count in a fingerprint.
 func (f *Found) forgetFingerprints() {

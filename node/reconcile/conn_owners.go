@@ -79,15 +79,6 @@ func (o *Owners) isAbsent(member string) bool {
 	return o.options.owned() && o.Presence(member).AbsentSince != 0
 }
 
-// owned reports whether entries have owners. Rules that a pair of hosts shares have none: whichever host is active
-// deletes a rule for good.
-func (o *Options) owned() bool {
-	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers())
-}
-
-// impliesExpiry reports whether Options.IdleTimeout ends entries.
-func (o *Options) impliesExpiry() bool { return o.IdleTimeout > 0 && o.Expire == 0 }
-
 // byProxy returns the version of the tombstone that ends an entry in its owner's name.
 // That of a found entry is a found version, so that each host that has found the key refuses it.
 func byProxy(v crdt.Version) crdt.Version {

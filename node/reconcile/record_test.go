@@ -120,3 +120,24 @@ func TestWaitsForCPUs(t *testing.T) {
 		t.Errorf("the kernel holds %x, and %d entries wait", k.kernel.Value, pending)
 	}
 }
+
+// TestCrossedByThreads: two threads of a program delete a key and write it, and it is
+// deleted once more, of which no record was read. That the kernel has no such key then
+// does not prove that the first delete came last. Were the next run told so, it would
+// undo the last one.
+func TestCrossedByThreads(t *testing.T) {
+	m := newMap(Options{})
+	now := int64(time.Hour)
+	slot, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
+	m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now + 1, Context: 1}, now+1, now+1)
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 2, Context: 2}, now+2, now+2)
+	r, _ := m.Ready(10)
+	if len(r.Lookup) == 0 {
+		t.Fatal("the order of the two threads is not in doubt")
+	}
+	m.Confirm(slot, Content{}, now+3)
+	e, _ := m.Store.At(slot)
+	if s := m.Backlog.Standing(slot, e); s.Outlived {
+		t.Errorf("%+v", s)
+	}
+}

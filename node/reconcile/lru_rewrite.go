@@ -26,12 +26,3 @@ func rewriteCopy(m *Map, slot crdt.Slot, e crdt.Entry, by crdt.Version, now int6
 		m.Unsettled.add(e.Key, now).rewrite = true
 	}
 }
-
-// reinsertCopy schedules the write of another member's entry, if the kernel has evicted its copy.
-func reinsertCopy(m *Map, slot crdt.Slot, now int64) {
-	e, _ := m.Store.At(slot)
-	if !e.Deleted && e.Version.Member != m.member && !m.keys.is(slot, flagLapsed) && m.keys.unset(slot, flagEvicted) {
-		m.Unsettled.add(e.Key, now)
-		m.Backlog.postpone(slot)
-	}
-}

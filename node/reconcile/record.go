@@ -1,0 +1,237 @@
+package reconcile
+
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Record takes one change that the kernel reported. wall is c.Captured as wall time. If the
+// change became the key's entry, Record returns its slot and true. It keeps no memory of c.
+func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
+	if c.Kind == mapwatch.Deleted && !m.array {
+		m.Backlog.gainRoom(1)
+	}
+	outlives := (c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted) && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
+	if !outlives && m.recordKey(&c, now) {
+		return 0, false
+	}
+	slot, known := m.Store.Find(c.Key)
+	k, crossed := m.recorded(&c, slot, known, outlives, wall)
+	switch judge(k) {
+	case verdictStamp:
+		if known && m.replays(&c, slot) {
+			return m.replay(&c, slot, k.holds == holdsDue, crossed, wall, now)
+		}
+		return m.stampRecord(&c, slot, known, k.holds == holdsDue, crossed, wall, now)
+	case verdictLookup, verdictUndo:
+		m.doubt(&c, k, now)
+	case verdictEvict:
+		m.evict(slot)
+		m.Unsettled.again(c.Key, now)
+	case verdictKeep:
+		m.keys.wait(slot, absence)
+		m.Backlog.writeUnlessTaken(slot) // TakeOver may have come in between
+		m.Unsettled.again(c.Key, now)
+	case verdictInSync:
+		if k.holds == holdsEntry { // a program uses the element
+			if r := m.keys.capture(slot, now); c.Captured >= r.captured {
+				r.captured, r.context, r.deleted = c.Captured, c.Context, false
+			}
+			m.Unsettled.again(c.Key, now)
+		}
+	}
+	return 0, false
+}
+
+// recordKey takes a record that does not tell what its key has now, and returns false if it does.
+func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
+	switch {
+	case c.Kind == mapwatch.Touched:
+		if u := m.Unsettled.touch(c.Key, c.Captured, now); u.touched == c.Captured {
+			u.cpu = c.CPU
+		}
+	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
+	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Room.Private != nil):
+		m.Unsettled.touch(c.Key, c.Captured, now).told[byProgram] = true
+	default:
+		return false
+	}
+	return true
+}
+
+// recorded returns what a record tells of its key. outlives means that the change was made on
+// standby, and the entry outlives it. If it was made at the same time as another one, crossed has the
+// contents of which any may be the latest.
+func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
+	if outlives {
+		return facts{holds: m.removed(c, slot, known, true), cause: onStandby}, nil
+	}
+	if c.Kind == mapwatch.Evicted {
+		m.Counters.Evicted++
+		if m.Room.evicts() {
+			return facts{holds: m.removed(c, slot, known, false), cause: byKernel}, nil
+		}
+	}
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	k = facts{holds: holdsChange, fate: m.fate(got, slot, known)}
+	if !known || k.fate != FateSpread {
+		return k, nil
+	}
+	r := m.keys.recent(slot)
+	if c.Context == mapwatch.ContextUnknown && r.applied != 0 && r.applyStart <= c.Captured && c.Captured <= r.applyEnd && m.Values.fingerprint(got) == r.applied {
+		m.Counters.Echoes++
+		return facts{holds: holdsUnknown}, nil
+	}
+	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) {
+		if cur, _ := m.Store.At(slot); m.Values.Same(got, contentOf(cur)) {
+			k.holds = holdsEntry
+			if m.options.Refresh > 0 && m.isDue(slot, cur, c.Captured, wall) {
+				k.holds = holdsDue
+			}
+		}
+	}
+	// If nothing is in doubt, the other program wrote the same, and their order does not matter.
+	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
+	if r.captured >= m.Unsettled.upto && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
+		if k.holds == holdsEntry {
+			k.holds = holdsDue
+		}
+		cur, _ := m.Store.At(slot)
+		crossed = []fingerprint{m.Values.fingerprint(contentOf(cur)), m.Values.fingerprint(got)}
+		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // the other write's content, if cur is not applied yet
+			crossed = append(crossed, prior)
+		}
+	}
+	return k, crossed
+}
+
+// removed returns what the record of an eviction tells, or that of any removal on standby.
+func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
+	if !known {
+		return holdsKnown // its insertion was not replicated
+	}
+	if m.Standby.Outgoing() && c.Kind == mapwatch.Evicted {
+		m.Cache.left(slot)
+	}
+	e, _ := m.Store.At(slot)
+	r := m.keys.recent(slot)
+	crossed := r.captured != 0 && r.captured >= m.Unsettled.upto && !r.context.Ordered(c.Context) ||
+		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.upto
+	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
+		return holdsUnknown
+	}
+	return holdsChange
+}
+
+// doubt takes a record whose key needs a lookup: its order to another event is unknown, or it is to
+// be undone.
+func (m *Map) doubt(c *mapwatch.Change, k facts, now int64) {
+	u := m.Unsettled.add(c.Key, now)
+	switch {
+	case k.cause != byProgram:
+		u.told[byKernel], u.told[onStandby] = k.cause == byKernel, k.cause == onStandby
+		if u.lookup != nil { // it may have found the key before its removal
+			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
+		}
+	case k.fate == FateUndo:
+		deleted := c.Kind != mapwatch.Updated
+		if deleted { // an earlier lookup may have found the key
+			m.Unsettled.again(c.Key, now)
+		}
+		u.told[byProgram] = deleted
+	}
+}
+
+// stampRecord makes a version of a recorded change. same means that it changes nothing that counts;
+// crossed is as recorded returns it.
+func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, crossed []fingerprint, wall, now int64) (crdt.Slot, bool) {
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	var after crdt.Timestamp
+	before := absence
+	if known {
+		m.Numbers.keepNames(slot, got)
+		m.Standby.noteWrite(slot, got, &m.Values, c.Captured)
+		m.Deadlines.noteWrite(slot, got, c.Captured)
+		before = m.before(slot)
+		cur := m.Store.VersionAt(slot)
+		// A write made after the kernel got the store's entry is newer than the entry,
+		// whatever clock stamped that. Any other write is concurrent and keeps its time.
+		if (m.keys.hadEntry(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
+			after = cur.Time
+		}
+	}
+	v := m.Stamps.ofChange(got, wall, after)
+	if r := m.keys.recent(slot); known && m.options.connects() && r.deleted && c.Captured < r.captured {
+		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
+	}
+	return m.mergeRecord(c, v, same, before, crossed, now)
+}
+
+// before returns what other copies, or other CPUs, hold of a known key that a program changes.
+func (m *Map) before(slot crdt.Slot) fingerprint {
+	if !m.options.Copies && !m.options.PerCPU {
+		return absence
+	}
+	e, _ := m.Store.At(slot)
+	return m.Values.fingerprint(contentOf(e))
+}
+
+// mergeRecord merges a recorded change with the version v. The other arguments are those of stampRecord.
+func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	if !got.Present {
+		v = m.Remnants.deleting(c.Key, v)
+	}
+	entries, _ := m.Store.Len()
+	slot, won, err := m.List.merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
+	if err != nil { // a wrong size, which capture rules out
+		m.Unsettled.add(c.Key, now)
+		return 0, false
+	}
+
+	r, ours := m.keys.capture(slot, now), m.keys.recent(slot).lastApply
+	if ours.applied != 0 && ours.applyEnd < m.Unsettled.upto { // this write overwrote ours
+		ours.applied = 0
+		m.keys.clearApplied(slot, now)
+	}
+	unsettled := !won || ours.applied != 0 || crossed != nil || m.options.PerCPU
+	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.upto
+	if won {
+		if same {
+			m.Counters.Refreshed++
+		} else {
+			m.Counters.Local++
+			m.Young.recorded(slot, got, entries)
+		}
+		m.changed(slot, "")
+		m.Uses.inserted(slot, got, c.Captured)
+		m.Cache.wrote(slot, got)
+		m.keys.setSince(slot, c.Captured, now)
+	}
+	if c.Captured >= r.captured {
+		r.captured, r.context, r.deleted = c.Captured, c.Context, !got.Present
+	}
+	switch {
+	case m.options.Copies:
+		if !won {
+			before = m.Values.fingerprint(got)
+		}
+		m.Backlog.writeCopies(slot, before)
+		unsettled = false
+	case won:
+		m.keys.synced(slot)
+	case m.keys.waits(slot):
+		m.keys.unset(slot, flagEvicted)
+		m.keys.wait(slot, m.Values.fingerprint(got))
+	}
+	m.Unsettled.again(c.Key, now)
+	if unsettled {
+		u := m.Unsettled.add(c.Key, now)
+		u.told[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
+		if m.options.PerCPU { // other CPUs may still have it
+			u.past = append(u.past, before)
+		}
+		m.out.Lookup = append(m.out.Lookup, slot)
+	}
+	return slot, won
+}

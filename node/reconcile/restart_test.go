@@ -1,0 +1,106 @@
+package reconcile
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+func TestRestoreSkipsObsoleteTombstones(t *testing.T) {
+	for name, c := range map[string]struct {
+		same     bool
+		floor    int64
+		member   string
+		standing Standing
+		slots    crdt.Slot
+	}{
+		"obsolete":           {true, 5, "other", Standing{}, 0},
+		"above the floor":    {true, 4, "other", Standing{}, 1},
+		"another kernel map": {false, 5, "other", Standing{}, 1},
+		"refused":            {true, 5, "other", Standing{Waiting: true}, 1},
+		"being written":      {true, 5, "other", Standing{Older: []Content{{Present: true}}}, 1},
+		"a drop":             {true, 5, dropMember, Standing{}, 1},
+	} {
+		m := benchMap()
+		m.BeginRestore(c.same, c.floor)
+		e := crdt.Entry{Key: make([]byte, benchKey), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 5}, Member: c.member}}
+		if err := m.Restore(e, c.standing); err != nil || m.Store.Slots() != c.slots {
+			t.Errorf("%s: %d slots, want %d; error %v", name, m.Store.Slots(), c.slots, err)
+		}
+	}
+}
+
+// TestStandingUntilWritten: as long as the kernel may hold older content than the entry, the
+// state on disk says so, also between the moment when the key is settled and the write.
+func TestStandingUntilWritten(t *testing.T) {
+	m := newMap(Options{})
+	now := int64(time.Hour)
+	slot, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
+	m.Ready(10)
+	m.Settle(now+1, now+1, asItIs)
+
+	// A scan read the key before that write. An entry comes, and must wait.
+	m.Scanned(m.BeginScan(now, nil, false), number(1), number(0), 1, false, now, now+2)
+	newer := remoteEntry(1, now+3)
+	newer.Value = number(9)
+	if _, won, err := m.Receive(newer, "other", false, now+3); err != nil || !won {
+		t.Fatal(won, err)
+	}
+	e, _ := m.Store.At(slot)
+	if s := m.Backlog.Standing(slot, e); !s.Outlived || len(s.Older) != 1 || !s.Older[0].Equal(Content{true, number(1)}) {
+		t.Errorf("the entry waits for the lookup, and its standing is %+v", s)
+	}
+	m.Ready(10)
+
+	for _, key := range m.Unsettled.DueLookups(1, now+int64(time.Second)) {
+		m.Unsettled.LookedUp(key, Content{true, number(1)}, now+4)
+	}
+	m.Settle(now+5, now+5, asItIs)
+	r, _ := m.Ready(10)
+	if len(r.Write) != 1 || len(r.Save) > 0 {
+		t.Fatalf("%d writes, and %d entries are saved before", len(r.Write), len(r.Save))
+	}
+	m.Written(now+6, now+7, now+7)
+	if r, _ := m.Ready(10); len(r.Save) != 1 {
+		t.Errorf("%d entries are saved after the write", len(r.Save))
+	}
+}
+
+// TestStandingAfterOverwrite: a write ends what the kernel held, also if the key stays unsettled. Else
+// the next run would take what was written for a program's change, should a later entry not get there.
+func TestStandingAfterOverwrite(t *testing.T) {
+	m := newMap(Options{})
+	now := int64(time.Hour)
+	receive := func(value int, at int64) (crdt.Slot, crdt.Entry) {
+		e := remoteEntry(1, at)
+		e.Value = number(value)
+		slot, won, err := m.Receive(e, "other", false, at)
+		if err != nil || !won {
+			t.Fatal(won, err)
+		}
+		return slot, e
+	}
+	slot, _ := receive(1, now)
+	m.Ready(10)
+	m.Written(now+2, now+3, now+3)
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 1, Context: 1}, now+1, now+4)
+	m.Ready(10)
+	m.Confirm(slot, Content{true, number(1)}, now+4) // the agent has overwritten the program's write
+	m.Ready(10)
+
+	_, e := receive(3, now+5)
+	m.Ready(10)
+	if s := m.Backlog.Standing(slot, e); !s.Outlived {
+		t.Fatalf("before the write, the standing is %+v", s)
+	}
+	m.Written(now+6, now+7, now+7)
+	if r, _ := m.Ready(10); len(r.Save) != 1 {
+		t.Errorf("%d entries are saved after the write, want the one with its new standing", len(r.Save))
+	}
+	_, e = receive(4, now+8)
+	if s := m.Backlog.Standing(slot, e); s.Outlived {
+		t.Errorf("the kernel holds 3, and the standing is %+v", s)
+	}
+}
