@@ -25,7 +25,8 @@ type Backlog struct {
 	room      *Room
 	standby   *Standby
 	unsettled *Unsettled
-	leftovers *Leftovers
+	conns     *Conns
+	lru       *LRU
 	out       *Ready
 
 	writes   crdt.Queue  // keys whose entry must be written
@@ -44,12 +45,8 @@ func (b *Backlog) clear() {
 
 // write queues the entry of a key that waits, to be written. Every write passes here, and no drop does.
 func (b *Backlog) write(slot crdt.Slot) {
-	if b.room.lru {
-		if e, _ := b.store.At(slot); Dropped(e) {
-			b.keep(slot)
-			b.restated = append(b.restated, slot)
-			return
-		}
+	if b.room.lru && b.lru.skipsWrite(slot) {
+		return
 	}
 	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
 		// Another host has ended a released or withheld entry. If the kernel map has the key, that is a new connection.
@@ -66,19 +63,9 @@ func (b *Backlog) write(slot crdt.Slot) {
 
 // writeUnlessTaken is write for a key that no lookup has just read. If mayBeTaken, a lookup comes first, and Confirm can cancel the write.
 func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {
-	if b.write(slot); b.mayBeTaken(slot) {
+	if b.write(slot); b.conns.mayBeTaken(slot) {
 		b.out.Lookup = append(b.out.Lookup, slot)
 	}
-}
-
-// mayBeTaken reports whether a queued write inserts a connection that may have ended: an earlier one of this host, or a found
-// one. A new connection may have its key, although no record or scan has shown that yet.
-func (b *Backlog) mayBeTaken(slot crdt.Slot) bool {
-	if b.options.IdleTimeout == 0 || b.standby.now || !b.keys.is(slot, flagWrite) || !b.inserts(slot) {
-		return false
-	}
-	v := b.store.VersionAt(slot)
-	return v.Member == b.standby.member || isFound(v)
 }
 
 // inserts reports whether the kernel map was last known to lack the key of a waiting entry. It is false for a map with
@@ -98,7 +85,7 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 	}
 	// The kernel takes only writes of one kind in a batch. Deletes go first if they make room or release ports. Otherwise
 	// they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
-	deletesFirst := b.full() || b.options.connects()
+	deletesFirst := b.full() || b.conns.deletesFirst()
 	sorts := deletesFirst || b.room.holds(b.writes.Len())
 	for len(b.writing)+len(b.second) < limit {
 		slot, more := b.next()
@@ -124,7 +111,7 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 func (b *Backlog) next() (crdt.Slot, bool) {
 	for b.writes.Len() > 0 {
 		// The flag is gone if a local change won after the key was queued.
-		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) && !b.leftovers.withhold(slot) {
+		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) && !b.conns.withholds(slot) {
 			return slot, true
 		}
 	}

@@ -38,7 +38,7 @@ func TestWritesOfOneKindTogether(t *testing.T) {
 		r, _ := m.Ready(10)
 		for ; len(r.Ending) > 0; r, _ = m.Ready(10) {
 			for _, key := range r.Ending {
-				m.Endings.LookedUp(key, []Content{{true, []byte{1}}}, 2)
+				m.Conns.Endings.LookedUp(key, []Content{{true, []byte{1}}}, 2)
 			}
 		}
 		got := ""

@@ -29,11 +29,12 @@ import (
 
 // Age refreshes the entries that programs of this host use, and deletes those that are too
 // old. Its arguments are those of Scanned, which was called before, and at as wall time.
-func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
+func (cs *Conns) Age(keys, values []byte, n int, at, wall, now int64) {
+	m := cs.m
 	if n == 0 || !m.options.ages() || m.restored.replaced() {
 		return
 	}
-	m.booted = wall - at
+	cs.booted = wall - at
 	kb, vb := len(keys)/n, len(values)/n
 	for i := range n {
 		if i%PrefetchKeys == 0 && i < len(m.read) && m.Store.Slots() > 0 {
@@ -42,22 +43,23 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 			m.keys.prefetch(next)
 		}
 		if slot, known := findAgain(m.Store, keys[i*kb:(i+1)*kb], m.read, i); known {
-			m.age(slot, Content{true, values[i*vb : (i+1)*vb]}, at, wall, now)
+			cs.age(slot, Content{true, values[i*vb : (i+1)*vb]}, at, wall, now)
 		}
 	}
 }
 
-func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
+func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
+	m := cs.m
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
 	u := m.Unsettled.find(e.Key)
-	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && m.Uses.revives(slot, u.held, kernel, at) {
+	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
 		m.Unsettled.spare(e.Key, u, now) // before a lookup deletes what it keeps
 	}
 	if m.keys.is(slot, flagKept) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
-		if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) {
-			m.Uses.told(slot)
-			m.undoDrop(slot, e.Key, now)
+		if is := cs.Uses.shows(kernel); cs.Uses.saw(slot, is, is, at) {
+			cs.Uses.told(slot)
+			m.LRU.undoDrop(slot, e.Key, now)
 		}
 	}
 	if m.keys.is(slot, flagExcused) {
@@ -71,43 +73,45 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			return
 		}
 		// On standby, the last packets may have used an inherited element. That is over.
-		if m.options.Refresh > 0 && m.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
+		if m.options.Refresh > 0 && cs.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
 			// Keep and Claim give an old value a young version. With the old time, other hosts' cleanups would end the connection early.
 			stale := m.Values.lead(kernel.Value, e.Value) >= m.options.Refresh
-			if m.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
-				m.refresh(slot, e, kernel, at, wall, now)
+			if cs.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
+				cs.refresh(slot, e, kernel, at, wall, now)
 			}
 			return
 		}
-		if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire/2 && m.endsHere(slot, e) {
-			m.prolong(slot, e, crdt.Timestamp{Wall: wall}, now)
+		if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire/2 && cs.endsHere(slot, e) {
+			cs.prolong(slot, e, crdt.Timestamp{Wall: wall}, now)
 			return
 		}
-		if m.Values.untimed() && m.Uses.idle(slot, at) < m.options.Expire {
+		if m.Values.untimed() && cs.Uses.idle(slot, at) < m.options.Expire {
 			return
 		}
 	}
-	if v, over := m.overAt(slot, e, wall, now); over {
-		m.expire(crdt.Entry{Key: e.Key, Version: v}, now)
+	if v, over := cs.overAt(slot, e, wall, now); over {
+		cs.expire(crdt.Entry{Key: e.Key, Version: v}, now)
 	}
 }
 
 // overAt reports whether a live entry expires at wall, and the version of its tombstone. An entry with a time that is still
 // to come, such as a ban, does not expire.
-func (m *Map) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Version, bool) {
+func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Version, bool) {
+	m := cs.m
 	if m.options.Expire == 0 {
-		return m.Remnants.end(slot, e, wall, now)
+		return cs.Remnants.end(slot, e, wall, now)
 	}
-	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall || m.Deadlines.Of != nil && m.Deadlines.Of(e.Value) > wall {
+	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall || cs.Deadlines.Of != nil && cs.Deadlines.Of(e.Value) > wall {
 		return e.Version, false
 	}
-	m.Signs.held = m.Uses.hidden()
-	return e.Version, m.Uses.mayExpire(slot)
+	cs.Signs.held = cs.Uses.hidden()
+	return e.Version, cs.Uses.mayExpire(slot)
 }
 
 // isDue reports whether a use at some time (boot, and as wall time) gives e a new version. If this host's clock is
 // behind, the version lies in the future and says nothing of its age. Then the boot clock counts.
-func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
+func (cs *Conns) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
+	m := cs.m
 	age := ageOf(e.Version, wall)
 	if age < 0 {
 		age = time.Duration(at - m.keys.recent(slot).since)
@@ -116,7 +120,8 @@ func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.
-func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
+func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
+	m := cs.m
 	version := m.Stamps.ofUse(e, kernel, wall)
 	m.Numbers.keepNames(slot, kernel)
 	e.Value = kernel.Value
@@ -129,24 +134,26 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
 	m.keys.setSince(slot, at, now)
-	m.Uses.told(slot)
+	cs.Uses.told(slot)
 }
 
 // Overwrites notes what an element holds at some time (boot), just before a write of Ready.Write replaces
 // it. Otherwise that write could hide a use. It is for maps with Options.Refresh whose values have times.
 // value is nil if the kernel map lacks the element.
-func (m *Map) Overwrites(key, value []byte, at int64) {
+func (cs *Conns) Overwrites(key, value []byte, at int64) {
+	m := cs.m
 	switch slot, known := m.Store.Find(key); {
 	case !known:
 	case value != nil:
-		m.Uses.saw(slot, m.Uses.shows(Content{true, value}), sightOf(m.keys.moved(slot)), at)
+		cs.Uses.saw(slot, cs.Uses.shows(Content{true, value}), sightOf(m.keys.moved(slot)), at)
 	case m.keys.prior(slot) != absence: // The write undoes a delete that no scan has seen yet.
-		m.Found.searchKept(slot, at)
+		cs.Found.searchKept(slot, at)
 	}
 }
 
 // expire deletes an entry. e has the version that overAt returned.
-func (m *Map) expire(e crdt.Entry, now int64) {
+func (cs *Conns) expire(e crdt.Entry, now int64) {
+	m := cs.m
 	slot, won, err := m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "", false, now)
 	if err == nil && won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
@@ -156,7 +163,8 @@ func (m *Map) expire(e crdt.Entry, now int64) {
 // AgeUnseen deletes the entries that are too old and that the kernel map lacks: it evicted or
 // refused them, they wait, or a program deletes them again and again. Call it once the scan has
 // read the whole map, until it returns true. wall is now as wall time.
-func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
+func (cs *Conns) AgeUnseen(s *Scan, wall, now int64) (done bool) {
+	m := cs.m
 	if m.options.Expire == 0 && m.options.IdleTimeout == 0 || m.restored != nil {
 		return true
 	}
@@ -168,8 +176,8 @@ func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 				break
 			}
 			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) {
-				if v, over := m.overAt(slot, e, wall, now); over {
-					m.expire(crdt.Entry{Key: e.Key, Version: v}, now)
+				if v, over := cs.overAt(slot, e, wall, now); over {
+					cs.expire(crdt.Entry{Key: e.Key, Version: v}, now)
 					expired++
 				}
 			}

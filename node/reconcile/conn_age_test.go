@@ -48,7 +48,7 @@ func (m *Map) apply(at int64) (ops []mapwatch.Op) {
 func (m *Map) scan(key, value []byte, at, now int64) {
 	s := m.BeginScan(at, nil, false)
 	m.Scanned(s, key, value, 1, false, at, now)
-	m.Age(key, value, 1, at, at, now)
+	m.Conns.Age(key, value, 1, at, at, now)
 }
 
 // settleAll looks up all unsettled keys at a time (boot).
@@ -212,7 +212,7 @@ func TestExpiredWithoutKernel(t *testing.T) {
 	m.Receive(remoteEntry(1, agingStart), "other", false, agingStart) // and is not written yet
 	now := agingStart + int64(time.Minute)
 	s := m.BeginScan(now, nil, false)
-	for !m.AgeUnseen(s, now, now) {
+	for !m.Conns.AgeUnseen(s, now, now) {
 	}
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Errorf("%+v", e)

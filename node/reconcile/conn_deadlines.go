@@ -168,9 +168,9 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	m.keys.synced(slot)
 	m.Backlog.evict(slot)
 	m.keys.set(slot, flagLapsed)
-	m.Undone.ended(slot)
+	m.Conns.Undone.ended(slot)
 	if m.Room.lru {
-		m.Cache.vacated(slot)
+		m.LRU.Cache.vacated(slot)
 	}
 }
 
@@ -225,7 +225,7 @@ func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbo
 
 // WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it restores or reports.
 func (d *Deadlines) WantsSweep() bool {
-	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
+	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.LRU.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }
 
 // BeginSweep notes that a sweep begins.
@@ -258,7 +258,7 @@ func (d *Deadlines) EndSweep(began, now int64) {
 			d.admit(slot)
 		}
 	}
-	d.m.Cache.sweptMissed = d.m.keys.missed
+	d.m.LRU.Cache.sweptMissed = d.m.keys.missed
 	d.crowded = d.crowded || d.m.Backlog.Evicted() > 0 && !d.hasSpace()
 	if len(d.deferred) == 0 {
 		d.deferred = nil // A Go map never shrinks.

@@ -26,21 +26,21 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	if !known || cur.Deleted || e.Compare(cur) <= 0 || !e.Deleted && len(e.Value) != len(cur.Value) || m.Values.Same(contentOf(cur), contentOf(e)) {
 		return
 	}
-	for to, key := range m.Leftovers.keptBy(cur) {
-		if d.Of == nil && to.Deadlines.Of != nil { // The root may end later, and then no longer leads to what cur has kept.
+	for to, key := range m.Conns.links.keptBy(cur) {
+		if d.Of == nil && to.Conns.Deadlines.Of != nil { // The root may end later, and then no longer leads to what cur has kept.
 			d.orphanKept(cur, now)
 			return
 		}
-		if kept, known := to.Store.Get(key); d.Of != nil && known && !kept.Deleted && to.Deadlines.refers(kept, m, cur.Key) {
-			to.Deadlines.orphan(key, now)
-			to.Deadlines.orphanKept(kept, now)
+		if kept, known := to.Store.Get(key); d.Of != nil && known && !kept.Deleted && to.Conns.Deadlines.refers(kept, m, cur.Key) {
+			to.Conns.Deadlines.orphan(key, now)
+			to.Conns.Deadlines.orphanKept(kept, now)
 		}
 	}
 }
 
 // refers reports whether an entry keeps a key of some map.
 func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
-	for to, kept := range d.m.Leftovers.keptBy(e) {
+	for to, kept := range d.m.Conns.links.keptBy(e) {
 		if to == m && bytes.Equal(kept, key) {
 			return true
 		}
@@ -50,7 +50,7 @@ func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
 
 // orphanKept marks what an entry keeps in its own map.
 func (d *Deadlines) orphanKept(e crdt.Entry, now int64) {
-	for to, key := range d.m.Leftovers.keptBy(e) {
+	for to, key := range d.m.Conns.links.keptBy(e) {
 		if to == d.m {
 			d.orphan(key, now)
 		}

@@ -44,12 +44,12 @@ type restoration struct {
 // connection returns root and all entries that it keeps, directly or indirectly, with keepers first. It returns nil if
 // root has no deadline. The result is valid until the next call.
 func (r *Restorer) connection(root part) []part {
-	if e, known := root.m.Store.At(root.slot); !known || root.m.Deadlines.of(e) == 0 {
+	if e, known := root.m.Store.At(root.slot); !known || root.m.Conns.Deadlines.of(e) == 0 {
 		return nil
 	}
 	r.parts = append(r.parts[:0], root)
 	for i := 0; i < len(r.parts); i++ {
-		for to, key := range r.parts[i].m.Leftovers.keptBy(r.parts[i].entry()) {
+		for to, key := range r.parts[i].m.Conns.links.keptBy(r.parts[i].entry()) {
 			slot, known := to.Store.Find(key)
 			if p := (part{to, slot}); known && to.options.Deadlines && !p.entry().Deleted && len(r.parts) < maxParts && !slices.Contains(r.parts, p) {
 				r.parts = append(r.parts, p)
@@ -62,21 +62,21 @@ func (r *Restorer) connection(root part) []part {
 // isLive reports whether a connection has a deadline that has not expired at wall, see Deadlines.isExpired.
 func isLive(parts []part, wall int64) bool {
 	return slices.ContainsFunc(parts, func(p part) bool {
-		e, d := p.entry(), &p.m.Deadlines
+		e, d := p.entry(), &p.m.Conns.Deadlines
 		return d.of(e) != 0 && !d.isExpired(e, wall)
 	})
 }
 
 // Sweep notes whether the connections have expired whose roots are in some slots of m. wall and now (boot) are the present.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
-	for slot := from; slot < min(to, m.Store.Slots()) && m.Deadlines.Of != nil; slot++ {
+	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt
-		if slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.of(p.entry()) >= wall }) {
+		if slices.ContainsFunc(parts, func(p part) bool { return p.m.Conns.Deadlines.of(p.entry()) >= wall }) {
 			mark = neededAt
 		}
 		live := isLive(parts, wall)
 		if live && slices.ContainsFunc(parts, func(p part) bool {
-			return p.m.Deadlines.isOmitted(p.slot) || mark == neededAt && p.m.Deadlines.fitsAgain(p.slot)
+			return p.m.Conns.Deadlines.isOmitted(p.slot) || mark == neededAt && p.m.Conns.Deadlines.fitsAgain(p.slot)
 		}) {
 			r.queue = append(r.queue, restoration{parts[0], maxParts})
 		}
@@ -91,10 +91,10 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 
 // Take queues the roots that a map has deferred.
 func (r *Restorer) Take(m *Map) {
-	for _, slot := range m.Deadlines.roots {
+	for _, slot := range m.Conns.Deadlines.roots {
 		r.queue = append(r.queue, restoration{part{m, slot}, maxParts})
 	}
-	m.Deadlines.roots = nil
+	m.Conns.Deadlines.roots = nil
 }
 
 // Due reports whether Step has something to do.
@@ -117,7 +117,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	if len(parts) == 0 {
 		return false
 	}
-	if d := &root.m.Deadlines; !isLive(parts, wall) {
+	if d := &root.m.Conns.Deadlines; !isLive(parts, wall) {
 		d.lapse(root.slot)
 		d.wanted = d.wanted || root.m.options.Kept > 0 // A live connection may keep the root.
 		return false
@@ -132,8 +132,8 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 			return false
 		case p.isTaken(kernel, root.entry().Version, wall-now):
 			for _, keeper := range parts[:i] {
-				if keeper.m.Deadlines.isOmitted(keeper.slot) {
-					keeper.m.Deadlines.lapse(keeper.slot)
+				if keeper.m.Conns.Deadlines.isOmitted(keeper.slot) {
+					keeper.m.Conns.Deadlines.lapse(keeper.slot)
 				}
 			}
 			return false
@@ -144,7 +144,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	if last < 0 {
 		return false
 	}
-	if parts[last].m.Deadlines.admit(parts[last].slot); last > 0 {
+	if parts[last].m.Conns.Deadlines.admit(parts[last].slot); last > 0 {
 		r.queue = append(r.queue, restoration{root, last})
 	}
 	return true
@@ -154,7 +154,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 // member got its version. kernel is what the element holds, and booted is the wall time of the boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
-	if m.Deadlines.of(e) != 0 || root.Member == m.member {
+	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {
 		return false
 	}
 	if at := m.keys.last(takenAt, p.slot); at != 0 && e.Version.Member == m.member && madeAt(root) < booted+at {
@@ -166,6 +166,6 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 // mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its delete yet.
 func (p part) mayRestore() bool {
 	m := p.m
-	return m.Deadlines.isOmitted(p.slot) || m.Deadlines.fitsAgain(p.slot) ||
+	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||
 		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.fate(Content{}, p.slot, true) == FateUndo
 }

@@ -20,7 +20,12 @@ const maxRemoved = 1 << 16
 
 // Removed has the kept elements that the agent is about to delete from the kernel map, or has just deleted.
 type Removed struct {
-	m        *Map
+	options   *Options
+	store     *crdt.Store
+	keys      *keyTable
+	unsettled *Unsettled
+	standby   *Standby
+
 	elements map[crdt.Slot]removal
 	latest   int64 // boot: see Latest
 	read     int64 // boot: the argument of the last Forget
@@ -44,8 +49,8 @@ func (r *Removed) Forget(read int64) {
 	before := r.read
 	r.read = read
 	for slot, e := range r.elements {
-		pending := r.m.keys.waits(slot) || e.at >= before
-		if entry, _ := r.m.Store.At(slot); !pending && r.m.Unsettled.find(entry.Key) == nil {
+		pending := r.keys.waits(slot) || e.at >= before
+		if entry, _ := r.store.At(slot); !pending && r.unsettled.find(entry.Key) == nil {
 			delete(r.elements, slot)
 		}
 	}
@@ -55,12 +60,11 @@ func (r *Removed) Forget(read int64) {
 }
 
 // replacing notes that e, which no program of this host made, is about to be merged with cur.
-func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry) {
-	m := r.m
-	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
+func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
+	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
 	}
-	if m.Standby.now || m.options.SendOnly || m.options.Updates != FateSpread || m.unbound || m.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
+	if r.standby.now || r.options.SendOnly || r.options.Updates != FateSpread || unbound || r.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
 		return
 	}
 	if r.elements == nil {
@@ -86,7 +90,7 @@ func (r *Removed) deleted(slot crdt.Slot, key []byte, at int64) {
 	}
 	e.at, r.latest = at, at
 	if r.elements[slot] = e; e.wanted {
-		r.m.Unsettled.add(key, at)
+		r.unsettled.add(key, at)
 	}
 }
 
@@ -98,13 +102,13 @@ func (r *Removed) want(slot crdt.Slot, key []byte, now int64) {
 	}
 	e.wanted = true
 	if r.elements[slot] = e; e.at != 0 {
-		r.m.Unsettled.add(key, now)
+		r.unsettled.add(key, now)
 	}
 }
 
 // restore brings a wanted element back. A lookup has just shown that the kernel map lacks the key, as its tombstone says.
-func (r *Removed) restore(slot crdt.Slot, now int64) {
-	m, e := r.m, r.elements[slot]
+func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
+	m, e := cs.m, cs.Removed.elements[slot]
 	if !e.wanted || e.at == 0 || m.Standby.now {
 		return
 	}
@@ -114,7 +118,7 @@ func (r *Removed) restore(slot crdt.Slot, now int64) {
 	}
 	m.keys.advance(usedHere, slot, now)
 	m.keys.advance(keptAnywhere, slot, now)
-	m.Remnants.strand(slot, now) // the connection may have ended already
+	cs.Remnants.strand(slot, now) // the connection may have ended already
 	m.keys.wait(slot, absence)
 	m.Backlog.write(slot)
 }

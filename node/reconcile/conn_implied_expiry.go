@@ -33,6 +33,7 @@ type Remnants struct {
 	owners  *Owners
 	uses    *Uses
 	found   *Found
+	stamps  *Stamps
 	out     *Ready
 	array   bool
 
@@ -61,7 +62,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 		return byProxy(e.Version), r.found.outlived(slot, now) && r.isUnreferred(slot, 0)
 	}
 	if r.isDiscarded(slot, e, now) {
-		return r.found.m.Stamps.afterFound(e.Version), true
+		return r.stamps.afterFound(e.Version), true
 	}
 	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
@@ -140,7 +141,7 @@ func (r *Remnants) releaseIfKept(slot crdt.Slot, at int64) {
 }
 
 // recallKept notes which elements the restored entries refer to, for strandIfKept. A survey would come after the first exchange.
-func (r *Remnants) recallKept(l *Leftovers) {
+func (r *Remnants) recallKept(l Referents) {
 	for e := range r.store.All() {
 		if e.Deleted {
 			continue

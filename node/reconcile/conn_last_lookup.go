@@ -23,7 +23,16 @@ const maxEndings = maxRemoved / 2
 //
 // Their keys are parked in Unsettled. Any other event for such a key schedules an ordinary lookup, which then decides.
 type Endings struct {
-	m       *Map
+	options   *Options
+	store     *crdt.Store
+	keys      *keyTable
+	values    *Values
+	capacity  *Room
+	unsettled *Unsettled
+	backlog   *Backlog
+	uses      *Uses
+	links     *Referents
+
 	all     endingQueue
 	unkept  endingQueue // A keeper of these elements has ended unused. They are in all, too.
 	budget  int         // The next Ready takes so many elements that are due.
@@ -53,14 +62,19 @@ func (q *endingQueue) popTo(keys []string) []string {
 	return keys
 }
 
+// clear forgets all waiting elements.
+func (e *Endings) clear() {
+	e.all, e.unkept, e.budget, e.hurried = endingQueue{}, endingQueue{}, 0, false
+}
+
 // add queues a settled key whose entry has just ended. held is as endOf returns it.
 func (e *Endings) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
-	m, k := e.m, endingKey{string(key), &unsettledKey{held: held}, now}
-	m.keys.unset(slot, flagWrite) // Both flags are about the entry that has ended.
-	m.keys.unset(slot, flagFailed)
-	m.Unsettled.park(k.key, k.u)
+	k := endingKey{string(key), &unsettledKey{held: held}, now}
+	e.keys.unset(slot, flagWrite) // Both flags are about the entry that has ended.
+	e.keys.unset(slot, flagFailed)
+	e.unsettled.park(k.key, k.u)
 	e.all.keys = append(e.all.keys, k)
-	if at := m.keys.last(unkeptAt, slot); at != 0 && now-at < hearDelay {
+	if at := e.keys.last(unkeptAt, slot); at != 0 && now-at < hearDelay {
 		e.unkept.keys = append(e.unkept.keys, k)
 	}
 	return k.u
@@ -68,28 +82,28 @@ func (e *Endings) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *
 
 // replacing notes that a tombstone is about to be merged with cur. If this host's cleanup was first, no lookup will read the element.
 func (e *Endings) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
-	u := e.m.Unsettled.find(cur.Key)
-	if gone := e.m.keys.prior(slot) == absence || u != nil && u.told[byProgram]; gone && tombstone.Compare(cur) > 0 {
+	u := e.unsettled.find(cur.Key)
+	if gone := e.keys.prior(slot) == absence || u != nil && u.told[byProgram]; gone && tombstone.Compare(cur) > 0 {
 		e.unkeep(cur, now)
 	}
 }
 
 // unkeep shortens the wait of all that an ended, unused element refers to.
 func (e *Endings) unkeep(keeper crdt.Entry, now int64) {
-	if !e.m.options.Keeps {
+	if !e.options.Keeps {
 		return
 	}
-	for to, key := range e.m.Leftovers.keptBy(keeper) {
-		to.Endings.keeperEnded(key, now)
+	for to, key := range e.links.keptBy(keeper) {
+		to.Conns.Endings.keeperEnded(key, now)
 	}
 }
 
 // keeperEnded is unkeep for one kept key. The key's own tombstone may still be on its way.
 func (e *Endings) keeperEnded(key []byte, now int64) {
-	if u := e.m.Unsettled.find(key); u != nil && u.parked && len(e.unkept.keys) < maxEndings {
+	if u := e.unsettled.find(key); u != nil && u.parked && len(e.unkept.keys) < maxEndings {
 		e.unkept.keys = append(e.unkept.keys, endingKey{string(key), u, now})
-	} else if slot, known := e.m.Store.Find(key); known {
-		e.m.keys.advance(unkeptAt, slot, now)
+	} else if slot, known := e.store.Find(key); known {
+		e.keys.advance(unkeptAt, slot, now)
 	}
 }
 
@@ -110,7 +124,7 @@ func (e *Endings) Admit(limit int) { e.budget = limit }
 // mayWait reports whether so many elements can stay in the kernel map for now. They take at most half of its free capacity, because
 // programs of this host may insert elements, too.
 func (e *Endings) mayWait(elements int) bool {
-	return e.m.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxEndings && e.m.Room.holds(2*elements)
+	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxEndings && e.capacity.holds(2*elements)
 }
 
 // take returns at most limit keys to look up now. A key can occur twice.
@@ -121,7 +135,7 @@ func (e *Endings) take(limit int) (keys []string) {
 			keys, e.budget = e.unkept.popTo(keys), e.budget-1
 		case e.budget > 0 && e.all.due():
 			keys, e.budget = e.all.popTo(keys), e.budget-1
-		case len(e.all.keys) > 0 && !e.mayWait(e.m.Unsettled.parked-len(keys)):
+		case len(e.all.keys) > 0 && !e.mayWait(e.unsettled.parked-len(keys)):
 			keys = e.all.popTo(keys)
 		default:
 			return keys
@@ -133,20 +147,20 @@ func (e *Endings) take(limit int) (keys []string) {
 // LookedUp takes what the kernel holds at a key of Ready.Ending: one content, one for each CPU if these differ, or none if the
 // lookup has failed. It queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
 func (e *Endings) LookedUp(key string, kernel []Content, now int64) {
-	m, u := e.m, e.m.Unsettled.keys[key]
-	slot, _ := m.Store.Find([]byte(key))
+	u := e.unsettled.keys[key]
+	slot, _ := e.store.Find([]byte(key))
 	switch {
 	case u == nil || !u.parked: // The key has occurred before, or TimerRuns has spared the element.
-	case len(kernel) != 1 || kernel[0].Present && m.Values.fingerprint(kernel[0]) != m.keys.prior(slot):
-		m.Unsettled.schedule(key, u, now)
-	case kernel[0].Present && m.Uses.revives(slot, u.held, kernel[0], now):
-		m.Unsettled.spare([]byte(key), u, now)
+	case len(kernel) != 1 || kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
+		e.unsettled.schedule(key, u, now)
+	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
+		e.unsettled.spare([]byte(key), u, now)
 	default:
-		m.Unsettled.remove(key, u)
+		e.unsettled.remove(key, u)
 		if u.older != nil {
-			m.Backlog.restated = append(m.Backlog.restated, slot)
+			e.backlog.restated = append(e.backlog.restated, slot)
 		}
-		m.Backlog.write(slot)
+		e.backlog.write(slot)
 		if kernel[0].Present {
 			e.unkeep(crdt.Entry{Key: []byte(key), Value: kernel[0].Value}, now)
 		}
@@ -166,7 +180,8 @@ const (
 
 // endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
 // holds if no program uses the element, see heldFingerprint; 0: that does not matter.
-func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
+func (cs *Conns) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
+	m := cs.m
 	switch u := m.Unsettled.find(e.Key); {
 	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
 		return endUnclear, u.held
@@ -175,14 +190,14 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot)) || isFound(cur.Version) && m.options.Expire > 0) &&
 		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
 		how = endUnclear
-	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, m.Found.watched) < int64(m.options.Refresh):
+	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Found.watched) < int64(m.options.Refresh):
 		// The value may be younger than its version: a clock was behind, this host was suspended, or the agent has just read it.
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
 		how = endUnclear
-	case m.Owners.isAbsent(e.Version.Member):
+	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
 	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
 		how = endElsewhere
@@ -205,9 +220,10 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 
 // deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
 // program uses the element. held is as endOf returns it.
-func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
+func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
+	m := cs.m
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
-		return m.Endings.add(slot, key, held, now)
+		return cs.Endings.add(slot, key, held, now)
 	}
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
 	m.Unsettled.again(key, now)
@@ -216,7 +232,7 @@ func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how end
 	switch kept := m.keys.last(keptAnywhere, slot); {
 	case how == endUnclear:
 		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
-	case m.options.Expire > 0 && m.Uses.mayExpire(slot):
+	case m.options.Expire > 0 && cs.Uses.mayExpire(slot):
 		u.endedAt = 0
 	case m.options.Expire > 0 && how == endExpired && kept != 0:
 		m.Unsettled.schedule(string(key), u, max(now+lookupDelay, kept+int64(m.options.Expire)))

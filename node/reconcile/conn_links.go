@@ -39,7 +39,8 @@ const (
 // Keep notes that an element refers to key. by is the version that the element got because a
 // program uses it. wall is now as wall time. Keep returns the slot of the key's entry, or false if
 // there is none.
-func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
+func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
+	m := cs.m
 	slot, known := m.Store.Find(key)
 	if !known {
 		return 0, false
@@ -52,17 +53,17 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			// Another host's use does not vouch for a value that this host has only found.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
-		if m.options.IdleTimeout > 0 && by.Member != m.member && !m.Owners.isAbsent(e.Version.Member) {
+		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
 			recent = false // The host with the packets spares the element. If this host spared it, too, this host would become its owner.
 		}
 		if recent && by.Member == m.member && !isFound(by) {
-			m.Removed.want(slot, key, now)
+			cs.Removed.want(slot, key, now)
 		}
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
 		case m.options.impliesExpiry() && isFound(by) && u.older != nil && u.older.Present:
 			// A stamp would say that this host carries traffic.
-			m.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
+			cs.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
 			m.Unsettled.again(key, now)
 		default:
 			m.keys.advance(keptAnywhere, slot, now-max(int64(ageOf(by, wall)), 0)) // else it comes back as an orphan, which never expires
@@ -73,7 +74,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
 	m.keys.advance(keptAnywhere, slot, usedAt)
-	m.Deadlines.kept(slot, now)
+	cs.Deadlines.kept(slot, now)
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
@@ -81,7 +82,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if isFound(by) || isFound(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
-	rewriteCopy(m, slot, e, by, now)
+	m.LRU.rewriteCopy(slot, e, by, now)
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
 	if !here {
 		often *= 2
@@ -106,22 +107,23 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 
 // refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
 // on another member. The others then get the entry again.
-func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
-	if m.Found.isCopy(slot) {
+func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+	m := cs.m
+	if cs.Found.isCopy(slot) {
 		return false
 	}
-	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
-		!m.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
+	if from != "" && cs.Owners.endsByProxy(cur, e, from, cs.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
+		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
 		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
-			packet = min(m.Owners.lastPacket(cur), m.booted+now)
+			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
-			m.Remnants.strandIfKept(slot, now)
+			cs.Remnants.strandIfKept(slot, now)
 		}
-		if m.options.Expire > 0 && m.options.movesTimers() && m.Uses.onlyTimers() && !m.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
+		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
 			m.out.used(slot, true)
 		}
 		return m.renew(slot, cur, v, now)
@@ -129,22 +131,23 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false
 	}
-	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) && !m.endsHere(slot, cur) {
+	if !cs.isKept(slot, cur, now) && !cs.Uses.hidden() && !cs.endsLater(cur, now) && !cs.endsHere(slot, cur) {
 		return false
 	}
-	m.Signs.held = m.Uses.hidden()
+	cs.Signs.held = cs.Uses.hidden()
 	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
-	m.prolong(slot, cur, cur.Version.Time, now)
+	cs.prolong(slot, cur, cur.Version.Time, now)
 	return true
 }
 
 // prolong gives an entry a new version, a step after some time, although no use of it is known.
-func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
-	if m.endsHere(slot, e) {
-		m.out.used(slot, !m.Owners.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
+func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
+	m := cs.m
+	if cs.endsHere(slot, e) {
+		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
 		e.Version.Member = m.member
-		if m.Uses.isOrphan(slot) {
-			m.Signs.orphaned = now
+		if cs.Uses.isOrphan(slot) {
+			cs.Signs.orphaned = now
 		}
 	}
 	m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(0, after), Member: e.Version.Member}, now)
@@ -152,16 +155,18 @@ func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now in
 
 // endsHere reports whether an element is left to this host's program, because only that can know whether it is in use. Its
 // packets may change nothing but its timer, or something keeps it that the configuration does not know.
-func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
+func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
+	m := cs.m
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	return m.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.Owners.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	return cs.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if
 // it has expired on another member, this host's clock is behind.
-func (m *Map) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
+func (cs *Conns) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
+	m := cs.m
 	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
 		return false
 	}
@@ -175,20 +180,32 @@ func (m *Map) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 }
 
 // endsLater reports whether an entry that expires has a time that is still to come.
-func (m *Map) endsLater(e crdt.Entry, now int64) bool {
-	return m.options.Expire > 0 && m.booted != 0 && m.Values.latest(e.Value) > m.booted+now
+func (cs *Conns) endsLater(e crdt.Entry, now int64) bool {
+	m := cs.m
+	return m.options.Expire > 0 && cs.booted != 0 && m.Values.latest(e.Value) > cs.booted+now
 }
 
 // Referents yields the maps and keys that an entry keeps.
 type Referents func(crdt.Entry) iter.Seq2[*Map, []byte]
 
+// keptBy yields the maps and keys that an entry keeps.
+func (r Referents) keptBy(e crdt.Entry) iter.Seq2[*Map, []byte] {
+	if r == nil {
+		return func(func(*Map, []byte) bool) {}
+	}
+	return r(e)
+}
+
+// SetReferents says how to follow the links of an entry.
+func (cs *Conns) SetReferents(r Referents) { cs.links = r }
+
 // searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has inserted or deleted its element.
 // The program has probably done the same to them. Until the next scan of their maps, the agent would know only half of the connection.
 func (f *Found) searchKept(slot crdt.Slot, now int64) {
 	e, _ := f.m.Store.At(slot)
-	for to, key := range f.m.Leftovers.keptBy(e) {
+	for to, key := range f.m.Conns.links.keptBy(e) {
 		if to.restored == nil && to.options.IdleTimeout > 0 {
-			to.Found.Search(key, now)
+			to.Search(key, now)
 		}
 	}
 }

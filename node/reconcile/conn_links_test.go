@@ -19,7 +19,7 @@ func TestKeepLosesNoWrite(t *testing.T) {
 		}
 		m.apply(agingStart)
 		now := agingStart + int64(300*time.Millisecond)
-		slot, there := m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now + int64(ahead)}, Member: "self"}, now+int64(ahead), now)
+		slot, there := m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now + int64(ahead)}, Member: "self"}, now+int64(ahead), now)
 		if e, _ := m.Store.At(slot); !there || e.Version.Member != "self" {
 			t.Fatalf("it is not this member's: %+v", e)
 		}
@@ -43,8 +43,8 @@ func TestKeepAfterCut(t *testing.T) {
 	now := cut
 	for ; now < cut+int64(6*time.Hour); now += int64(time.Minute) {
 		m.Store.Progress().Update("self", now, now, nil, 24*time.Hour, false)
-		m.Uses.Heard(now)
-		m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+		m.Conns.Uses.Heard(now)
+		m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		m.scan(number(1), number(1), now, now)
 		if e, _ := m.Store.Get(number(1)); e.Deleted || e.Version.Member != "self" {
 			t.Fatalf("%v after the cut: %+v", time.Duration(now-cut), e)
@@ -69,7 +69,7 @@ func TestKeepRefusesExpiry(t *testing.T) {
 		m.Receive(e, "other", false, agingStart)
 		m.apply(agingStart)
 		now := agingStart + int64(4*time.Hour)
-		m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now - int64(idle)}, Member: "third"}, now, now)
+		m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now - int64(idle)}, Member: "third"}, now, now)
 		m.spread()
 		m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "other", false, now)
 		got, _ := m.Store.Get(number(1))
@@ -98,10 +98,10 @@ func TestExpiredInOwnName(t *testing.T) {
 			t.Fatalf("used %t: deleted before its use can be known: %v", used, ops)
 		}
 		if used {
-			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		}
 		now += int64(time.Second)
-		m.Uses.Heard(now)
+		m.Conns.Uses.Heard(now)
 		m.settleAll(Content{true, number(1)}, now)
 		m.apply(now)
 		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
@@ -119,10 +119,10 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 		m.apply(agingStart)
 		now := agingStart + int64(time.Minute)
 		if used {
-			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		}
 		now += int64(time.Second)
-		m.Uses.Heard(now)
+		m.Conns.Uses.Heard(now)
 		for _, deleted := range []bool{false, true} { // first its last use there
 			e := remoteEntry(1, now)
 			if deleted {
@@ -137,8 +137,8 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 		}
 		now += int64(time.Second)
 		if used {
-			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
-			m.Uses.Heard(now)
+			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+			m.Conns.Uses.Heard(now)
 			m.settleAll(Content{true, number(1)}, now)
 		}
 		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
@@ -157,7 +157,7 @@ func TestEarlyExpiryAddsNoTime(t *testing.T) {
 		m.apply(agingStart)
 		at := func(second int) int64 { return agingStart + int64(second)*int64(time.Second) }
 		keep := func(now int64) {
-			m.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "other"}, now, now)
+			m.Conns.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "other"}, now, now)
 		}
 		keep(at(10))
 		m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "other", false, at(60))
@@ -165,7 +165,7 @@ func TestEarlyExpiryAddsNoTime(t *testing.T) {
 			if keptAgain && second == 65 {
 				keep(at(second))
 			}
-			m.Uses.Heard(at(second))
+			m.Conns.Uses.Heard(at(second))
 			m.settleAll(Content{true, e.Value}, at(second))
 			if ops := m.apply(at(second)); len(ops) > 0 && (second < 70 || keptAgain) {
 				t.Fatalf("kept again %t: written after %d s: %v", keptAgain, second, ops)

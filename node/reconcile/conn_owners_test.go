@@ -24,7 +24,7 @@ func TestDeleteOfWhatOthersUse(t *testing.T) {
 		}
 		other.apply(agingStart)
 		used := agingStart + int64(time.Second)
-		other.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: used}, Member: "other"}, used, used)
+		other.Conns.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: used}, Member: "other"}, used, used)
 
 		m.BeginRestore(true, 0)
 		if err := m.Restore(e, Standing{}); err != nil {
@@ -68,12 +68,12 @@ func TestExpiredTooSoon(t *testing.T) {
 func TestOwnExpiry(t *testing.T) {
 	m := newAgingMap()
 	m.SetOptions(Options{Deletes: FateOwn, OneHost: true, Refresh: 10 * time.Second, Expire: time.Minute, Kept: 20 * time.Second})
-	m.Uses.Heard(agingStart)
+	m.Conns.Uses.Heard(agingStart)
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(0), Captured: agingStart, Context: 1}, agingStart, agingStart)
 	now := agingStart + int64(20*time.Second)
 	m.scan(number(1), number(12), now, now)
 	now = agingStart + int64((12*time.Second + time.Minute))
-	m.Uses.Heard(now)
+	m.Conns.Uses.Heard(now)
 	m.scan(number(1), number(12), now, now)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Errorf("it has not expired: %+v", e)
@@ -94,7 +94,7 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 	m.Stamps.Promise(agingStart + int64(time.Minute))
 	old, _ := m.Store.Get(number(1))
-	m.Drop(old, agingStart)
+	m.LRU.Drop(old, agingStart)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Fatalf("it is still there: %+v", e)
 	}

@@ -103,7 +103,7 @@ func (f *Found) Watching() int { return len(f.disputes) - f.tied }
 func (f *Found) holdsAgainst(key []byte, member string) bool {
 	slot, known := f.m.Store.Find(key)
 	e, _ := f.m.Store.At(slot)
-	return known && !e.Deleted && e.Version.Member != member && (f.here(slot, e) || f.m.Owners.owns(e))
+	return known && !e.Deleted && e.Version.Member != member && (f.here(slot, e) || f.m.Conns.Owners.owns(e))
 }
 
 // startedWith reports whether this host has found the element of cur, the entry in slot.
@@ -184,7 +184,7 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		return false
 	case !isFound(e.Version) && !(here && f.mayBeOutdated(e)):
-		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, from, m.booted+now, now) {
+		if here && (joining || f.predates(e)) && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
 			f.count(cur, e)
 		}
 		return false
@@ -194,7 +194,7 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
 		if taken { // the standby may have flushed, see Remnants
-			m.Remnants.strand(slot, now)
+			m.Conns.Remnants.strand(slot, now)
 		}
 		return taken && f.refuseDelete(slot, cur, e, from, now)
 	case m.Values.holds(contentOf(cur), contentOf(e)) && !(here && f.costsTimer(cur, e)):
@@ -258,7 +258,7 @@ func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now
 	switch {
 	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // this member ends it
 		return false
-	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.booted+now) >= m.options.Expire:
+	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.Conns.booted+now) >= m.options.Expire:
 		return false
 	case !m.options.owned() || m.Standby.Idle() && !f.showsPacket(cur, e, now):
 		f.count(cur, e)
@@ -272,7 +272,7 @@ func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now
 // agent without state is on standby until it gets its role, also on the active host. A future time, as of a ban, is no packet.
 func (f *Found) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
-	idle := time.Duration(m.booted + now - m.Owners.lastPacket(cur))
+	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
 	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
 }
 
@@ -302,7 +302,7 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 func (f *Found) Observed(at int64) bool { return at-f.watched >= observation }
 
 // Undecided reports whether disputes or withheld entries wait for such a scan.
-func (f *Found) Undecided() bool { return f.Watching() > 0 || f.m.Leftovers.Undecided() }
+func (f *Found) Undecided() bool { return f.Watching() > 0 || f.m.Conns.Leftovers.Undecided() }
 
 // Resolve decides the disputes that were open when a scan began (boot). Observed was true then. Call it when that scan is over, and the changes
 // that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
@@ -375,7 +375,7 @@ func (f *Found) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Wr
 	switch {
 	case by == byContent && writers[m.member] && !writers[d.rival.Version.Member] && fuller(cur.Value, d.rival.Value, false) < 0:
 		// A live connection can have a word of zeros.
-	case by <= byTraffic, by == byTime && time.Duration(m.booted+now-packet).Abs() <= timeout:
+	case by <= byTraffic, by == byTime && time.Duration(m.Conns.booted+now-packet).Abs() <= timeout:
 		return watching, false
 	case m.Values.holds(contentOf(cur), contentOf(d.rival)): // only a timer is at stake, and only new connections show traffic
 		return watching, now-f.watched < 2*observation
@@ -408,10 +408,10 @@ func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by 
 
 // claimKept publishes the elements that e keeps, if another member has found them, too. A connection has one owner.
 func (f *Found) claimKept(e crdt.Entry, now int64) {
-	for to, key := range f.m.Leftovers.keptBy(e) {
+	for to, key := range f.m.Conns.links.keptBy(e) {
 		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.foundToo(slot) {
 			kept, _ := to.Store.At(slot)
-			to.Found.publish(kept, to.Found.next(kept.Version), now)
+			to.Conns.Found.publish(kept, to.Conns.Found.next(kept.Version), now)
 		}
 	}
 }
@@ -433,7 +433,7 @@ func (f *Found) take(key []byte, kernel Content) {
 		return
 	}
 	f.imported = true
-	m.Leftovers.had(slot, f.watched)
+	m.Conns.Leftovers.had(slot, f.watched)
 	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))

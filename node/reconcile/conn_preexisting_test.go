@@ -33,7 +33,7 @@ func TestKeepOfFound(t *testing.T) {
 		if _, _, err := m.Store.Merge(crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Found(agingStart), Member: "self"}}); err != nil {
 			t.Fatal(err)
 		}
-		m.Keep(number(1), by, now, now)
+		m.Conns.Keep(number(1), by, now, now)
 		if e, _ := m.Store.Get(number(1)); isFound(e.Version) == decides {
 			t.Errorf("kept by %+v: %+v", by, e.Version)
 		}
@@ -49,7 +49,7 @@ func TestPartnerOfFoundIsFound(t *testing.T) {
 		{Wall: now, Logical: foundFrom + foundStep}: true,
 	} {
 		m := newMap(Options{})
-		m.Found.Reveal(number(1), number(1), crdt.Version{Time: by, Member: "self"}, now)
+		m.Reveal(number(1), number(1), crdt.Version{Time: by, Member: "self"}, now)
 		m.Settle(now+1, now+1, asItIs) // no write is in flight
 		m.settleAll(Content{true, number(1)}, now+int64(time.Second))
 		if e, known := m.Store.Get(number(1)); !known || isFound(e.Version) != found {
@@ -72,8 +72,8 @@ func TestFoundKeeperSparesNothing(t *testing.T) {
 		m.apply(agingStart)
 		ended := crdt.Version{Time: crdt.Timestamp{Wall: agingStart, Logical: foundFrom}, Member: "other"}
 		m.Receive(crdt.Entry{Key: found.Key, Version: ended, Deleted: true}, "other", false, now)
-		m.Keep(found.Key, by, now, now)
-		m.Uses.Heard(now + int64(time.Second))
+		m.Conns.Keep(found.Key, by, now, now)
+		m.Conns.Uses.Heard(now + int64(time.Second))
 		m.settleAll(contentOf(found), now+int64(time.Second))
 		if e, _ := m.Store.Get(found.Key); e.Deleted == spares {
 			t.Errorf("kept by %+v: %+v", by, e)
@@ -90,7 +90,7 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Receive(remoteEntry(1, now), "other", true, now)
-	if got := m.Found.Overrides().Found.Overwritten; got != 1 {
+	if got := m.Conns.Found.Overrides().Found.Overwritten; got != 1 {
 		t.Errorf("%d elements count as overwritten, want 1", got)
 	}
 }
@@ -100,8 +100,8 @@ func TestPartnerOfRecalledIsFound(t *testing.T) {
 	m := newMap(Options{})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	old := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(time.Minute)}, Member: "self"}
-	m.Found.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
-	m.Found.Reveal(number(2), number(2), m.Found.versionOf(number(1)), agingStart)
+	m.Conns.Found.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
+	m.Reveal(number(2), number(2), m.Conns.Found.versionOf(number(1)), agingStart)
 	if e, known := m.Store.Get(number(2)); !known || !isFound(e.Version) {
 		t.Errorf("got %+v, want a found entry", e)
 	}
@@ -116,7 +116,7 @@ func TestFoundBeforeTheRole(t *testing.T) {
 		m.Values.SetNormal(same, same, func(_, _ []byte) (int64, time.Duration) { return now + int64(at), 0 })
 		m.Standby.now = true
 		m.Stamps.SetImportTime(crdt.Found(now))
-		m.Found.take(number(1), Content{true, number(2)})
+		m.Conns.Found.take(number(1), Content{true, number(2)})
 		found, _ := m.Store.Get(number(1))
 		if _, _, err := m.Receive(m.Stamps.TombstoneFor(found, now), "other", false, now+int64(time.Second)); err != nil {
 			t.Fatal(err)

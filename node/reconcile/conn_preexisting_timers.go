@@ -43,15 +43,15 @@ func (f *Found) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
 // yieldCopy notes that e is about to replace cur, of which isOwnCopy is true.
 func (f *Found) yieldCopy(cur, e crdt.Entry, now int64) {
 	f.copies = f.copies || !isFound(e.Version) && e.Version.Member != f.m.member
-	for to, key := range f.m.Leftovers.keptBy(cur) {
-		to.Found.NoteStopped(key, now)
+	for to, key := range f.m.Conns.links.keptBy(cur) {
+		to.Conns.Found.NoteStopped(key, now)
 	}
 }
 
 // outlived reports whether implied expiry ends an entry of which isOwnCopy is true at now (boot).
 func (f *Found) outlived(slot crdt.Slot, now int64) bool {
 	m := f.m
-	return (f.copies || f.othersWrite && m.Uses.Latest() == 0) && time.Duration(now-m.keys.last(foundCopyAt, slot)) >= m.options.IdleTimeout
+	return (f.copies || f.othersWrite && m.Conns.Uses.Latest() == 0) && time.Duration(now-m.keys.last(foundCopyAt, slot)) >= m.options.IdleTimeout
 }
 
 // costsTimer reports whether the found entry e would make the agent replace the timer that a program has given to cur's element. The

@@ -26,9 +26,8 @@ import (
 
 // Leftovers decides which entries stay out of the kernel map because their connections may have ended.
 type Leftovers struct {
-	m         *Map
-	referents Referents // nil: the entries keep nothing
-	pinned    int64     // see SetPinned
+	m      *Map
+	pinned int64 // see SetPinned
 
 	traffic   traffic
 	writers   Writers // members that have shown traffic
@@ -65,17 +64,17 @@ type Evidence struct {
 
 // Add adds what a map shows at now (boot). scanned is when its latest complete scan began.
 func (e *Evidence) Add(m *Map, scanned, now int64) {
-	l, seen := &m.Leftovers, quiet
-	if m.Found.Observed(scanned) && m.restored == nil && !m.unbound {
+	l, seen := &m.Conns.Leftovers, quiet
+	if m.Conns.Found.Observed(scanned) && m.restored == nil && !m.unbound {
 		e.observed = append(e.observed, m)
 	} else if l.Undecided() && !m.unbound {
 		e.early = true
 	}
 	switch {
 	case !l.Applies():
-	case m.Uses.Latest() != 0:
+	case m.Conns.Uses.Latest() != 0:
 		seen = busy
-	case m.Uses.onlyTimers() && m.Found.imported && time.Duration(now-m.Found.watched) < m.options.IdleTimeout:
+	case m.Conns.Uses.onlyTimers() && m.Conns.Found.imported && time.Duration(now-m.Conns.Found.watched) < m.options.IdleTimeout:
 		seen = unknown // packets keep a found element from ending, so one timeout settles that
 	}
 	e.traffic = max(e.traffic, seen)
@@ -84,18 +83,15 @@ func (e *Evidence) Add(m *Map, scanned, now int64) {
 
 // Withholds reports whether a map for which Decide decides has withheld entries.
 func (e *Evidence) Withholds() bool {
-	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Leftovers.Withheld() > 0 })
+	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Conns.Leftovers.Withheld() > 0 })
 }
 
 // doubts reports whether something other than the end of a connection may have removed an own entry.
 func (l *Leftovers) doubts() bool {
 	room := &l.m.Room
 	evicted := room.evicts() && (l.earlier.missing || !room.evictsNothing(room.mostElements())) // Nothing says how full the map was before this run.
-	return l.moved || l.earlier.younger || l.m.Found.othersWrite || evicted
+	return l.moved || l.earlier.younger || l.m.Conns.Found.othersWrite || evicted
 }
-
-// SetReferents says how to follow the links of an entry.
-func (l *Leftovers) SetReferents(r Referents) { l.referents = r }
 
 // SetPinned says since when (boot) the kernel map has certainly been at its target; 0: unknown.
 func (l *Leftovers) SetPinned(at int64) { l.pinned = at }
@@ -117,15 +113,15 @@ func (l *Leftovers) had(slot crdt.Slot, at int64) {
 func (l *Leftovers) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
 	// Only a time in the future, as of a wrong unit, lets such an entry outlast implied expiry. Its absence suggests no flush.
-	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.booted+now && ageOf(e.Version, m.booted+now) > m.options.IdleTimeout
+	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
-	l.earlier.younger = l.earlier.younger || !m.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.booted+l.pinned
+	l.earlier.younger = l.earlier.younger || !m.Conns.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
 	l.had(slot, now)
 }
 
 // compare notes e, which another member offers for the key of cur.
 func (l *Leftovers) compare(cur, e crdt.Entry) {
-	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Found.version() {
+	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Conns.Found.version() {
 		l.earlier.matching = e.Version != cur.Version && m.Values.Same(contentOf(cur), contentOf(e))
 	}
 }
@@ -141,31 +137,23 @@ func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	case !m.Found.imported && m.Remnants.mayBeStatic() && !m.options.Keeps: // a host that began empty takes port forwards
-	case !m.Found.imported && !l.resumed: // and fills at once
+	case !m.Conns.Found.imported && m.Conns.Remnants.mayBeStatic() && !m.options.Keeps: // a host that began empty takes port forwards
+	case !m.Conns.Found.imported && !l.resumed: // and fills at once
 		if l.traffic == busy && m.keys.is(slot, flagFresh) {
 			return true
 		}
-	case l.traffic != quiet && !(l.traffic == unknown && m.Owners.isAbsent(e.Version.Member)):
+	case l.traffic != quiet && !(l.traffic == unknown && m.Conns.Owners.isAbsent(e.Version.Member)):
 		return true
 	}
 	if l.moved { // the standby has said that it is fit
 		return false
 	}
-	for to, key := range l.keptBy(e) {
-		if to.Found.holdsAgainst(key, e.Version.Member) {
+	for to, key := range m.Conns.links.keptBy(e) {
+		if to.Conns.Found.holdsAgainst(key, e.Version.Member) {
 			return true
 		}
 	}
 	return false
-}
-
-// keptBy yields the maps and keys that an entry keeps.
-func (l *Leftovers) keptBy(e crdt.Entry) iter.Seq2[*Map, []byte] {
-	if l.referents == nil {
-		return func(func(*Map, []byte) bool) {}
-	}
-	return l.referents(e)
 }
 
 // withhold keeps an entry that is about to be written out of the kernel map if it may be a leftover, and reports whether it did.
@@ -195,7 +183,7 @@ func (l *Leftovers) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 func (e *Evidence) Decide(writers Writers, now int64) {
 	for _, m := range e.observed {
 		if !e.early {
-			m.Leftovers.decide(e, writers, now)
+			m.Conns.Leftovers.decide(e, writers, now)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestMissedEnd(t *testing.T) {
 		a, b := newMap(options), New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8}, options, "other", crdt.NewClock(time.Hour), maphash.MakeSeed())
 		slot, _ := a.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)
 		e, _ := a.Store.At(slot)
-		a.Keep(number(1), e.Version, agingStart, agingStart)
+		a.Conns.Keep(number(1), e.Version, agingStart, agingStart)
 		if _, won, err := b.Receive(e, a.member, false, agingStart); !won {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestMissedEnd(t *testing.T) {
 		if expired {
 			now = agingStart + int64(expire)
 		}
-		b.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now - int64(idle)}, Member: a.member}, now-int64(idle), now-int64(idle))
+		b.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now - int64(idle)}, Member: a.member}, now-int64(idle), now-int64(idle))
 		e, _ = b.Store.Get(number(1))
 		promise := now - int64(10*time.Second)
 		for _, m := range []*Map{a, b} {
@@ -42,18 +42,18 @@ func TestMissedEnd(t *testing.T) {
 			m.Store.RaiseFloor(now-int64(remembered), m.Busy)
 		}
 		if expired {
-			a.expire(e, now)
+			a.Conns.expire(e, now)
 		} else {
 			a.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
 		}
 		for _, present := range []bool{expired, false} {
 			now += int64(time.Second)
-			a.Uses.Heard(now)
+			a.Conns.Uses.Heard(now)
 			a.settleAll(Content{present, number(1)}, now)
 			a.apply(now)
 		}
 		for range 2 {
-			a.Removed.Forget(now + 1)
+			a.Conns.Removed.Forget(now + 1)
 		}
 		a.Store.Collect(a.Busy)
 		if _, known := a.Store.Get(number(1)); known {

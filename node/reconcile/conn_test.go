@@ -92,7 +92,7 @@ func (c *connection) boot(name string) *endpoint {
 		}
 		m := New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 2}, o, name, crdt.NewClock(time.Hour), maphash.MakeSeed())
 		if since := c.now; c.gone {
-			m.Owners.Update(func(string) Presence { return Presence{AbsentSince: since, Gone: true} })
+			m.Conns.Owners.Update(func(string) Presence { return Presence{AbsentSince: since, Gone: true} })
 		}
 		if i == 0 || c.apart { // both tables have one type of value, and the time in the second stands still
 			m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -143,9 +143,9 @@ func (c *connection) packet() {
 
 // askTimer does what Node does in a scan, and before a lookup.
 func (c *connection) askTimer(h *endpoint) {
-	if h.kernel[0].Present && h.maps[0].AsksTimer(connectionKey) && h.timer > stoppedTimer {
+	if h.kernel[0].Present && h.maps[0].Conns.AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
-		h.maps[0].TimerRuns(connectionKey, c.now, c.now)
+		h.maps[0].Conns.TimerRuns(connectionKey, c.now, c.now)
 	}
 }
 
@@ -157,7 +157,7 @@ func (h *endpoint) isWhole() bool {
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
-		m.Signs.SetBeside(h.maps[max(0, 1-i)].Signs.Changed())
+		m.Conns.Signs.SetBeside(h.maps[max(0, 1-i)].Conns.Signs.Changed())
 		for r, more := m.Ready(10); more; r, more = m.Ready(10) {
 			c.now++
 			for _, slot := range r.Lookup {
@@ -181,7 +181,7 @@ func (c *connection) carryOut(h *endpoint) {
 					h.used, h.timer = c.now, noTimer
 				}
 				if i == 0 && c.timers {
-					if h.timer = stoppedTimer; m.Owners.Owns(connectionKey) {
+					if h.timer = stoppedTimer; m.Conns.Owners.Owns(connectionKey) {
 						h.used, h.timer = c.now, agentsTimer
 					}
 				}
@@ -203,7 +203,7 @@ func (c *connection) carryOut(h *endpoint) {
 func (c *connection) keep(h *endpoint, used ...crdt.Version) {
 	for _, by := range used {
 		for _, m := range h.maps[1:] { // each leads to the next
-			if _, there := m.Keep(connectionKey, by, c.now, c.now); !there {
+			if _, there := m.Conns.Keep(connectionKey, by, c.now, c.now); !there {
 				break
 			}
 		}
@@ -245,22 +245,22 @@ func (c *connection) scan(host int) {
 		s := m.BeginScan(began, nil, false)
 		if k := h.kernel[i]; k.Present {
 			m.Scanned(s, connectionKey, k.Value, 1, false, began, c.now)
-			m.Age(connectionKey, k.Value, 1, began, c.now, c.now)
+			m.Conns.Age(connectionKey, k.Value, 1, began, c.now, c.now)
 		}
 		if i == 0 && h.kernel[0].Present {
 			c.askTimer(h)
-			if _, by, used := m.InUseUntilTimer(connectionKey, c.now); used {
+			if _, by, used := m.Conns.InUseUntilTimer(connectionKey, c.now); used {
 				c.keep(h, by)
 			}
 		}
 		m.Unseen(s, c.now)
-		m.AgeUnseen(s, c.now, c.now)
+		m.Conns.AgeUnseen(s, c.now, c.now)
 		c.carryOut(h)
 	}
 	for range 2 { // Node does each second what it could not do before
 		if !slices.ContainsFunc(h.maps, func(m *Map) bool { return m.Unsettled.Reviving() }) {
 			for _, m := range h.maps {
-				m.Uses.Heard(began - int64(connectionRefresh))
+				m.Conns.Uses.Heard(began - int64(connectionRefresh))
 			}
 		}
 		c.turn(host)
@@ -393,9 +393,9 @@ func (c *connection) fingerprint() string {
 			e, known := m.Store.Get(connectionKey)
 			slot, _ := m.Store.Find(connectionKey)
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
-			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
+			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Conns.Uses.heard), age(m.Store.Progress().Complete(h.name)))
 			if c.apart || c.timers {
-				fmt.Fprint(&b, age(m.Signs.last), age(m.Signs.changed), age(m.Signs.beside))
+				fmt.Fprint(&b, age(m.Conns.Signs.last), age(m.Conns.Signs.changed), age(m.Conns.Signs.beside))
 			}
 			if i == 0 && h.kernel[i].Present && known && !e.Deleted {
 				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))

@@ -24,9 +24,10 @@ func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.signs.last ==
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
 // the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
-func (m *Map) losesTimer(cur, e crdt.Entry, now int64) bool {
+func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
+	m := cs.m
 	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
-		!(isFound(cur.Version) && !isFound(e.Version) && m.options.isLate(e, m.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
+		!(isFound(cur.Version) && !isFound(e.Version) && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
 }
 
 // isLate reports whether an entry that arrives at wall is older than a scan.
@@ -37,33 +38,36 @@ func (o *Options) isLate(e crdt.Entry, wall int64) bool {
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
 // in this map has shown a use. The caller passes what it refers to to Keep, at each scan, with the version by. That is a found
 // version, which makes no owner, if the timer may run on a host without the packets. wall is the present.
-func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
-	if !m.Uses.onlyTimers() {
+func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
+	m := cs.m
+	if !cs.Uses.onlyTimers() {
 		return 0, by, false
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) || !m.Owners.owns(e) && !m.Owners.hasInherited(e, wall, wall-m.booted) {
+	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
 		by.Time.Logical = foundFrom
 	}
-	return slot, by, known && !e.Deleted && m.endsHere(slot, e) && !m.Found.isOwnCopy(slot, e)
+	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Found.isOwnCopy(slot, e)
 }
 
 // takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
 // down. Packets may have come here since, and the other host's timer would end the element too early. The timer here begins anew, so
 // it outlasts the last packet of both hosts.
-func (m *Map) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
-	wall := m.booted + now
-	if m.Uses.onlyTimers() { // e may only prolong the entry, so the other host's delete needs a look at this timer
+func (cs *Conns) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
+	m := cs.m
+	wall := cs.booted + now
+	if cs.Uses.onlyTimers() { // e may only prolong the entry, so the other host's delete needs a look at this timer
 		m.keys.advance(usedHere, slot, now)
 	}
-	if m.Uses.onlyTimers() && m.options.isLate(e, wall) && m.claim(slot, wall, now) {
+	if cs.Uses.onlyTimers() && m.options.isLate(e, wall) && cs.claim(slot, wall, now) {
 		m.out.used(slot, true)
 	}
 }
 
 // AsksTimer reports whether it matters if the timer of an element runs. If it does run, call TimerRuns.
-func (m *Map) AsksTimer(key []byte) bool {
+func (cs *Conns) AsksTimer(key []byte) bool {
+	m := cs.m
 	slot, known := m.Store.Find(key)
 	if !known || !m.options.movesTimers() {
 		return false
@@ -73,26 +77,28 @@ func (m *Map) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || m.Found.isOwnCopy(slot, e))
+	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || cs.Found.isOwnCopy(slot, e))
 }
 
 // TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.
-func (m *Map) TimerRuns(key []byte, wall, now int64) {
+func (cs *Conns) TimerRuns(key []byte, wall, now int64) {
+	m := cs.m
 	slot, _ := m.Store.Find(key)
 	m.keys.advance(usedHere, slot, now)
-	m.Remnants.adopt(slot)
+	cs.Remnants.adopt(slot)
 	switch e, _ := m.Store.At(slot); {
 	case e.Deleted:
 		m.Unsettled.spare(key, m.Unsettled.find(key), now)
 	case m.restored != nil: // the packet may be long ago, so the version wins over no later write, see Keep
 		m.renew(slot, e, crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}, now)
 	default:
-		m.claim(slot, wall, now)
+		cs.claim(slot, wall, now)
 	}
 }
 
 // claim gives an entry a version of this member. That is a step after a stamp, so Signs takes it for no change.
-func (m *Map) claim(slot crdt.Slot, wall, now int64) bool {
+func (cs *Conns) claim(slot crdt.Slot, wall, now int64) bool {
+	m := cs.m
 	e, _ := m.Store.At(slot)
 	return m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(wall, e.Version.Time).Next(), Member: m.member}, now)
 }
@@ -105,7 +111,7 @@ func RestartTimers(m *Map, _ Referents) *Transfer {
 		return t
 	}
 	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
-		usedElsewhere := s.incoming && !m.Owners.owns(e) || s.Idle() && s.relieved && s.inherited(e)
+		usedElsewhere := s.incoming && !m.Conns.Owners.owns(e) || s.Idle() && s.relieved && s.inherited(e)
 		if usedElsewhere && m.keys.prior(slot) != absence {
 			m.out.used(slot, true)
 		}

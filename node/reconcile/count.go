@@ -81,7 +81,7 @@ type sum struct {
 func NewCounts(keyBytes, counters int, member string, clock *crdt.Clock, seed maphash.Seed) *Counts {
 	c := &Counts{counters: counters, authors: make(map[Author]struct{}), sums: make(map[string]*sum)}
 	c.Map = New(CountsShape(keyBytes, counters), Options{}, member, clock, seed)
-	c.Map.totals, c.Map.unbound = c, true
+	c.Map.totals, c.Map.unbound, c.Map.List.fixed = c, true, true
 	return c
 }
 

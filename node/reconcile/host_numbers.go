@@ -56,7 +56,7 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	}
 	e, _ := m.Store.At(slot)
 	was, is := Content{true, element.Value}, Content{true, element.Now}
-	m.Uses.reread(slot, was, is)
+	m.Conns.Uses.reread(slot, was, is)
 	ended := false // its entry has, and no program has used the element since
 	if u := m.Unsettled.find(element.Key); u != nil && u.held == m.Values.heldFingerprint(was) {
 		u.held, ended = m.Values.heldFingerprint(is), true
@@ -89,7 +89,7 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		return false
 	}
 	if lostRow {
-		m.keys.see(slot, m.Uses.shows(is)) // earlier packets went to the earlier row
+		m.keys.see(slot, m.Conns.Uses.shows(is)) // earlier packets went to the earlier row
 	}
 	m.keys.wait(slot, prior)
 	m.keys.unset(slot, flagEvicted)
@@ -124,11 +124,11 @@ func (n *Numbers) refind(slot crdt.Slot, kernel Content, now int64) bool {
 	}
 	cur, _ := m.Store.At(slot)
 	before, packet := m.Values.fingerprint(contentOf(cur)), m.Values.latest(kernel.Value)
-	if !m.Found.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
+	if !m.Conns.Found.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
 		return false
 	}
-	m.Uses.reread(slot, contentOf(cur), kernel)
-	m.Found.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Found.next(cur.Version), now)
+	m.Conns.Uses.reread(slot, contentOf(cur), kernel)
+	m.Conns.Found.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Conns.Found.next(cur.Version), now)
 	m.Backlog.has(slot, before)
 	return true
 }
@@ -136,7 +136,7 @@ func (n *Numbers) refind(slot crdt.Slot, kernel Content, now int64) bool {
 // isRefound reports whether another member's refind has made e of cur.
 func (n *Numbers) isRefound(cur, e crdt.Entry) bool {
 	m := n.m
-	return n.Names != nil && e.Version.Time == m.Found.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
+	return n.Names != nil && e.Version.Time == m.Conns.Found.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
 		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
@@ -173,7 +173,7 @@ func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	e, _ := m.Store.At(slot)
 	v := crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}
 	if isFound(e.Version) {
-		v = m.Found.next(e.Version)
+		v = m.Conns.Found.next(e.Version)
 	}
 	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)
 }
@@ -194,7 +194,7 @@ func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at in
 	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted || m.options.Copies { // copies differ without a use
 		return
 	}
-	if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
+	if is := m.Conns.Uses.shows(kernel); m.Conns.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
 		m.keys.synced(slot) // packets go to the number's new row, so the next scan finds a change
 	}
 }

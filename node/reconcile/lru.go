@@ -10,17 +10,94 @@ import (
 // host that inserted it may still need it. So it stays in the store and on the other
 // members. This member does not write it again, because that would evict another key, until
 // a newer entry of the key comes. cache.go has the exception, and drop.go the end of such entries.
+//
+// This file is the seam between the merge and LRU maps. The merge uses LRU only through the methods here. It asks Capacity
+// whether the map evicts at all. In another kind of map, a method here acts only if its comment says "All maps", or if the
+// options are those of an LRU map.
+
+// LRU decides which entries an LRU map should hold, and which old entries the store drops.
+type LRU struct {
+	Cache Cache // ranks the entries
+
+	m *Map
+}
+
+// attach connects the parts to m.
+func (l *LRU) attach(m *Map) {
+	l.m, l.Cache = m, Cache{options: &m.options, store: m.Store, keys: &m.keys, room: &m.Room}
+}
+
+// changed notes that the entry in a slot is new. Call it only for an LRU map.
+func (l *LRU) changed(slot crdt.Slot) {
+	m := l.m
+	e, _ := m.Store.At(slot)
+	if e.Deleted {
+		m.Room.had(m.Room.elements() + 1)
+	}
+	l.Cache.changed(slot, e, e.Version.Member == m.member)
+}
+
+// wrote notes that a program or the agent has written an element, which moves it to the front of the kernel's order.
+func (l *LRU) wrote(slot crdt.Slot, c Content) { l.Cache.wrote(slot, c) }
+
+// left notes that an element is gone from the kernel map of a standby, which cannot tell an eviction from a delete.
+func (l *LRU) left(slot crdt.Slot) { l.Cache.left(slot) }
+
+// pushedOut reports whether the writes of the latest takeover explain that an element is missing.
+func (l *LRU) pushedOut(slot crdt.Slot) bool { return l.Cache.pushedOut(slot) }
+
+// wantsRewrite reports whether an entry of some owner is written although a lookup has found it, to save it from eviction.
+func (l *LRU) wantsRewrite(u *unsettledKey, owner string, kernel, entry Content) bool {
+	m := l.m
+	return u.rewrite && owner != m.member && !m.Standby.now && m.Values.holds(kernel, entry)
+}
+
+// skipsWrite reports whether the entry in a slot is a drop. A drop is never written, and its element stays in the kernel map.
+// Call it only for an LRU map.
+func (l *LRU) skipsWrite(slot crdt.Slot) bool {
+	b := &l.m.Backlog
+	if e, _ := b.store.At(slot); !Dropped(e) {
+		return false
+	}
+	b.keep(slot)
+	b.restated = append(b.restated, slot)
+	return true
+}
+
+// isBackdated reports whether a version only says that its entry is in use, and so has the time of an earlier write. All maps.
+func (*LRU) isBackdated(t crdt.Timestamp) bool { return saysInUse(t) }
+
+// toleratesDeleted reports whether Map.Receive hides crdt.ErrDeleted for e, because an obsolete drop has won. See readmit.
+func (l *LRU) toleratesDeleted(e *crdt.Entry) bool { return l.Cache.peers.Earlier && l.readmits(*e) }
+
+// restored notes e, an entry of the earlier run. All maps, if e is a drop.
+func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
+	m := l.m
+	if Dropped(*e) {
+		l.Cache.noteDrop(*e)
+	} else if !e.Deleted && m.Room.lru {
+		l.Cache.noteValue(slot, *e, e.Version.Member == m.member)
+	}
+}
+
+// imported notes that the first scan is over, so that the entries must be ranked.
+func (l *LRU) imported() { l.Cache.stale = true }
+
+// rebound notes that another kernel map has replaced the earlier one.
+func (l *LRU) rebound() { l.Cache.restart() }
 
 // evict notes that the kernel evicted a key's entry.
-func (m *Map) evict(slot crdt.Slot) {
+func (l *LRU) evict(slot crdt.Slot) {
+	m := l.m
 	m.Room.had(m.Room.elements())
 	m.Backlog.evict(slot)
-	m.Cache.evicted(slot)
-	m.Deadlines.evicted(slot)
+	l.Cache.evicted(slot)
+	m.Conns.evicted(slot)
 }
 
 // mergeDrop is Receive for a drop.
-func (m *Map) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
+func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
+	m := l.m
 	kernel := absence
 	var value []byte
 	if slot, known := m.Store.Find(e.Key); known && !m.unbound {
@@ -46,8 +123,9 @@ func (m *Map) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 
 // readmits reports whether an entry of an unknown key may have been dropped, and goes to the store alone. A member
 // that returns brings many, and they would push the elements in use out of a full kernel map.
-func (m *Map) readmits(e crdt.Entry) bool {
-	c, t := &m.Cache, e.Version.Time
+func (l *LRU) readmits(e crdt.Entry) bool {
+	m := l.m
+	c, t := &l.Cache, e.Version.Time
 	if e.Deleted || !c.mayHaveDropped(e) || t.Wall > m.Store.Progress().Floor() {
 		return false
 	}
@@ -57,9 +135,10 @@ func (m *Map) readmits(e crdt.Entry) bool {
 
 // readmit takes such an entry back. Beside a member of an earlier release it never returns crdt.ErrDeleted: at the
 // answer, that member would delete its element.
-func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
+func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
+	m := l.m
 	merge := m.Store.Merge
-	if m.Cache.peers.Earlier {
+	if l.Cache.peers.Earlier {
 		merge = m.Store.Readmit
 	}
 	if slot, won, err = merge(e); won {
@@ -72,12 +151,13 @@ func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 
 // answersForDrop reports whether the tombstone e may be what a member of an earlier release answers to cur
 // after it has forgotten a drop.
-func (m *Map) answersForDrop(cur, e crdt.Entry) bool {
-	return e.Deleted && !cur.Deleted && e.Version == cur.Version && m.Cache.peers.Earlier && m.Cache.Horizon() > 0 && m.options.Expire == 0
+func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
+	return e.Deleted && !cur.Deleted && e.Version == cur.Version && l.Cache.peers.Earlier && l.Cache.Horizon() > 0 && l.m.options.Expire == 0
 }
 
 // reinsertCopy schedules the write of another member's entry, if the kernel has evicted its copy.
-func reinsertCopy(m *Map, slot crdt.Slot, now int64) {
+func (l *LRU) reinsertCopy(slot crdt.Slot, now int64) {
+	m := l.m
 	e, _ := m.Store.At(slot)
 	if !e.Deleted && e.Version.Member != m.member && !m.keys.is(slot, flagLapsed) && m.keys.unset(slot, flagEvicted) {
 		m.Unsettled.add(e.Key, now)

@@ -378,31 +378,33 @@ func (c *Cache) hasOverflowed() bool {
 
 // Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it
 // if Cache.Due says so, and once a second with thorough. Only then, or after many changes, does it read the whole store.
-func (m *Map) Maintain(thorough bool, now int64) {
-	c := &m.Cache
+func (l *LRU) Maintain(thorough bool, now int64) {
+	m := l.m
+	c := &l.Cache
 	if !m.Room.evicts() || m.unbound || m.restored != nil {
 		return
 	}
 	changed := c.changes > int(m.Store.Slots())/slotsPerChange || c.changes > 0 && m.keys.missed > 0
 	if c.SurveyDue() || thorough && changed && c.hasOverflowed() {
-		m.survey(now)
+		l.survey(now)
 	}
 	for _, slot := range c.evictions {
 		if e, known := m.Store.At(slot); known && !e.Deleted && m.keys.is(slot, flagEvicted) {
-			m.reviewEvicted(slot, e, now)
+			l.reviewEvicted(slot, e, now)
 		}
 	}
 	c.evictions = c.evictions[:0]
 }
 
 // survey ranks the entries, and does for each what its rank asks for.
-func (m *Map) survey(now int64) {
-	c := &m.Cache
+func (l *LRU) survey(now int64) {
+	m := l.m
+	c := &l.Cache
 	c.sample()
 	if cut := c.cut(m.Room.limit); cut != math.MinInt64 {
 		c.horizon = max(c.horizon, cut, 1)
 	}
-	surplus, renewFrom, drops := m.surplus(), c.cut(m.Room.limit/2), 0
+	surplus, renewFrom, drops := l.surplus(), c.cut(m.Room.limit/2), 0
 	var used []crdt.Slot
 	c.foreign = 0
 	for slot := range m.Store.Slots() {
@@ -413,25 +415,26 @@ func (m *Map) survey(now int64) {
 		switch {
 		case !known:
 		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:
-			if c.uses(slot) && m.mayRenew(slot, e) {
+			if c.uses(slot) && l.mayRenew(slot, e) {
 				used = append(used, slot)
 			}
 		case e.Deleted:
 		case !c.peers.Earlier && surplus(slot, e):
 			if drops++; drops <= dropLimit {
-				m.Drop(e, now)
+				l.Drop(e, now)
 			}
 		case m.keys.is(slot, flagEvicted) && !m.options.Apart:
-			m.reviewEvicted(slot, e, now)
+			l.reviewEvicted(slot, e, now)
 		}
 	}
 	c.stale = drops > dropLimit
-	m.renewUsed(used, now)
+	l.renewUsed(used, now)
 }
 
 // reviewEvicted decides whether an evicted entry is written again, is missed, or is old.
-func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
-	c := &m.Cache
+func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
+	m := l.m
+	c := &l.Cache
 	p := m.keys.position(slot)
 	if p.state == staysOut && !m.keys.is(slot, flagMissed) || m.keys.is(slot, flagLapsed) {
 		return // deletes of newer entries do not make it recent again
@@ -460,12 +463,13 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 // mayRenew reports whether an element that is in use here may get a new version for that reason alone. Where
 // a version names the owner, it must not make another one. Where versions say when an element was last used,
 // only a drop is undone.
-func (m *Map) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
+func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
+	m := l.m
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
-	case e.Deleted && m.Cache.peers.Unheard: // the lookup would give it a new time
+	case e.Deleted && l.Cache.peers.Unheard: // the lookup would give it a new time
 		return false
 	case m.options.ages():
 		return own && e.Deleted
@@ -476,8 +480,9 @@ func (m *Map) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 // renewUsed makes entries recent again whose elements are in use here, the oldest first. Other members then write
 // them again, which evicts others. So that this dies down, all members together renew at most one entry for each
 // new key.
-func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
-	c := &m.Cache
+func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
+	m := l.m
+	c := &l.Cache
 	price := max(c.peers.Living, 1)
 	wall := c.cut(m.Room.limit / 16) // not the present: a write that is on its way must win
 	if wall <= 0 || c.credit < price {
@@ -489,7 +494,7 @@ func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
 		e, _ := m.Store.At(slot)
 		switch {
 		case e.Deleted:
-			m.undoDrop(slot, e.Key, now)
+			l.undoDrop(slot, e.Key, now)
 		case c.peers.Unheard:
 			// The renewal keeps the entry's time, so that it wins over no write on the other side of a partition.
 			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)

@@ -15,19 +15,19 @@ import (
 func overflow(maxEntries, keys int) (m *Map, most int) {
 	m = New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{}, "self",
 		crdt.NewClock(time.Hour), maphash.MakeSeed())
-	m.Cache.SetPeers(Peers{Filled: true, Living: 1})
+	m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 1})
 	for key := range keys {
 		now := agingStart + int64(key)*1000
 		if key >= maxEntries {
 			m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(key - maxEntries), Captured: now, Context: 1}, now, now)
 		}
 		m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(key), Value: number(key), Captured: now, Context: 1}, now, now)
-		if m.Cache.Due() {
-			m.Maintain(false, now)
+		if m.LRU.Cache.Due() {
+			m.LRU.Maintain(false, now)
 		}
 		m.spread()
 		if key%(maxEntries/4) == 0 {
-			m.Store.RaiseFloor(m.Cache.DroppedUpTo(), m.Busy)
+			m.Store.RaiseFloor(m.LRU.Cache.DroppedUpTo(), m.Busy)
 			m.Settle(now, now, asItIs)
 		}
 		entries, _ := m.Store.Len()
@@ -40,7 +40,7 @@ func overflow(maxEntries, keys int) (m *Map, most int) {
 func TestSampledRanks(t *testing.T) {
 	const maxEntries, keys = 3 * rankSamples, 12 * rankSamples
 	m, most := overflow(maxEntries, keys)
-	if recent, _ := m.Cache.Missing(); most > 2*maxEntries || recent > 0 || m.Counters.Refreshed > 0 || m.Unsettled.Len() > 0 {
+	if recent, _ := m.LRU.Cache.Missing(); most > 2*maxEntries || recent > 0 || m.Counters.Refreshed > 0 || m.Unsettled.Len() > 0 {
 		t.Errorf("up to %d entries, %d missed, %d renewed, %d unsettled", most, recent, m.Counters.Refreshed, m.Unsettled.Len())
 	}
 	for key := keys - maxEntries*5/4; key < keys; key++ {
@@ -61,13 +61,13 @@ func TestRewritesWithTimers(t *testing.T) {
 	}{{0, true, 0}, {time.Minute, false, 0}, {time.Minute, true, 1}} {
 		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: c.timer}, "self",
 			crdt.NewClock(time.Hour), maphash.MakeSeed())
-		m.Cache.SetPeers(Peers{Filled: true, Living: 2})
+		m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 2})
 		now := agingStart + int64(time.Second)
 		evict := func(age int) {
 			now += int64(time.Second)
 			m.Settle(now, now, asItIs)
 			m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(age), Captured: now + 1, Context: 1}, now, now)
-			m.Maintain(true, now)
+			m.LRU.Maintain(true, now)
 		}
 		write := func() {
 			m.takeWrites(1)
@@ -108,10 +108,10 @@ func TestForgottenDrop(t *testing.T) {
 	now := agingStart + int64(time.Second)
 	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
 	old := crdt.Entry{Key: number(0), Value: number(0), Version: crdt.Version{Time: crdt.Timestamp{Wall: agingStart}, Member: "self"}}
-	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.TombstoneFor(old, now)) {
-		t.Errorf("%v, answered by %+v", err, m.TombstoneFor(old, now))
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
+		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
 	}
-	m.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
+	m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
 	if _, won, err := m.Receive(old, "other", false, now); !won || err != nil {
 		t.Errorf("not taken back: %v", err)
 	}
@@ -172,8 +172,8 @@ func TestDropLeftToOwner(t *testing.T) {
 		}
 	}
 	for _, owns := range []bool{true, false} {
-		m.Cache.Owns, m.Cache.stale = func(string) bool { return owns }, true
-		m.Maintain(true, now)
+		m.LRU.Cache.Owns, m.LRU.Cache.stale = func(string) bool { return owns }, true
+		m.LRU.Maintain(true, now)
 		if e, known := m.Store.Get(old.Key); (known && !e.Deleted) != owns {
 			t.Errorf("owns %t: %+v", owns, e)
 		}
@@ -204,16 +204,16 @@ func TestUncollectedDrop(t *testing.T) {
 	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
 	old, _ := m.Store.Get(number(399))
 	old.Key, old.Value = number(399), number(399)
-	m.Drop(old, now)
+	m.LRU.Drop(old, now)
 	m.spread()
 	m.Store.RaiseFloor(old.Version.Time.Wall, m.Busy)
 	if cur, _ := m.Store.Get(old.Key); !Dropped(cur) {
 		t.Fatalf("the store has %+v, want the drop", cur)
 	}
-	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.TombstoneFor(old, now)) {
-		t.Errorf("%v, answered by %+v", err, m.TombstoneFor(old, now))
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
+		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
 	}
-	m.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
+	m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
 	if _, _, err := m.Receive(old, "other", false, now); err != nil {
 		t.Errorf("%v: a member of an earlier release would delete its element", err)
 	}

@@ -35,8 +35,9 @@ func (c *Cache) Capacity() int { return max(c.room.limit, c.peers.Largest, c.pee
 
 // surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
 // drops it first, so that not all members send the same drop. See also Cache.Owns.
-func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
-	c, capacity := &m.Cache, m.Cache.Capacity()
+func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
+	m := l.m
+	c, capacity := &l.Cache, l.Cache.Capacity()
 	own, others := c.lineAt(capacity+capacity/2), c.lineAt(capacity+capacity*3/4)
 	if !c.peers.Filled || m.options.Updates == FateUndo {
 		return func(crdt.Slot, crdt.Entry) bool { return false }
@@ -56,8 +57,9 @@ func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(member) }
 
 // Surplus returns the entries that Maintain would drop without Peers.Earlier. They have no values.
-func (m *Map) Surplus() (entries []crdt.Entry) {
-	surplus := m.surplus()
+func (l *LRU) Surplus() (entries []crdt.Entry) {
+	m := l.m
+	surplus := l.surplus()
 	for slot := range m.keys.all() {
 		if e, _ := m.Store.At(slot); !e.Deleted && surplus(slot, e) {
 			entries = append(entries, crdt.Entry{Key: bytes.Clone(e.Key), Version: e.Version})
@@ -67,8 +69,9 @@ func (m *Map) Surplus() (entries []crdt.Entry) {
 }
 
 // Drop drops an entry, unless its key has a newer one by now.
-func (m *Map) Drop(e crdt.Entry, now int64) {
-	if slot, won, _ := m.mergeDrop(dropOf(e), "", now); won {
+func (l *LRU) Drop(e crdt.Entry, now int64) {
+	m := l.m
+	if slot, won, _ := l.mergeDrop(dropOf(e), "", now); won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
 }
@@ -84,7 +87,8 @@ func (b *Backlog) keep(slot crdt.Slot) {
 }
 
 // undoDrop publishes a kept element again: a lookup finds it as a change.
-func (m *Map) undoDrop(slot crdt.Slot, key []byte, now int64) {
+func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
+	m := l.m
 	m.keys.synced(slot)
 	m.keys.clearApplied(slot, now)
 	m.Unsettled.add(key, now)
@@ -120,9 +124,9 @@ func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
 }
 
 // TombstoneFor is Stamps.TombstoneFor, but answers with a drop where the key may not have been deleted.
-func (m *Map) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
-	tombstone := m.Stamps.TombstoneFor(e, wall)
-	if m.Cache.mayHaveDropped(e) {
+func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
+	tombstone := l.m.Stamps.TombstoneFor(e, wall)
+	if l.Cache.mayHaveDropped(e) {
 		e.Key = tombstone.Key
 		return dropOf(e)
 	}

@@ -13,13 +13,14 @@ import (
 
 // rewriteCopy schedules the write of a kept entry whose copy an LRU map has evicted, or soon will. by is as for Map.Keep. A lookup comes
 // first, because a program may have given the key to a new connection.
-func rewriteCopy(m *Map, slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
-	c, o := &m.Cache, &m.options
+func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
+	m := l.m
+	c, o := &l.Cache, &m.options
 	switch {
 	case !c.room.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
 	case c.keys.waits(slot):
-		reinsertCopy(m, slot, now)
+		l.reinsertCopy(slot, now)
 	case c.since(c.keys.position(slot))+c.room.private() < c.room.limit/4: // Each private element may be newer.
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
 	default:

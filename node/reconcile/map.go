@@ -18,22 +18,11 @@ type Map struct {
 	Values    Values      // what counts of the values in the kernel map
 	Unsettled Unsettled   // keys to look up
 	Backlog   Backlog     // entries that the kernel map lacks
-	Room      Room        // for elements in an LRU map
-	Cache     Cache       // which entries an LRU map should have
-	Uses      Uses        // of elements by programs of this host
-	Signs     Signs       // of use, on any host
-	Owners    Owners      // of the entries, and which of them are absent
-	Remnants  Remnants    // entries that no program will end
-	Undone    Undone      // deletes
-	Endings   Endings     // elements that wait for a last lookup
-	Young     Young       // keys that are read between two scans
-	Removed   Removed     // kept elements that a new connection may need
-	Found     Found       // elements from before the agents ran
-	Leftovers Leftovers   // of connections that may have ended
-	Deadlines Deadlines   // after which connections are not restored
+	Room      Room        // for elements
+	Conns     Conns       // the lifetime of connections
+	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // of this host
 	List      List        // what can empty a list, or undo its deletes
-	Operator  Operator    // writes through the agent
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -48,7 +37,6 @@ type Map struct {
 	array   bool  // elements are zero instead of deleted
 	unbound bool  // there is no kernel map
 	movedAt int64 // boot: when ClocksMoved was last called
-	booted  int64 // wall: when boot was 0, as of the last Age; 0: not known
 
 	keys keyTable
 
@@ -89,45 +77,34 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
-	m.Endings, m.Young, m.List = Endings{m: m}, Young{m}, List{m: m}
-	m.Operator, m.Deadlines = Operator{m}, Deadlines{m: m}
+	m.Numbers = Numbers{m: m}
+	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Room, conns: &m.Conns, member: member, fixed: m.array}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
-	m.Signs = Signs{options: &m.options, values: &m.Values}
-	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
-	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, uses: &m.Uses, found: &m.Found, member: member}
-	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, uses: &m.Uses, found: &m.Found, out: &m.out, array: m.array}
-	m.Undone = Undone{options: &m.options, owners: &m.Owners}
-	m.Unsettled.uses = &m.Uses
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
+	m.Unsettled.conns = &m.Conns
 	m.Unsettled.clear()
 	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
 	m.Room.SetSize(shape)
-	m.Cache = Cache{options: &m.options, store: store, keys: &m.keys, room: &m.Room}
+	m.Conns.attach(m)
+	m.LRU.attach(m)
 	m.SetOptions(options)
 	return m
 }
 
 // mergeChange merges a version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	if (m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
-		if slot, known := m.Store.Find(e.Key); known {
-			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
-				m.Signs.note(slot, cur, e, now)
-			}
-		}
+	m.Conns.merging(&e, now)
+	if slot, won, err = m.Store.Merge(e); won {
+		m.Conns.merged(slot, e.Deleted)
 	}
-	m.Deadlines.merging(e, now)
-	if slot, won, err = m.Store.Merge(e); won && e.Deleted {
-		delete(m.Signs.changes, slot) // the next element is another connection
-		m.Remnants.ended(slot)
-		m.Undone.ended(slot)
-	}
-	if won && !e.Deleted {
-		m.Removed.drop(slot)
-	}
-	if won && m.options.Pair {
-		m.keys.reset(undoneAt, slot) // that delete was of an earlier version
+	return slot, won, err
+}
+
+// mergeLocal is mergeChange for a change by a program of this host. Expiry and the edits of operators bypass it.
+func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
+	counts := e.Deleted && m.List.countsDelete(e.Key)
+	if slot, won, err = m.mergeChange(e, now); won && counts {
+		m.List.noteDelete(now)
 	}
 	return slot, won, err
 }
@@ -135,16 +112,10 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 // changed notes an entry that won. from is empty for a local change.
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
-	m.Found.changed(slot)
-	m.Deadlines.changed(slot)
-	if !m.Room.lru {
-		return
+	m.Conns.changed(slot)
+	if m.Room.lru {
+		m.LRU.changed(slot)
 	}
-	e, _ := m.Store.At(slot)
-	if e.Deleted {
-		m.Room.had(m.Room.elements() + 1)
-	}
-	m.Cache.changed(slot, e, e.Version.Member == m.member)
 }
 
 // PrefetchKeys is how many keys Prefetch loads at most.

@@ -6,7 +6,6 @@ import "github.com/mapgossip/mapgossip/crdt"
 //
 // Such a write is a local change that the kernel map does not have yet. The rules that undo a program's changes do not
 // apply, and its version has the present time. Members of every release therefore accept it, whoever owns the entry.
-type Operator struct{ m *Map }
 
 // Effect is what a write does to the entry of its key.
 type Effect uint8
@@ -20,12 +19,12 @@ const (
 )
 
 // Preview returns the Effect that Write would have.
-func (o Operator) Preview(key []byte, c Content) Effect {
-	cur, known := o.m.Store.Get(key)
-	return o.effect(Content{known && !cur.Deleted, cur.Value}, c)
+func (m *Map) PreviewEdit(key []byte, c Content) Effect {
+	cur, known := m.Store.Get(key)
+	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
 }
 
-func (o Operator) effect(was, is Content) Effect {
+func (m *Map) effect(was, is Content) Effect {
 	switch {
 	case !is.Present && !was.Present:
 		return EffectAbsent
@@ -33,24 +32,23 @@ func (o Operator) effect(was, is Content) Effect {
 		return EffectDeleted
 	case !was.Present:
 		return EffectAdded
-	case o.m.Values.holds(was, is):
+	case m.Values.holds(was, is):
 		return EffectRenewed
 	}
 	return EffectChanged
 }
 
 // DeletesCount is false on a standby whose active host lets only its own timers end an element.
-func (o Operator) DeletesCount() bool {
-	return !o.m.Standby.now || !o.m.options.adoptsTimers()
+func (m *Map) EditDeletesCount() bool {
+	return !m.Standby.now || !m.Conns.startsTimers()
 }
 
 // Write gives a key a new version with the content c, and queues the entry for the kernel map. wall is now (boot) as
 // wall time. The first scan must be over. Write keeps no memory of its arguments, and fails only if a size is wrong.
-func (o Operator) Write(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
-	m := o.m
+func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
-	effect, prior := o.effect(was, c), m.Values.fingerprint(was)
+	effect, prior := m.effect(was, c), m.Values.fingerprint(was)
 	// An owner refuses a tombstone that is one logical step after its entry, so the wall time advances even if this clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
 	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
@@ -61,11 +59,7 @@ func (o Operator) Write(key []byte, c Content, wall, now int64) (crdt.Slot, Effe
 	m.changed(slot, "")
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if known { // An eviction or a pending delete of the key's earlier element must not withhold or undo this write.
-		m.Removed.drop(slot)
-		m.keys.reset(hadAt, slot)
-		m.keys.reset(copiedAt, slot)
-		m.keys.reset(foundCopyAt, slot)
-		m.keys.unset(slot, flagWithheld)
+		m.Conns.edited(slot)
 		m.keys.unset(slot, flagEvicted)
 	}
 	// An unchanged entry is written, too, because a program may have changed the element since the last scan.
@@ -75,8 +69,8 @@ func (o Operator) Write(key []byte, c Content, wall, now int64) (crdt.Slot, Effe
 	m.keys.set(slot, flagFresh)
 	m.Backlog.write(slot)
 	m.Unsettled.again(key, now)
-	if c.Present && m.options.movesTimers() { // This host is the owner now, so its timer must end the element.
-		m.out.used(slot, true)
+	if c.Present {
+		m.Conns.editQueued(slot)
 	}
 	return slot, effect, nil
 }

@@ -54,15 +54,7 @@ func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes !
 // SetOptions replaces the options. If Updates, EvictDeletes or SendOnly is another one, or Deletes
 // becomes FateStay or was that, call Found.Reconfigured next: the kernel map came about by that of before.
 func (m *Map) SetOptions(o Options) {
-	if m.options.Kept == 0 && !m.options.Beside {
-		m.Uses.heardFrom = 0
-	}
-	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
-		m.Signs.last = 0 // these were the signs
-	}
-	if m.options.Deadlines && !o.Deadlines {
-		m.Deadlines.clear()
-	}
+	m.Conns.optionsChanging(&o)
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 }
 
@@ -75,11 +67,5 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 	if fate != FateOwn {
 		return fate
 	}
-	e, _ := m.Store.At(slot)
-	switch {
-	case known && !e.Deleted && m.Owners.Presence(e.Version.Member).Gone:
-	case !known || e.Version.Member != m.member:
-		return FateUndo
-	}
-	return FateSpread
+	return m.Conns.ownersFate(slot, known)
 }

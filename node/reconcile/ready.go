@@ -62,7 +62,7 @@ func (r *Ready) used(slot crdt.Slot, adopted bool) {
 // false.
 func (m *Map) Ready(limit int) (Ready, bool) {
 	if len(m.out.Lookup) == 0 && !m.unbound {
-		if keys := m.Endings.take(limit); len(keys) > 0 {
+		if keys := m.Conns.dueLookups(limit); len(keys) > 0 {
 			return Ready{Ending: keys}, true
 		}
 	}
@@ -78,14 +78,14 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		return r, true
 	} else {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
-		m.Deadlines.protect()
+		m.Conns.writing()
 	}
 	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 { // the kernel has what the new Standings say
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
 		m.Backlog.restated = m.Backlog.restated[:0]
 	}
 	for _, slot := range m.out.Adopted {
-		m.Remnants.adopt(slot)
+		m.Conns.adopt(slot)
 	}
 	r := m.out
 	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0], Young: r.Young[:0]}
@@ -115,14 +115,13 @@ func (m *Map) Written(start, end, wall int64) {
 		if op.Delete && !m.array && m.keys.prior(slot) != absence {
 			m.Backlog.gainRoom(1)
 			if !op.Missing { // else a program was first
-				m.Removed.deleted(slot, op.Key, end)
+				m.Conns.deleted(slot, op.Key, end)
 			}
 		}
 		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
-		// The time of a connection's end says when that was last used, and that of inUseStep when it was last written.
-		if fresh && v.Member != m.member && !saysInUse(v.Time) && !(op.Delete && m.options.connects()) {
+		if fresh && v.Member != m.member && !m.LRU.isBackdated(v.Time) && !(op.Delete && m.Conns.backdatesDeletes()) {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}
 		if m.options.PerCPU {
@@ -130,13 +129,13 @@ func (m *Map) Written(start, end, wall int64) {
 		}
 		m.keys.synced(slot)
 		if !op.Delete {
-			m.Remnants.adopt(slot)
+			m.Conns.adopt(slot)
 		}
-		m.Cache.wrote(slot, Content{Present: !op.Delete})
+		m.LRU.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {
-			m.evict(slot)
+			m.LRU.evict(slot)
 		}
-		m.Uses.wrote(slot, m.Store, Content{!op.Delete, op.Value})
+		m.Conns.written(slot, Content{!op.Delete, op.Value})
 		m.keys.setApply(slot, lastApply{m.Values.fingerprint(Content{!op.Delete, op.Value}), start, end}, end)
 		if fresh {
 			m.keys.setSince(slot, start, end)

@@ -26,7 +26,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	case verdictLookup, verdictUndo:
 		m.doubt(&c, k, now)
 	case verdictEvict:
-		m.evict(slot)
+		m.LRU.evict(slot)
 		m.Unsettled.again(c.Key, now)
 	case verdictKeep:
 		m.keys.wait(slot, absence)
@@ -85,7 +85,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) {
 		if cur, _ := m.Store.At(slot); m.Values.Same(got, contentOf(cur)) {
 			k.holds = holdsEntry
-			if m.options.Refresh > 0 && m.isDue(slot, cur, c.Captured, wall) {
+			if m.Conns.needsRefresh(slot, &cur, c.Captured, wall) {
 				k.holds = holdsDue
 			}
 		}
@@ -111,7 +111,7 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 		return holdsKnown // its insertion was not replicated
 	}
 	if m.Standby.Outgoing() && c.Kind == mapwatch.Evicted {
-		m.Cache.left(slot)
+		m.LRU.left(slot)
 	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
@@ -150,8 +150,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	before := absence
 	if known {
 		m.Numbers.keepNames(slot, got)
-		m.Standby.noteWrite(slot, got, &m.Values, c.Captured)
-		m.Deadlines.noteWrite(slot, got, c.Captured)
+		m.Conns.programWrote(slot, got, c.Captured)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
@@ -161,7 +160,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		}
 	}
 	v := m.Stamps.ofChange(got, wall, after)
-	if r := m.keys.recent(slot); known && m.options.connects() && r.deleted && c.Captured < r.captured {
+	if known && m.Conns.deleteCameLater(slot, c.Captured) {
 		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
 	}
 	return m.mergeRecord(c, v, same, before, crossed, now)
@@ -180,10 +179,10 @@ func (m *Map) before(slot crdt.Slot) fingerprint {
 func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	if !got.Present {
-		v = m.Remnants.deleting(c.Key, v)
+		v = m.Conns.deleting(c.Key, v)
 	}
 	entries, _ := m.Store.Len()
-	slot, won, err := m.List.merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
+	slot, won, err := m.mergeLocal(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)
 		return 0, false
@@ -201,11 +200,11 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 			m.Counters.Refreshed++
 		} else {
 			m.Counters.Local++
-			m.Young.recorded(slot, got, entries)
+			m.bornByRecord(slot, got, entries)
 		}
 		m.changed(slot, "")
-		m.Uses.inserted(slot, got, c.Captured)
-		m.Cache.wrote(slot, got)
+		m.Conns.stamped(slot, got, c.Captured)
+		m.LRU.wrote(slot, got)
 		m.keys.setSince(slot, c.Captured, now)
 	}
 	if c.Captured >= r.captured {

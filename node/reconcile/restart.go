@@ -138,19 +138,16 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if err != nil || !won {
 		return err
 	}
+	m.LRU.restored(slot, &e)
 	if Dropped(e) {
-		m.Cache.noteDrop(e)
 		s.Waiting = s.Waiting || s.Outlived // whatever the element holds, it is no change
-	} else if !e.Deleted && m.Room.lru {
-		m.Cache.noteValue(slot, e, e.Version.Member == m.member)
 	}
 	// What this member stamped was in the kernel already, unless an older write overtook it.
 	// A tombstone at or below the floor may have come from others, even if it has the version of
 	// an entry that this member had stamped. Of several copies, only one had it.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
-	m.Leftovers.resumed = m.Leftovers.resumed || m.restored.same && ours && !e.Deleted
-	m.keys.setFoundToo(slot, m.restored.same && s.Outlived && !e.Deleted && isFound(e.Version))
+	m.Conns.restored(slot, &e, ours, s.Outlived)
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
 	}
@@ -168,11 +165,10 @@ func (m *Map) EndRestore() {
 
 // Imported notes that the first scan of the kernel map is over.
 func (m *Map) Imported() {
-	if m.restored != nil && (m.Standby.incoming || m.Standby.Outgoing()) {
-		m.Remnants.recallKept(&m.Leftovers)
-	}
-	m.restored, m.Cache.stale = nil, true
-	m.Found.endRecall()
+	m.Conns.importEnding()
+	m.restored = nil
+	m.LRU.imported()
+	m.Conns.imported()
 }
 
 // Unbind notes that there is no kernel map.
@@ -181,15 +177,13 @@ func (m *Map) Unbind() { m.unbound = true }
 // Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
 // as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
-	m.Found.recalled, m.Removed.elements, m.Leftovers.resumed = nil, nil, false
 	m.Backlog.clear()
-	m.Deadlines.clear()
-	m.Cache.restart()
+	m.Conns.rebound()
+	m.LRU.rebound()
 	m.Unsettled.clear()
-	m.Endings = Endings{m: m}
 	m.out.Lookup = m.out.Lookup[:0]
 	m.Stamps.SetImportTime(t)
-	m.unbound, m.Uses.heardFrom = false, 0
+	m.unbound = false
 	m.BeginRestore(false, m.Store.Progress().Floor())
 	m.assumeEmpty()
 }
@@ -221,9 +215,7 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 		return
 	}
 	m.keys.wait(slot, m.Values.fingerprint(kernel))
-	if e, _ := m.Store.At(slot); e.Deleted && !Dropped(e) && m.options.endsByOthers() { // a connection in use may keep the element, or its timer may run
-		older := kernel.Clone()
-		m.deleteUnused(slot, e.Key, m.Values.heldFingerprint(kernel), endUnclear, now).older = &older
+	if m.Conns.postponesRestoredDelete(slot, kernel, now) {
 		return
 	}
 	m.writeRestored(slot)
@@ -231,7 +223,7 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 
 // writeRestored queues an entry of an earlier run to be written to the kernel.
 func (m *Map) writeRestored(slot crdt.Slot) {
-	if m.keys.is(slot, flagLapsed) && m.keys.prior(slot) == absence {
+	if m.Conns.isLapsed(slot) && m.keys.prior(slot) == absence {
 		return
 	}
 	m.Backlog.write(slot)

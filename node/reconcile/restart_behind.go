@@ -24,8 +24,8 @@ type undated struct {
 }
 
 // RestoreBehind announces that the entries of the earlier run are behind. Call it directly after Map.BeginRestore.
-func (f *Found) RestoreBehind(b Behind) {
-	if r := f.m.restored; r.stayed() {
+func (m *Map) RestoreBehind(b Behind) {
+	if r := m.restored; r.stayed() {
 		r.behind, r.staleDeletes = &b, b.TookOver
 	}
 }
@@ -49,8 +49,7 @@ func (b *Behind) wouldExpire(e crdt.Entry, o *Options) bool {
 
 // noteUndated limits the version of a difference that shows before the first scan is over. The limit is set now,
 // because other members can replace the saved entry before a lookup confirms the difference.
-func (f *Found) noteUndated(key []byte, u *unsettledKey, kernel Content) {
-	m := f.m
+func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	if !m.restored.isBehind() || u.undated != nil {
 		return
 	}
@@ -73,9 +72,9 @@ func (f *Found) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 }
 
 // backdate returns the version of the change that a lookup has read: v, or an earlier version if the change is undated.
-func (f *Found) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
-	f.noteUndated(key, u, *u.lookup) // The lookup of a replayed key can precede the first scan.
-	if d := u.undated; d != nil && u.touched == 0 && d.content == f.m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
+func (m *Map) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
+	m.noteUndated(key, u, *u.lookup) // The lookup of a replayed key can precede the first scan.
+	if d := u.undated; d != nil && u.touched == 0 && d.content == m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
 		return d.version
 	}
 	return v

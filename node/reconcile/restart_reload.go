@@ -8,8 +8,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // Reconfigured prepares another first scan of the same kernel map. Call it after SetOptions; was are the options before.
 // imported means that the last first scan is over.
-func (f *Found) Reconfigured(was Options, imported bool, now int64) {
-	m := f.m
+func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	if imported {
 		m.BeginRestore(true, m.Store.Progress().Floor())
 	}
@@ -18,24 +17,23 @@ func (f *Found) Reconfigured(was Options, imported bool, now int64) {
 		r.staleDeletes = r.staleDeletes || was.Deletes.isLocal() && was.Deletes != m.options.Deletes
 		if r.staleValues || r.staleDeletes { // A lookup would judge these differences by the new options.
 			m.Unsettled.clear()
-			m.Endings = Endings{m: m}
+			m.Conns.lookupsCleared()
 		}
 		if (was.Refresh > 0) != (m.options.Refresh > 0) {
-			f.forgetFingerprints()
+			m.forgetFingerprints()
 		}
 	}
 	if !m.restored.replaced() && !m.options.SendOnly {
-		f.queueWaiting(now)
+		m.queueWaiting(now)
 	}
 }
 
 // Reopened ends Map.Unbind if the kernel map is the same as before.
-func (f *Found) Reopened() { f.m.unbound = false }
+func (m *Map) Reopened() { m.unbound = false }
 
 // forgetFingerprints makes the first scan read anew which elements are older than their entries, because Options.Refresh
 // decides whether times count in a fingerprint.
-func (f *Found) forgetFingerprints() {
-	m := f.m
+func (m *Map) forgetFingerprints() {
 	for slot := range m.Store.Slots() {
 		m.keys.see(slot, 0)
 		if m.Values.steady != nil && m.keys.prior(slot)&presence != 0 {
@@ -46,8 +44,7 @@ func (f *Found) forgetFingerprints() {
 }
 
 // queueWaiting queues the entries that the old options kept out of the kernel map. A lookup precedes each overwrite.
-func (f *Found) queueWaiting(now int64) {
-	m := f.m
+func (m *Map) queueWaiting(now int64) {
 	var missing []crdt.Slot
 	for slot := range m.keys.all() {
 		if m.options.EvictDeletes && !m.options.Apart && !m.keys.is(slot, flagKept) {

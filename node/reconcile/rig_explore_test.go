@@ -515,7 +515,7 @@ func (w *world) scan() {
 	} else if slot, ok := w.slot(); ok && w.m.missing(slot, w.now) {
 		w.m.unsettleScanned([]byte(w.key), Content{}, w.now, w.now)
 	}
-	w.m.Standby.scanned(w.now, w.m.Uses.Latest())
+	w.m.Standby.scanned(w.now, w.m.Conns.Uses.Latest())
 	w.standby = w.m.Standby
 }
 

@@ -71,7 +71,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	s.findings.read(n)
 	s.elements += n
 	if importing {
-		m.Found.watched = at
+		m.Conns.importing(at)
 	}
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()
@@ -117,14 +117,12 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			}
 			s.differs(m, key, kernel, at, now)
 		case verdictStamp:
-			m.Found.take(key, kernel)
+			m.Conns.importElement(key, kernel)
 		case verdictWrite: // only the first scan knows what is older
-			if e, _ := m.Store.At(slot); m.restored.replaced() && m.Owners.outlivesTombstone(e) {
-				m.renew(slot, crdt.Entry{Key: key, Value: kernel.Value}, m.Stamps.version(0, e.Version.Time), now)
-				m.keys.synced(slot)
+			if m.Conns.overridesTombstone(slot, key, kernel, now) {
 				continue
 			}
-			m.Found.restoring(slot, kernel)
+			m.Conns.restoring(slot, kernel)
 			m.overwrite(slot, kernel, now)
 		}
 	}
@@ -204,7 +202,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			}
 			if m.restored.replaced() {
 				if m.keys.waits(slot) { // else it is written already
-					m.Found.restoring(slot, Content{})
+					m.Conns.restoring(slot, Content{})
 					m.writeRestored(slot)
 					unseen++
 				}
@@ -219,7 +217,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			}
 			e, _ := m.Store.At(slot)
 			if m.options.Apart && e.Version.Member != m.member && !e.Deleted {
-				m.evict(slot) // the other map has it
+				m.LRU.evict(slot) // the other map has it
 				continue
 			}
 			u := m.unsettleScanned(e.Key, Content{}, now, now)
@@ -235,9 +233,9 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	if s.freed += unseen; s.next < len(s.seen) || len(s.later) > 0 {
 		return false
 	}
-	m.Standby.scanned(s.began, m.Uses.Latest())
+	m.Standby.scanned(s.began, m.Conns.latestUse())
 	m.Room.scanned()
-	m.Deadlines.scans++
+	m.Conns.scanned()
 	if !m.Room.lru && !m.array {
 		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Room.private() - m.Backlog.tries)
 	}
@@ -262,7 +260,7 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
-	m.Found.noteUndated(key, u, kernel)
+	m.noteUndated(key, u, kernel)
 	if !m.Standby.Vouches() {
 		slot, known := m.Store.Find(key)
 		u.told[onStandby] = u.told[onStandby] || !kernel.Present || known && m.keys.waits(slot)

@@ -20,27 +20,25 @@ type YoungKey struct {
 
 // Young compares new elements with the store between two scans. A difference only makes the key unsettled, as the next scan
 // would. Young ignores missing elements and mere uses, so it ends no connection, and only a program's write makes this host an owner.
-type Young struct{ m *Map }
 
 // born adds a key to Ready.Young.
-func (y Young) born(slot crdt.Slot, how Birth) {
-	if m := y.m; m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
+func (m *Map) born(slot crdt.Slot, how Birth) {
+	if m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
 		m.out.Young = append(m.out.Young, YoungKey{slot, how})
 	}
 }
 
 // recorded calls born for a change that a hook has reported. The key is new if the store now has more live entries than entriesBefore.
-func (y Young) recorded(slot crdt.Slot, c Content, entriesBefore int) {
-	if entries, _ := y.m.Store.Len(); entries > entriesBefore {
-		y.born(slot, Inserted)
+func (m *Map) bornByRecord(slot crdt.Slot, c Content, entriesBefore int) {
+	if entries, _ := m.Store.Len(); entries > entriesBefore {
+		m.born(slot, Inserted)
 	} else if c.Present {
-		y.born(slot, Rewritten)
+		m.born(slot, Rewritten)
 	}
 }
 
 // Key returns the key in a slot, or nil if its entry is deleted or has not been written to the kernel map.
-func (y Young) Key(slot crdt.Slot) []byte {
-	m := y.m
+func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
 		return e.Key
 	}
@@ -49,8 +47,7 @@ func (y Young) Key(slot crdt.Slot) []byte {
 
 // Reread takes what a lookup has just read at the Key of a slot, for each CPU. It reports whether that is a change which
 // was not known yet. The key is then due for a lookup at once.
-func (y Young) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
-	m := y.m
+func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
 	e, _ := m.Store.At(slot)
 	if m.Unsettled.find(e.Key) != nil {
 		return false
@@ -66,8 +63,8 @@ func (y Young) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool
 
 // Scanned is Map.Scanned for new keys only. It returns false if it has left some to the next regular scan, which paces a
 // bulk fill, and which sends the deletes of a full map first (see Scan.DeletesFirst).
-func (y Young) Scanned(keys, values []byte, n int, at, now int64) (all bool) {
-	m, kb, vb := y.m, len(keys)/n, len(values)/n
+func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
+	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()
 	for i := range n {
 		key, kernel := keys[i*kb:][:kb], Content{true, values[i*vb:][:vb]}

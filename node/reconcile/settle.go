@@ -19,7 +19,7 @@ import (
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
-	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Backlog.mayBeTaken(slot)) {
+	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Conns.mayBeTaken(slot)) {
 		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
 			m.keys.unset(slot, flagWrite)
 			m.Unsettled.add(e.Key, now)
@@ -132,23 +132,17 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.keys.synced(slot) // a program wrote the same value
 		}
 		if known && !u.lookup.Present {
-			m.Removed.restore(slot, now)
+			m.Conns.confirmedAbsent(slot, now)
 		}
 	case v == verdictEvict:
-		m.evict(slot)
+		m.LRU.evict(slot)
 	case known: // the entry stays, even if it took a stamp to see that it is newer
 		undoes := v == verdictUndo && !k.waits && !u.lookup.Present
 		if undoes {
-			m.Undone.note(slot, now)
-			m.Found.deleted(slot)
-			m.Found.searchKept(slot, now)
-			if m.Standby.incoming {
-				m.keys.advance(undoneAt, slot, now)
-				m.Remnants.releaseIfKept(slot, now)
-			}
+			m.Conns.undoingDelete(slot, now)
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
-			m.Cache.left(slot)
+			m.LRU.left(slot)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
@@ -156,7 +150,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		m.keys.unset(slot, flagEvicted)
 		restores := !u.lookup.Present && !m.keys.is(slot, flagFresh|flagFailed|flagWrite)
-		if !restores || !m.Deadlines.defers(slot, undoes, now) {
+		if !restores || !m.Conns.defersRestore(slot, undoes, now) {
 			if m.Backlog.write(slot); undoes {
 				m.Counters.Undeleted++
 			}
@@ -164,7 +158,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		u.findings.due(slot)
 	}
 	if known && u.rewrite { // The kernel may have evicted the copy just before the lookup.
-		reinsertCopy(m, slot, now)
+		m.LRU.reinsertCopy(slot, now)
 	}
 	if known {
 		m.Backlog.postpone(slot)
@@ -196,27 +190,26 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	}
 	lost := m.Room.evicts() && entry.Present && !kernel.Present
 	switch {
-	case u.held != 0 && kernel.Present && !entry.Present && m.Uses.revives(slot, u.held, kernel, u.lookupAt): // a program uses it
-	case known && kernel.Present && m.keys.is(slot, flagWithheld): // a new connection, even if it has the same value
+	case kernel.Present && m.Conns.isChange(slot, known, u, entry.Present):
 	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // copies of several ages may be left
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-		rewrites := u.rewrite && e.Version.Member != m.member && !m.Standby.now && m.Values.holds(kernel, entry)
+		rewrites := m.LRU.wantsRewrite(u, e.Version.Member, kernel, entry)
 		if kernel.Present && !m.options.SendOnly && (rewrites || k.waits && !m.Values.holds(kernel, entry)) {
 			k.holds = holdsMoved
 		}
-	case lost && m.keys.is(slot, flagEvicted), known && !kernel.Present && m.keys.is(slot, flagLapsed):
+	case lost && m.keys.is(slot, flagEvicted), known && !kernel.Present && m.Conns.isLapsed(slot):
 		k.holds = holdsKnown
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
-		if k.cause = byKernel; !m.Standby.now && m.Cache.pushedOut(slot) { // no delete on standby
+		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) { // no delete on standby
 			return k
 		}
 	}
 	if entry.Present {
-		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence, m.options.IdleTimeout > 0)
+		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence, m.Conns.hasIdleTimeout())
 	}
 	return k
 }
@@ -244,7 +237,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	if m.restored.replaced() && !m.unbound {
 		return true // the new kernel map may hold the key, too
 	}
-	if m.Removed.has(slot) {
+	if m.Conns.needsTombstone(slot) {
 		return true
 	}
 	if m.restored.doubts(slot) {
@@ -268,17 +261,16 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	adopted := false
 	if known {
 		m.Numbers.keepNames(slot, *u.lookup)
-		m.Standby.noteWrite(slot, *u.lookup, &m.Values, u.lookupAt)
-		m.Deadlines.noteWrite(slot, *u.lookup, u.lookupAt)
+		m.Conns.programWrote(slot, *u.lookup, u.lookupAt)
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))
-		inPlace = (!cur.Deleted || u.held != 0) && u.lookup.Present && u.touched == 0 && m.keys.prior(slot) != absence
+		inPlace = (!cur.Deleted || u.delaysDelete()) && u.lookup.Present && u.touched == 0 && m.keys.prior(slot) != absence
 		if !cur.Deleted && !u.lookup.Present {
-			m.Found.searchKept(slot, now)
+			m.Conns.insertedOrDeleted(slot, now)
 		}
 		adopted = cur.Deleted || cur.Version.Member != m.member
-		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
+		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.delaysDelete() { // the kernel had the entry, so the change came later
 			after = cur.Version.Time
 		}
 	}
@@ -289,33 +281,22 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if u.touched > since {
 		captured = u.touched
 	}
-	made := wall(captured)
-	if m.Standby.Outgoing() && inPlace && !adopted && captured <= m.Found.watched && m.options.Expire == 0 {
-		// The program made the change while the agent was down, and before the address moved. So any write of the incoming host
-		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would end the entry.
-		made, after = 0, after.Next()
-	}
-	if m.options.Refresh > 0 && u.lookup.Present {
-		// The lookup may be much later than the change. The entry has the packets since, so no scan takes them for a use.
-		if packet := m.Values.latest(u.lookup.Value); packet <= wall(now) {
-			made = max(made, packet)
-		}
-	}
-	v := m.Found.backdate(key, u, m.Stamps.ofChange(*u.lookup, made, after))
+	made, after := m.Conns.timeOfChange(u.lookup, wall(captured), after, inPlace && !adopted, captured, now, wall)
+	v := m.backdate(key, u, m.Stamps.ofChange(*u.lookup, made, after))
 	if !u.lookup.Present {
-		v = m.Remnants.deleting(key, v)
+		v = m.Conns.deleting(key, v)
 	} else if known {
-		m.Remnants.timingOut(slot) // The timer may have ended the element, and its client come back, between two scans.
+		m.Conns.overwriting(slot)
 	}
 	entries, _ := m.Store.Len()
-	slot, won, err := m.List.merge(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
+	slot, won, err := m.mergeLocal(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
 	if err != nil || !won {
 		return 0, false
 	}
 	m.Counters.Local++
 	m.changed(slot, "")
-	m.Uses.inserted(slot, *u.lookup, captured)
-	m.Cache.wrote(slot, *u.lookup)
+	m.Conns.stamped(slot, *u.lookup, captured)
+	m.LRU.wrote(slot, *u.lookup)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if u.touched == 0 {
 		m.Counters.SettleStamps++
@@ -324,10 +305,10 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	case inPlace:
 		m.out.used(slot, adopted)
 	case u.touched != 0:
-		m.Young.recorded(slot, *u.lookup, entries)
+		m.bornByRecord(slot, *u.lookup, entries)
 	case u.lookup.Present:
-		m.Young.born(slot, Inserted)
-		m.Found.searchKept(slot, now) // With a reused port, the kept element has an old key and a new value.
+		m.born(slot, Inserted)
+		m.Conns.insertedOrDeleted(slot, now)
 	}
 	m.Backlog.has(slot, before)
 	m.keys.setSince(slot, captured, now)

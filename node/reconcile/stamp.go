@@ -63,12 +63,10 @@ func (s *Stamps) version(wall int64, after crdt.Timestamp) crdt.Version {
 // just started. So the end of a connection is newer than the entry that it ended, and no more than that.
 // Whoever has used the connection since wins.
 func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Version {
-	switch ended := (crdt.Version{Time: after}); {
-	case c.Present || after == (crdt.Timestamp{}):
-	case s.options.Deletes == FateOwn && isFound(ended):
-		return s.afterFound(ended)
-	case s.options.connects() && !isFound(ended):
-		return crdt.Version{Time: after.Next(), Member: s.member}
+	if !c.Present && after != (crdt.Timestamp{}) {
+		if v, backdated := s.ofBackdatedDelete(after); backdated {
+			return v
+		}
 	}
 	return s.version(wall, after)
 }

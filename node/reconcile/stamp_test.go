@@ -37,7 +37,7 @@ func TestRefusalIsNoUse(t *testing.T) {
 	if _, won, err := m.Receive(crdt.Entry{Key: e.Key, Deleted: true, Version: e.Version}, "other", false, 165*second); won || err != nil {
 		t.Fatalf("the expiry is not refused: %v", err)
 	}
-	if !m.Uses.hidden() {
+	if !m.Conns.Uses.hidden() {
 		t.Error("the refusal counts as a use, so the next expiry can delete a live connection")
 	}
 }

@@ -106,12 +106,12 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		return nil
 	}
 	first := m.Standby.Idle() && !m.Standby.hadActive
-	if m.Leftovers.moved = !first; first && m.Uses.written != 0 && m.Found.imported && m.Leftovers.Applies() {
+	if m.Conns.Leftovers.moved = !first; first && m.Conns.Uses.written != 0 && m.Conns.Found.imported && m.Conns.Leftovers.Applies() {
 		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
-		m.Found.reconsider(now)
+		m.Conns.Found.reconsider(now)
 	}
 	m.Standby.hadActive = true
-	m.Remnants.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
+	m.Conns.Remnants.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
@@ -119,8 +119,8 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		}
 	}
 	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
-		m.Cache.sortByRecency(slots)
-		m.Cache.overfilled = m.Room.elements() > m.Room.limit
+		m.LRU.Cache.sortByRecency(slots)
+		m.LRU.Cache.overfilled = m.Room.elements() > m.Room.limit
 	}
 	m.Standby.now = false
 	m.Standby.changes = append(m.Standby.changes, now)

@@ -86,7 +86,7 @@ type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 func Claim(m *Map, referents Referents) *Transfer {
 	count, _ := m.Standby.census.begin(m, referents)
 	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if m.Standby.outgoingFrom, m.Standby.steady = now, true; !m.keys.waits(slot) && !m.Owners.owns(e) {
+		if m.Standby.outgoingFrom, m.Standby.steady = now, true; !m.keys.waits(slot) && !m.Conns.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
 		}
 	}
@@ -117,7 +117,7 @@ func (t *Transfer) wasOwn(slot crdt.Slot, e crdt.Entry) bool {
 
 // end deletes a removed entry. Any use that is still on its way wins.
 func (t *Transfer) end(e crdt.Entry, now, wall int64) {
-	t.m.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
+	t.m.Conns.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
 
 // ofTransfer returns the version that a Transfer gives to e. As in Keep, any write that is still on its way wins.

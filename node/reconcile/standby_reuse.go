@@ -106,8 +106,8 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		c.kept = make(map[*Map]*keptMap)
 	}
 	kept, round, held := c.kept, c.round, new(int)
-	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.Uses.hidesUse() || c.used != m.Uses.Latest() {
-		c.heldBefore, c.used = c.held, m.Uses.Latest()
+	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.Conns.Uses.hidesUse() || c.used != m.Conns.Uses.Latest() {
+		c.heldBefore, c.used = c.held, m.Conns.Uses.Latest()
 	}
 	c.held = held
 	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {

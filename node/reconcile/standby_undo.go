@@ -34,8 +34,8 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}
-	u.used = u.used || m.Uses.Latest() > s.outgoingFrom
-	u.steady, u.absent = u.steady || s.steady && m.Uses.Latest() > s.outgoingFrom, u.absent || m.Owners.Presence(s.successor) != Presence{}
+	u.used = u.used || m.Conns.Uses.Latest() > s.outgoingFrom
+	u.steady, u.absent = u.steady || s.steady && m.Conns.Uses.Latest() > s.outgoingFrom, u.absent || m.Conns.Owners.Presence(s.successor) != Presence{}
 	u.doubtful = u.doubtful || s.census.showsFlush()
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
 		u.doubtful = u.doubtful || e.Version.Member == s.successor && !s.hasReleased(e) && !isFound(e.Version)
@@ -47,7 +47,7 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 // restores them, so they pass back to this member: the other host's cleanup must not end what packets may use here again.
 func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 	t := &Transfer{m: m}
-	counts := (u.used || m.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0
+	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0
 	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		switch {
 		case !t.wasOwn(slot, e):
@@ -55,7 +55,7 @@ func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 			t.end(e, now, wall)
 		case !u.Incoming && m.Standby.hasReleased(e):
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
-			m.Remnants.strandIfKept(slot, now) // as the incoming host has done
+			m.Conns.Remnants.strandIfKept(slot, now) // as the incoming host has done
 		}
 	}}
 	return t

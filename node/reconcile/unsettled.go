@@ -135,7 +135,7 @@ func (t touchTimes) age(now int64) (oldest time.Duration) {
 //
 // There are few, and the store may not know them. So they are kept by key.
 type Unsettled struct {
-	uses     *Uses
+	conns    *Conns
 	keys     map[string]*unsettledKey
 	parked   int // This many of the keys are parked.
 	touches  touchTimes
@@ -160,7 +160,7 @@ func (s *Unsettled) HidesChanges() bool {
 		return false
 	}
 	for _, u := range s.keys {
-		if u.held == 0 || u.held == spared || u.touched != 0 || u.scanned != nil {
+		if !u.onlyAwaitsDelete() || u.touched != 0 || u.scanned != nil {
 			return true
 		}
 	}
@@ -256,7 +256,6 @@ func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 // DueLookups returns at most limit keys that must be looked up now. The caller passes each
 // to LookedUp or Unreadable.
 func (s *Unsettled) DueLookups(limit int, now int64) []string {
-	heard := s.uses.heardUntil() // a key whose entry ended later may be kept, and waits
 	var keys []string
 	for len(s.lookups) > 0 && s.lookups[0].due <= now && len(keys) < limit {
 		key := s.lookups.pop()
@@ -276,7 +275,7 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 			s.schedule(key, u, now+lookupDelay)
 			continue
 		}
-		if u.held != 0 && u.held != spared && heard <= u.endedAt {
+		if s.conns.delaysLookup(u) {
 			s.schedule(key, u, now+hearDelay)
 			continue
 		}

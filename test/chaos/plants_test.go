@@ -36,8 +36,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "what a map held at the start is stamped as new",
 		file:  "../../node/reconcile/scan.go",
-		old:   "m.Found.take(key, kernel)",
-		new:   "m.Stamps.SetImportTime(m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{})); m.Found.take(key, kernel)",
+		old:   "m.Conns.importElement(key, kernel)",
+		new:   "m.Stamps.SetImportTime(m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{})); m.Conns.importElement(key, kernel)",
 		story: "restart-without-state.txt",
 		rule:  "stamped again",
 	},
@@ -172,8 +172,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "the owner takes a delete that was made without it",
 		file:  "../../node/reconcile/conn_links.go",
-		old:   "if from != \"\" && m.Owners.endsByProxy(",
-		new:   "if false && m.Owners.endsByProxy(",
+		old:   "if from != \"\" && cs.Owners.endsByProxy(",
+		new:   "if false && cs.Owners.endsByProxy(",
 		story: "twin-owner-returns-to-an-idle-connection.txt",
 		rule:  "interference",
 	},
