@@ -22,7 +22,7 @@ type Backlog struct {
 	options   *Options
 	store     *crdt.Store
 	keys      *keyTable
-	room      *Room
+	capacity  *Capacity
 	standby   *Standby
 	unsettled *Unsettled
 	conns     *Conns
@@ -45,7 +45,7 @@ func (b *Backlog) clear() {
 
 // write queues the entry of a key that waits, to be written. Every write passes here, and no drop does.
 func (b *Backlog) write(slot crdt.Slot) {
-	if b.room.lru && b.lru.skipsWrite(slot) {
+	if b.capacity.lru && b.lru.skipsWrite(slot) {
 		return
 	}
 	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
@@ -86,7 +86,7 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 	// The kernel takes only writes of one kind in a batch. Deletes go first if they make room or release ports. Otherwise
 	// they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
 	deletesFirst := b.full() || b.conns.deletesFirst()
-	sorts := deletesFirst || b.room.holds(b.writes.Len())
+	sorts := deletesFirst || b.capacity.holds(b.writes.Len())
 	for len(b.writing)+len(b.second) < limit {
 		slot, more := b.next()
 		if !more {
@@ -124,25 +124,25 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 		u.older = nil
 		b.restated = append(b.restated, slot)
 	}
-	if b.keys.foundToo(slot) {
+	if b.keys.alsoPreexisting(slot) {
 		b.restated = append(b.restated, slot)
 	}
 	if b.keys.is(slot, flagFailed) {
 		b.restated = append(b.restated, slot)
-		b.gainRoom(2) // it takes them again, so it will take more
+		b.gainCapacity(2) // it takes them again, so it will take more
 	}
 }
 
 // refused notes that the kernel refused an entry. For excused and moot, see Numbers.excuses.
-func (b *Backlog) refused(slot crdt.Slot, why error, excused, moot bool) {
+func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 	b.keys.unset(slot, flagExcused)
 	if excused {
 		b.keys.set(slot, flagExcused)
 	} else {
 		b.refusal = why
 	}
-	if moot {
-		b.keys.set(slot, flagMoot)
+	if ignorable {
+		b.keys.set(slot, flagIgnorable)
 	}
 	if errors.Is(why, mapwatch.ErrFull) {
 		b.tries = 0
@@ -204,7 +204,7 @@ func (b *Backlog) retry(slot crdt.Slot, now int64) bool {
 	switch e, _ := b.store.At(slot); {
 	case b.unsettled.find(e.Key) != nil:
 		return false
-	case b.lacksRoom(slot):
+	case b.refusedAsFull(slot):
 		b.out.Lookup = append(b.out.Lookup, slot)
 	default:
 		b.unsettled.add(e.Key, now)
@@ -212,16 +212,16 @@ func (b *Backlog) retry(slot crdt.Slot, now int64) bool {
 	return true
 }
 
-// lacksRoom reports whether a full map has refused an entry as a new element.
-func (b *Backlog) lacksRoom(slot crdt.Slot) bool {
+// refusedAsFull reports whether a full map has refused an entry as a new element.
+func (b *Backlog) refusedAsFull(slot crdt.Slot) bool {
 	return b.full() && b.keys.is(slot, flagFailed) && b.inserts(slot)
 }
 
 // Retrying reports whether Retry has more to try, even with least 0.
 func (b *Backlog) Retrying() bool { return b.tries > 0 && b.keys.failed > 0 }
 
-// gainRoom notes that the kernel is likely to take so many of the entries that it refused.
-func (b *Backlog) gainRoom(entries int) {
+// gainCapacity notes that the kernel is likely to take so many of the entries that it refused.
+func (b *Backlog) gainCapacity(entries int) {
 	if b.keys.failed > 0 && entries > 0 {
 		b.tries = min(b.tries+entries, b.keys.failed)
 	}
@@ -266,7 +266,7 @@ func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 func (b *Backlog) Excused() int { return b.keys.excused }
 
 // Moot returns how many entries of Excused no failover needs.
-func (b *Backlog) Moot() int { return b.keys.moot }
+func (b *Backlog) Ignorable() int { return b.keys.ignorable }
 
 // Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
 // none: they are in the other map.
@@ -293,7 +293,7 @@ func (b *Backlog) Pending() (n int, reason error) {
 // to be written (pending), or the kernel evicted it. pending is always false if this member
 // never writes to the kernel map, or if the entry waits for TakeOver.
 func (b *Backlog) Lacks(slot crdt.Slot) (pending, evicted bool) {
-	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagKept|flagLapsed) && !b.options.Apart
+	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagRetained|flagLapsed) && !b.options.Apart
 }
 
 // Copy is what this member holds of one key. It has its own memory.

@@ -36,9 +36,9 @@ func TestWritesOfOneKindTogether(t *testing.T) {
 			receive(2+key, 2, 1)
 		}
 		r, _ := m.Ready(10)
-		for ; len(r.Ending) > 0; r, _ = m.Ready(10) {
-			for _, key := range r.Ending {
-				m.Conns.Endings.LookedUp(key, []Content{{true, []byte{1}}}, 2)
+		for ; len(r.LastLookup) > 0; r, _ = m.Ready(10) {
+			for _, key := range r.LastLookup {
+				m.Conns.LastLookups.LookedUp(key, []Content{{true, []byte{1}}}, 2)
 			}
 		}
 		got := ""

@@ -71,9 +71,9 @@ func (m *lruMap) scan() {
 	m.Settle(m.now+1, m.now+1, asItIs)
 }
 
-// TestRoomOfLRU: what a scan misses was deleted if the map cannot have had enough elements to evict
+// TestCapacityOfLRU: what a scan misses was deleted if the map cannot have had enough elements to evict
 // it since an earlier scan read it.
-func TestRoomOfLRU(t *testing.T) {
+func TestCapacityOfLRU(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, gone, fresh int // elements, how many of them a scan misses, and how many others it finds
 		evicted             bool

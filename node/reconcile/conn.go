@@ -15,32 +15,32 @@ import (
 // Conns decides who owns an element, and how long the element lives. Most of its parts matter only if the elements are
 // connections. Pre-existing elements and Options.Expire also occur in other maps.
 type Conns struct {
-	Uses      Uses      // which elements the programs of this host use
-	Signs     Signs     // whether packets change the elements at all, on any host
-	Owners    Owners    // which owners are absent, and which deletes were made by proxy
-	Remnants  Remnants  // which entries are deleted because no program will delete them
-	Deadlines Deadlines // which connections are not restored because their deadline has passed
-	Endings   Endings   // which elements wait for a last lookup before the agent deletes them
-	Removed   Removed   // the values of deleted dependents, which a new connection may still need
-	Undone    Undone    // whether the agent keeps undoing the same deletes
-	Found     Found     // which host wins for an element from before the agents ran
-	Leftovers Leftovers // which entries stay out of the kernel map because their connections may have ended
+	Uses              Uses              // which elements the programs of this host use
+	Activity          Activity          // whether packets change the elements at all, on any host
+	Owners            Owners            // which owners are absent, and which deletes were made by proxy
+	ImpliedExpiry     ImpliedExpiry     // which entries are deleted because no program will delete them
+	Deadlines         Deadlines         // which connections are not restored because their deadline has passed
+	LastLookups       LastLookups       // which elements wait for a last lookup before the agent deletes them
+	DeletedDependents DeletedDependents // the values of deleted dependents, which a new connection may still need
+	Undone            Undone            // whether the agent keeps undoing the same deletes
+	Preexisting       Preexisting       // which host wins for an element from before the agents ran
+	Stale             Stale             // which entries stay out of the kernel map because their connections may have ended
 
 	m      *Map
-	links  Referents // nil: no entry has dependents
-	booted int64     // the wall time of the host's boot, as of the latest Age; 0: unknown
+	links  Links // nil: no entry has dependents
+	booted int64 // the wall time of the host's boot, as of the latest Age; 0: unknown
 }
 
 // attach connects the parts to each other and to m.
 func (cs *Conns) attach(m *Map) {
 	o, store, keys, values := &m.options, m.Store, &m.keys, &m.Values
-	cs.m, cs.Found, cs.Leftovers, cs.Deadlines = m, Found{m: m}, Leftovers{m: m}, Deadlines{m: m}
-	cs.Signs = Signs{options: o, values: values}
-	cs.Uses = Uses{options: o, values: values, keys: keys, signs: &cs.Signs}
-	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, found: &cs.Found, member: m.member}
-	cs.Remnants = Remnants{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, found: &cs.Found, stamps: &m.Stamps, out: &m.out, array: m.array}
-	cs.Endings = Endings{options: o, store: store, keys: keys, values: values, capacity: &m.Room, unsettled: &m.Unsettled, backlog: &m.Backlog, uses: &cs.Uses, links: &cs.links}
-	cs.Removed = Removed{options: o, store: store, keys: keys, unsettled: &m.Unsettled, standby: &m.Standby}
+	cs.m, cs.Preexisting, cs.Stale, cs.Deadlines = m, Preexisting{m: m}, Stale{m: m}, Deadlines{m: m}
+	cs.Activity = Activity{options: o, values: values}
+	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity}
+	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, preexisting: &cs.Preexisting, member: m.member}
+	cs.ImpliedExpiry = ImpliedExpiry{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, preexisting: &cs.Preexisting, stamps: &m.Stamps, out: &m.out, array: m.array}
+	cs.LastLookups = LastLookups{options: o, store: store, keys: keys, values: values, capacity: &m.Capacity, unsettled: &m.Unsettled, backlog: &m.Backlog, uses: &cs.Uses, links: &cs.links}
+	cs.DeletedDependents = DeletedDependents{options: o, store: store, keys: keys, unsettled: &m.Unsettled, standby: &m.Standby}
 	cs.Undone = Undone{options: o, owners: &cs.Owners}
 }
 
@@ -50,18 +50,18 @@ func (cs *Conns) attach(m *Map) {
 func (cs *Conns) optionsChanging(o *Options) {
 	m := cs.m
 	if m.options.Kept == 0 && !m.options.Beside {
-		cs.Uses.heardFrom = 0
+		cs.Uses.firstWatermark = 0
 	}
 	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
-		cs.Signs.last = 0 // these were the signs
+		cs.Activity.last = 0 // these were the signs
 	}
 	if m.options.Deadlines && !o.Deadlines {
 		cs.Deadlines.clear()
 	}
 }
 
-// ownersFate resolves FateOwn for a local change: the change counts if this member owns the entry, or if the owner is gone.
-func (cs *Conns) ownersFate(slot crdt.Slot, known bool) Fate {
+// ownersPolicy resolves FateOwn for a local change: the change counts if this member owns the entry, or if the owner is gone.
+func (cs *Conns) ownersPolicy(slot crdt.Slot, known bool) Fate {
 	m := cs.m
 	e, _ := m.Store.At(slot)
 	switch {
@@ -78,7 +78,7 @@ func (cs *Conns) merging(e *crdt.Entry, now int64) {
 	if (m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
-				cs.Signs.note(slot, cur, *e, now)
+				cs.Activity.note(slot, cur, *e, now)
 			}
 		}
 	}
@@ -91,11 +91,11 @@ func (cs *Conns) merging(e *crdt.Entry, now int64) {
 func (cs *Conns) merged(slot crdt.Slot, deleted bool) {
 	m := cs.m
 	if deleted {
-		delete(cs.Signs.changes, slot) // The key's next element is another connection.
-		cs.Remnants.ended(slot)
+		delete(cs.Activity.changes, slot) // The key's next element is another connection.
+		cs.ImpliedExpiry.ended(slot)
 		cs.Undone.ended(slot)
 	} else {
-		cs.Removed.drop(slot)
+		cs.DeletedDependents.drop(slot)
 	}
 	if m.options.Pair {
 		m.keys.reset(undoneAt, slot) // The undone delete was of an earlier version.
@@ -104,7 +104,7 @@ func (cs *Conns) merged(slot crdt.Slot, deleted bool) {
 
 // changed notes that the new entry in a slot is about to be saved and sent. All maps.
 func (cs *Conns) changed(slot crdt.Slot) {
-	cs.Found.changed(slot)
+	cs.Preexisting.changed(slot)
 	cs.Deadlines.changed(slot)
 }
 
@@ -134,9 +134,9 @@ func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 // is only just newer than the entry, and each later use wins over it.
 func (s *Stamps) ofBackdatedDelete(after crdt.Timestamp) (crdt.Version, bool) {
 	switch ended := (crdt.Version{Time: after}); {
-	case s.options.Deletes == FateOwn && isFound(ended):
-		return s.afterFound(ended), true
-	case s.options.connects() && !isFound(ended):
+	case s.options.Deletes == FateOwn && isPreexisting(ended):
+		return s.afterPreexisting(ended), true
+	case s.options.connects() && !isPreexisting(ended):
 		return crdt.Version{Time: after.Next(), Member: s.member}, true
 	}
 	return crdt.Version{}, false
@@ -157,7 +157,7 @@ func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 // seen at captured (boot). ownInPlace means that a program changed an element of this member in place.
 func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp, ownInPlace bool, captured, now int64, wall func(int64) int64) (int64, crdt.Timestamp) {
 	m := cs.m
-	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Found.watched && m.options.Expire == 0 {
+	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Preexisting.watched && m.options.Expire == 0 {
 		// The program made the change while the agent was down, and before the address moved. So any write of the incoming host
 		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would end the entry.
 		made, after = 0, after.Next()
@@ -173,26 +173,28 @@ func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp,
 
 // deleting returns the version of the tombstone for a program's delete: v, or that of a delete by proxy if the owner is absent.
 func (cs *Conns) deleting(key []byte, v crdt.Version) crdt.Version {
-	return cs.Remnants.deleting(key, v)
+	return cs.ImpliedExpiry.deleting(key, v)
 }
 
 // overwriting notes that a lookup has read a new value for a known key. Between two scans, the agent's timer may have deleted
 // the element, and its client may have come back.
-func (cs *Conns) overwriting(slot crdt.Slot) { cs.Remnants.timingOut(slot) }
+func (cs *Conns) overwriting(slot crdt.Slot) { cs.ImpliedExpiry.timingOut(slot) }
 
 // stamped notes that a program's change to c, made at some time (boot), has become the entry. All maps.
 func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted(slot, c, at) }
 
 // insertedOrDeleted schedules lookups of the dependents of an element that a program has inserted or deleted without a record.
 // After an insert with a reused port, a dependent has an old key and a new value.
-func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) { cs.Found.searchKept(slot, now) }
+func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
+	cs.Preexisting.searchDependents(slot, now)
+}
 
 // Entries of other members, in receive.go.
 
 // arrival is what Conns has decided about an incoming entry before the store merges it. The zero value asks for nothing special.
 type arrival struct {
-	held       fingerprint // not 0: a last lookup must precede the delete, see endOf
-	how        ending      // why a tombstone ends the present entry
+	held       fingerprint // not 0: a last lookup must precede the delete, see classifyDelete
+	how        endCause    // why a tombstone ends the present entry
 	mustWrite  bool        // the entry is written even if the kernel map has its value, because the element's timer must stop
 	savesOlder bool        // until the last lookup, the saved state says what the kernel map still holds
 }
@@ -207,12 +209,12 @@ func (a arrival) isBackdated() bool { return a.how == endExpired || a.how == end
 // The other arguments are those of Map.Receive. All maps: it defends pre-existing elements, and refuses deletes by proxy.
 func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joining bool, now int64) bool {
 	m := cs.m
-	cs.Leftovers.compare(*cur, *e)
-	if cs.Found.contests(slot, *cur, *e, from, joining, now) || cs.refuses(slot, *cur, *e, from, now) {
+	cs.Stale.compare(*cur, *e)
+	if cs.Preexisting.contests(slot, *cur, *e, from, joining, now) || cs.refuses(slot, *cur, *e, from, now) {
 		return true
 	}
-	if cs.Found.startedWith(slot, *cur) || (cs.Owners.owns(*cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted {
-		cs.Remnants.replacing(*cur, *e, &m.Values)
+	if cs.Preexisting.startedWith(slot, *cur) || (cs.Owners.owns(*cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted {
+		cs.ImpliedExpiry.replacing(*cur, *e, &m.Values)
 	}
 	return false
 }
@@ -221,12 +223,12 @@ func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joinin
 func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in arrival) {
 	m := cs.m
 	if m.options.Kept != 0 {
-		cs.Removed.replacing(slot, *cur, *e, m.unbound)
+		cs.DeletedDependents.replacing(slot, *cur, *e, m.unbound)
 	}
 	in.mustWrite = m.options.movesTimers() && cs.losesTimer(*cur, *e, now)
 	if e.Deleted && (m.options.ages() || cs.Owners.isAbsent(e.Version.Member)) {
-		if in.how, in.held = cs.endOf(slot, *cur, *e, now); in.how == endElsewhere {
-			cs.Endings.replacing(slot, *cur, *e, now)
+		if in.how, in.held = cs.classifyDelete(slot, *cur, *e, now); in.how == endElsewhere {
+			cs.LastLookups.replacing(slot, *cur, *e, now)
 		}
 		in.savesOlder = in.held != 0 && m.options.endsByOthers()
 	}
@@ -238,30 +240,30 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, same bool, now int64) {
 	m := cs.m
 	if !known {
-		cs.Found.adding(*e)
+		cs.Preexisting.adding(*e)
 	}
-	if !isFound(e.Version) && e.Version.Member != m.member {
-		if m.Standby.hadActive, cs.Found.othersWrite = true, true; !same {
-			m.keys.reset(copiedAt, slot) // as after a write on this host
+	if !isPreexisting(e.Version) && e.Version.Member != m.member {
+		if m.Standby.hadActive, cs.Preexisting.othersWrite = true, true; !same {
+			m.keys.reset(strandedAt, slot) // as after a write on this host
 		}
 	}
 	if !e.Deleted && e.Version.Member == m.member {
 		if !known {
-			cs.Leftovers.noteMissing(slot, *e, now)
+			cs.Stale.noteMissing(slot, *e, now)
 		}
-		cs.Remnants.received(slot, !known && cs.Found.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now) // a found time is rounded down
+		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now) // a found time is rounded down
 	}
 }
 
 // isExpiry reports whether an entry that has won counts in Counters.Expired. from is empty if this member made the entry.
-func (cs *Conns) isExpiry(how ending, from string) bool {
+func (cs *Conns) isExpiry(how endCause, from string) bool {
 	return how == endExpired || from == "" && cs.m.options.impliesExpiry()
 }
 
 // ownerChanged notes that e has given an element of this member to another one, with the same value. Another value would be
 // another connection. This member may take the element back.
 func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
-	if !cs.Found.isCopy(slot) {
+	if !cs.Preexisting.isCopy(slot) {
 		cs.takeBack(slot, *e, now)
 	}
 }
@@ -293,7 +295,7 @@ func (u *unsettledKey) onlyAwaitsDelete() bool { return u.held != 0 && u.held !=
 
 // delaysLookup reports whether a last lookup must wait, because a parent may have been used before the entry was deleted.
 func (cs *Conns) delaysLookup(u *unsettledKey) bool {
-	return u.onlyAwaitsDelete() && cs.Uses.heardUntil() <= u.endedAt
+	return u.onlyAwaitsDelete() && cs.Uses.parentsKnownUntil() <= u.endedAt
 }
 
 // isChange reports whether the element that a lookup has found is a local change, whatever its value. Either a program uses
@@ -313,11 +315,11 @@ func (cs *Conns) confirmedAbsent(slot crdt.Slot, now int64) { cs.restoreDependen
 func (cs *Conns) undoingDelete(slot crdt.Slot, now int64) {
 	m := cs.m
 	cs.Undone.note(slot, now)
-	cs.Found.deleted(slot)
-	cs.Found.searchKept(slot, now)
+	cs.Preexisting.deleted(slot)
+	cs.Preexisting.searchDependents(slot, now)
 	if m.Standby.incoming {
 		m.keys.advance(undoneAt, slot, now)
-		cs.Remnants.releaseIfKept(slot, now)
+		cs.ImpliedExpiry.releaseIfDependent(slot, now)
 	}
 }
 
@@ -328,7 +330,7 @@ func (cs *Conns) defersRestore(slot crdt.Slot, undoes bool, now int64) bool {
 }
 
 // needsTombstone reports whether the tombstone in a slot must stay in the store, because its element may still be restored.
-func (cs *Conns) needsTombstone(slot crdt.Slot) bool { return cs.Removed.has(slot) }
+func (cs *Conns) needsTombstone(slot crdt.Slot) bool { return cs.DeletedDependents.has(slot) }
 
 // Writes, in backlog.go and ready.go.
 
@@ -340,26 +342,28 @@ func (cs *Conns) mayBeTaken(slot crdt.Slot) bool {
 		return false
 	}
 	v := m.Store.VersionAt(slot)
-	return v.Member == m.member || isFound(v)
+	return v.Member == m.member || isPreexisting(v)
 }
 
 // deletesFirst reports whether deletes precede updates in a batch of writes, because they release ports.
 func (cs *Conns) deletesFirst() bool { return cs.m.options.connects() }
 
 // withholds reports whether a queued entry stays out of the kernel map as a stale connection, and marks the entry if so.
-func (cs *Conns) withholds(slot crdt.Slot) bool { return cs.Leftovers.withhold(slot) }
+func (cs *Conns) withholds(slot crdt.Slot) bool { return cs.Stale.withhold(slot) }
 
 // dueLookups returns at most limit keys whose last lookup is due.
-func (cs *Conns) dueLookups(limit int) []string { return cs.Endings.take(limit) }
+func (cs *Conns) dueLookups(limit int) []string { return cs.LastLookups.take(limit) }
 
 // writing sets Op.IfAbsent in those writes of the next Ready that must not replace a new connection.
 func (cs *Conns) writing() { cs.Deadlines.protect() }
 
 // adopt notes that an element gets the agent's timer, if the map has timers: the agent has written it, or takes it over.
-func (cs *Conns) adopt(slot crdt.Slot) { cs.Remnants.adopt(slot) }
+func (cs *Conns) adopt(slot crdt.Slot) { cs.ImpliedExpiry.adopt(slot) }
 
 // deleted notes that the agent has deleted an element from the kernel map at some time (boot).
-func (cs *Conns) deleted(slot crdt.Slot, key []byte, at int64) { cs.Removed.deleted(slot, key, at) }
+func (cs *Conns) deleted(slot crdt.Slot, key []byte, at int64) {
+	cs.DeletedDependents.deleted(slot, key, at)
+}
 
 // written notes what an element holds after the agent's write, so that the next scan does not take the write for a use.
 func (cs *Conns) written(slot crdt.Slot, kernel Content) { cs.Uses.wrote(slot, cs.m.Store, kernel) }
@@ -373,10 +377,10 @@ func (cs *Conns) evicted(slot crdt.Slot) { cs.Deadlines.evicted(slot) }
 // Scans, in scan.go.
 
 // importing notes that the first scan has read more elements at some time (boot). All maps.
-func (cs *Conns) importing(at int64) { cs.Found.watched = at }
+func (cs *Conns) importing(at int64) { cs.Preexisting.watched = at }
 
 // importElement makes an entry of a pre-existing element, whose age is unknown. All maps.
-func (cs *Conns) importElement(key []byte, kernel Content) { cs.Found.take(key, kernel) }
+func (cs *Conns) importElement(key []byte, kernel Content) { cs.Preexisting.importElement(key, kernel) }
 
 // overridesTombstone publishes an element that the first scan of a replaced kernel map has read, if the element may be a new
 // connection under this member's old tombstone. It reports whether it did.
@@ -392,7 +396,7 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 }
 
 // restoring counts, for the log, that the entry in a slot is written over what the first scan has read. All maps.
-func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Found.restoring(slot, kernel) }
+func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
 
 // latestUse returns when (boot) a program of this host last wrote or used an element, or 0. All maps.
 func (cs *Conns) latestUse() int64 { return cs.Uses.Latest() }
@@ -406,8 +410,8 @@ func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 // Standing.Outlived. All maps.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
-	cs.Leftovers.resumed = cs.Leftovers.resumed || m.restored.same && ours && !e.Deleted
-	m.keys.setFoundToo(slot, m.restored.same && outlived && !e.Deleted && isFound(e.Version))
+	cs.Stale.resumed = cs.Stale.resumed || m.restored.same && ours && !e.Deleted
+	m.keys.setAlsoPreexisting(slot, m.restored.same && outlived && !e.Deleted && isPreexisting(e.Version))
 }
 
 // postponesRestoredDelete schedules a last lookup if the first scan has read an element under a saved tombstone, and reports
@@ -426,28 +430,28 @@ func (cs *Conns) postponesRestoredDelete(slot crdt.Slot, kernel Content, now int
 // importEnding notes that the first scan has read the whole kernel map. During a handover, it marks the restored dependents.
 func (cs *Conns) importEnding() {
 	if m := cs.m; m.restored != nil && (m.Standby.incoming || m.Standby.Outgoing()) {
-		cs.Remnants.recallKept(cs.links)
+		cs.ImpliedExpiry.recallDependents(cs.links)
 	}
 }
 
 // imported notes that the first scan is over, and restores the tombstones from before a change of the fields. All maps.
-func (cs *Conns) imported() { cs.Found.endRecall() }
+func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 
 // rebound forgets what was known of the earlier kernel map. The Backlog is empty already. All maps.
 func (cs *Conns) rebound() {
-	cs.Found.recalled, cs.Removed.elements, cs.Leftovers.resumed = nil, nil, false
+	cs.Preexisting.recalled, cs.DeletedDependents.elements, cs.Stale.resumed = nil, nil, false
 	cs.Deadlines.clear()
-	cs.Endings.clear()
-	cs.Uses.heardFrom = 0
+	cs.LastLookups.clear()
+	cs.Uses.firstWatermark = 0
 }
 
 // lookupsCleared forgets the pending last lookups, after Unsettled has forgotten their keys.
-func (cs *Conns) lookupsCleared() { cs.Endings.clear() }
+func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
 // Lists and their operators, in list.go and operator.go.
 
 // hasImported reports whether the first scan has found pre-existing elements. All maps.
-func (cs *Conns) hasImported() bool { return cs.Found.imported }
+func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }
 
 // isPresent reports whether a member is alive, or may be. All maps.
 func (cs *Conns) isPresent(member string) bool { return cs.Owners.Presence(member).AbsentSince == 0 }
@@ -459,10 +463,10 @@ func (cs *Conns) startsTimers() bool { return cs.m.options.adoptsTimers() }
 // undoes the write.
 func (cs *Conns) edited(slot crdt.Slot) {
 	m := cs.m
-	cs.Removed.drop(slot)
+	cs.DeletedDependents.drop(slot)
 	m.keys.reset(hadAt, slot)
-	m.keys.reset(copiedAt, slot)
-	m.keys.reset(foundCopyAt, slot)
+	m.keys.reset(strandedAt, slot)
+	m.keys.reset(stoppedCopyAt, slot)
 	m.keys.unset(slot, flagWithheld)
 }
 

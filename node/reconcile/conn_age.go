@@ -56,9 +56,9 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
 		m.Unsettled.spare(e.Key, u, now) // before a lookup deletes what it keeps
 	}
-	if m.keys.is(slot, flagKept) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
+	if m.keys.is(slot, flagRetained) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
 		if is := cs.Uses.shows(kernel); cs.Uses.saw(slot, is, is, at) {
-			cs.Uses.told(slot)
+			cs.Uses.published(slot)
 			m.LRU.undoDrop(slot, e.Key, now)
 		}
 	}
@@ -99,12 +99,12 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Version, bool) {
 	m := cs.m
 	if m.options.Expire == 0 {
-		return cs.Remnants.end(slot, e, wall, now)
+		return cs.ImpliedExpiry.end(slot, e, wall, now)
 	}
 	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall || cs.Deadlines.Of != nil && cs.Deadlines.Of(e.Value) > wall {
 		return e.Version, false
 	}
-	cs.Signs.held = cs.Uses.hidden()
+	cs.Activity.held = cs.Uses.hidden()
 	return e.Version, cs.Uses.mayExpire(slot)
 }
 
@@ -116,7 +116,7 @@ func (cs *Conns) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 	if age < 0 {
 		age = time.Duration(at - m.keys.recent(slot).since)
 	}
-	return age >= m.options.Refresh || isFound(e.Version) // the first use makes the owner
+	return age >= m.options.Refresh || isPreexisting(e.Version) // the first use makes the owner
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.
@@ -134,7 +134,7 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
 	m.keys.setSince(slot, at, now)
-	cs.Uses.told(slot)
+	cs.Uses.published(slot)
 }
 
 // Overwrites notes what an element holds at some time (boot), just before a write of Ready.Write replaces
@@ -145,9 +145,9 @@ func (cs *Conns) Overwrites(key, value []byte, at int64) {
 	switch slot, known := m.Store.Find(key); {
 	case !known:
 	case value != nil:
-		cs.Uses.saw(slot, cs.Uses.shows(Content{true, value}), sightOf(m.keys.moved(slot)), at)
+		cs.Uses.saw(slot, cs.Uses.shows(Content{true, value}), snapshotOf(m.keys.moved(slot)), at)
 	case m.keys.prior(slot) != absence: // The write undoes a delete that no scan has seen yet.
-		cs.Found.searchKept(slot, at)
+		cs.Preexisting.searchDependents(slot, at)
 	}
 }
 

@@ -242,9 +242,9 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
-// TestDeletesOfFound: the delete of an element that this host has found counts. With owner's deletes its tombstone has a
+// TestDeletesOfPreexisting: the delete of an element that this host has found counts. With owner's deletes its tombstone has a
 // found version, so that another host that has found the key can refuse it.
-func TestDeletesOfFound(t *testing.T) {
+func TestDeletesOfPreexisting(t *testing.T) {
 	for name, test := range map[string]struct {
 		options   Options
 		refusable bool
@@ -262,7 +262,7 @@ func TestDeletesOfFound(t *testing.T) {
 		now := agingStart + int64(time.Second)
 		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
 		m.settleAll(Content{}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || isFound(e.Version) != test.refusable || m.Counters.Undeleted > 0 {
+		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || isPreexisting(e.Version) != test.refusable || m.Counters.Undeleted > 0 {
 			t.Errorf("%s: %+v, known %t, %d undone", name, e, known, m.Counters.Undeleted)
 		}
 	}

@@ -110,14 +110,16 @@ func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
 
 // hasSpace reports whether an LRU map is so far from full that writes displace nothing, as after a collection. Only
 // scans count private elements, so a whole scan must have followed the latest eviction.
-func (d *Deadlines) hasSpace() bool { return d.scans >= 2 && d.m.Room.holds(d.m.Room.evictsFrom/4) }
+func (d *Deadlines) hasSpace() bool {
+	return d.scans >= 2 && d.m.Capacity.holds(d.m.Capacity.evictsFrom/4)
+}
 
 // fitsAgain reports whether the kernel has evicted the copy of another member's element, and has space for it now. An idle
 // connection gets no new version, so nothing else would bring the copy back.
 func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 	m := d.m
 	return m.keys.is(slot, flagEvicted) && m.keys.prior(slot) == absence && d.hasSpace() &&
-		m.restored == nil && !m.Standby.now && m.fate(Content{}, slot, true) == FateUndo
+		m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
 }
 
 // evicted notes that the kernel has evicted an element.
@@ -169,7 +171,7 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	m.Backlog.evict(slot)
 	m.keys.set(slot, flagLapsed)
 	m.Conns.Undone.ended(slot)
-	if m.Room.lru {
+	if m.Capacity.lru {
 		m.LRU.Cache.vacated(slot)
 	}
 }

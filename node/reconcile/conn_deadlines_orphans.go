@@ -26,21 +26,21 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	if !known || cur.Deleted || e.Compare(cur) <= 0 || !e.Deleted && len(e.Value) != len(cur.Value) || m.Values.Same(contentOf(cur), contentOf(e)) {
 		return
 	}
-	for to, key := range m.Conns.links.keptBy(cur) {
+	for to, key := range m.Conns.links.dependents(cur) {
 		if d.Of == nil && to.Conns.Deadlines.Of != nil { // The root may end later, and then no longer leads to what cur has kept.
-			d.orphanKept(cur, now)
+			d.orphanDependents(cur, now)
 			return
 		}
 		if kept, known := to.Store.Get(key); d.Of != nil && known && !kept.Deleted && to.Conns.Deadlines.refers(kept, m, cur.Key) {
 			to.Conns.Deadlines.orphan(key, now)
-			to.Conns.Deadlines.orphanKept(kept, now)
+			to.Conns.Deadlines.orphanDependents(kept, now)
 		}
 	}
 }
 
 // refers reports whether an entry keeps a key of some map.
 func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
-	for to, kept := range d.m.Conns.links.keptBy(e) {
+	for to, kept := range d.m.Conns.links.dependents(e) {
 		if to == m && bytes.Equal(kept, key) {
 			return true
 		}
@@ -48,9 +48,9 @@ func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
 	return false
 }
 
-// orphanKept marks what an entry keeps in its own map.
-func (d *Deadlines) orphanKept(e crdt.Entry, now int64) {
-	for to, key := range d.m.Conns.links.keptBy(e) {
+// orphanDependents marks what an entry keeps in its own map.
+func (d *Deadlines) orphanDependents(e crdt.Entry, now int64) {
+	for to, key := range d.m.Conns.links.dependents(e) {
 		if to == d.m {
 			d.orphan(key, now)
 		}
@@ -71,11 +71,11 @@ func (d *Deadlines) checkOrphan(slot crdt.Slot) { d.wanted = d.wanted || d.isLos
 // isLostOrphan reports whether an orphan is this member's, and the kernel has evicted it.
 func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 	m := d.m
-	if m.keys.last(orphanedAt, slot) == 0 || !m.Room.evicts() || m.restored != nil || m.Standby.now {
+	if m.keys.last(orphanedAt, slot) == 0 || !m.Capacity.evicts() || m.restored != nil || m.Standby.now {
 		return false
 	}
 	e, _ := m.Store.At(slot)
-	return !e.Deleted && e.Version.Member == m.member && m.fate(Content{}, slot, true) == FateSpread &&
+	return !e.Deleted && e.Version.Member == m.member && m.policy(Content{}, slot, true) == FateSpread &&
 		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
 }
 

@@ -49,7 +49,7 @@ func (r *Restorer) connection(root part) []part {
 	}
 	r.parts = append(r.parts[:0], root)
 	for i := 0; i < len(r.parts); i++ {
-		for to, key := range r.parts[i].m.Conns.links.keptBy(r.parts[i].entry()) {
+		for to, key := range r.parts[i].m.Conns.links.dependents(r.parts[i].entry()) {
 			slot, known := to.Store.Find(key)
 			if p := (part{to, slot}); known && to.options.Deadlines && !p.entry().Deleted && len(r.parts) < maxParts && !slices.Contains(r.parts, p) {
 				r.parts = append(r.parts, p)
@@ -131,9 +131,9 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 			r.queue = append(r.queue, next)
 			return false
 		case p.isTaken(kernel, root.entry().Version, wall-now):
-			for _, keeper := range parts[:i] {
-				if keeper.m.Conns.Deadlines.isOmitted(keeper.slot) {
-					keeper.m.Conns.Deadlines.lapse(keeper.slot)
+			for _, parent := range parts[:i] {
+				if parent.m.Conns.Deadlines.isOmitted(parent.slot) {
+					parent.m.Conns.Deadlines.lapse(parent.slot)
 				}
 			}
 			return false
@@ -167,5 +167,5 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 func (p part) mayRestore() bool {
 	m := p.m
 	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||
-		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.fate(Content{}, p.slot, true) == FateUndo
+		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.policy(Content{}, p.slot, true) == FateUndo
 }

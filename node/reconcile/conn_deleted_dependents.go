@@ -12,14 +12,14 @@ import (
 // So the agent remembers the value of each kept element that it deletes, until it has seen all connections from before the delete.
 // If one of them refers to the element, and a lookup shows that no program has written another one, the agent restores the element.
 //
-// HAZARD: the agent is killed meanwhile, or deletes more than maxRemoved elements at once. The connection then lacks the element.
+// HAZARD: the agent is killed meanwhile, or deletes more than maxDeletedDependents elements at once. The connection then lacks the element.
 // If the connection ends before the element is back, only expiry deletes the element.
 
-// maxRemoved bounds the memory of Removed, for a flush.
-const maxRemoved = 1 << 16
+// maxDeletedDependents bounds the memory of Removed, for a flush.
+const maxDeletedDependents = 1 << 16
 
 // Removed has the kept elements that the agent is about to delete from the kernel map, or has just deleted.
-type Removed struct {
+type DeletedDependents struct {
 	options   *Options
 	store     *crdt.Store
 	keys      *keyTable
@@ -38,14 +38,14 @@ type removal struct {
 }
 
 // Len returns how many elements are remembered.
-func (r *Removed) Len() int { return len(r.elements) }
+func (r *DeletedDependents) Len() int { return len(r.elements) }
 
 // Latest returns when (boot) the agent last deleted a remembered element, or 0.
-func (r *Removed) Latest() int64 { return r.latest }
+func (r *DeletedDependents) Latest() int64 { return r.latest }
 
 // Forget notes that records or scans have shown all connections that began on this host before some time (boot). Call it each
 // second. It takes effect at the next call: the lookups that confirm those connections are over by then.
-func (r *Removed) Forget(read int64) {
+func (r *DeletedDependents) Forget(read int64) {
 	before := r.read
 	r.read = read
 	for slot, e := range r.elements {
@@ -60,11 +60,11 @@ func (r *Removed) Forget(read int64) {
 }
 
 // replacing notes that e, which no program of this host made, is about to be merged with cur.
-func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
+func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
 	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
 	}
-	if r.standby.now || r.options.SendOnly || r.options.Updates != FateSpread || unbound || r.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
+	if r.standby.now || r.options.SendOnly || r.options.Updates != FateSpread || unbound || r.keys.prior(slot) == absence || len(r.elements) >= maxDeletedDependents {
 		return
 	}
 	if r.elements == nil {
@@ -74,16 +74,16 @@ func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
 }
 
 // has reports whether the element in a slot is remembered.
-func (r *Removed) has(slot crdt.Slot) bool {
+func (r *DeletedDependents) has(slot crdt.Slot) bool {
 	_, has := r.elements[slot]
 	return has
 }
 
 // drop forgets an element, because its key has another value.
-func (r *Removed) drop(slot crdt.Slot) { delete(r.elements, slot) }
+func (r *DeletedDependents) drop(slot crdt.Slot) { delete(r.elements, slot) }
 
 // deleted notes that the agent has deleted an element at some time (boot).
-func (r *Removed) deleted(slot crdt.Slot, key []byte, at int64) {
+func (r *DeletedDependents) deleted(slot crdt.Slot, key []byte, at int64) {
 	e, has := r.elements[slot]
 	if !has {
 		return
@@ -95,7 +95,7 @@ func (r *Removed) deleted(slot crdt.Slot, key []byte, at int64) {
 }
 
 // want notes that a connection of this host refers to a deleted key.
-func (r *Removed) want(slot crdt.Slot, key []byte, now int64) {
+func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 	e, has := r.elements[slot]
 	if !has {
 		return
@@ -108,7 +108,7 @@ func (r *Removed) want(slot crdt.Slot, key []byte, now int64) {
 
 // restore brings a wanted element back. A lookup has just shown that the kernel map lacks the key, as its tombstone says.
 func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
-	m, e := cs.m, cs.Removed.elements[slot]
+	m, e := cs.m, cs.DeletedDependents.elements[slot]
 	if !e.wanted || e.at == 0 || m.Standby.now {
 		return
 	}
@@ -117,8 +117,8 @@ func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 		return
 	}
 	m.keys.advance(usedHere, slot, now)
-	m.keys.advance(keptAnywhere, slot, now)
-	cs.Remnants.strand(slot, now) // the connection may have ended already
+	m.keys.advance(parentUsedAt, slot, now)
+	cs.ImpliedExpiry.strand(slot, now) // the connection may have ended already
 	m.keys.wait(slot, absence)
 	m.Backlog.write(slot)
 }

@@ -13,126 +13,126 @@ import (
 // A kept element shows no use itself, so it waits until the uses of its keepers are known. Usually a keeper ends at the same
 // time, and its lookup settles that. Otherwise the kept element waits for a scan of all keepers.
 //
-// HAZARD: the kernel map is nearly full, or more than maxEndings elements wait. The oldest ones are then deleted early, and a
+// HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones are then deleted early, and a
 // connection in use lacks its kept element until Removed has restored it.
 
-// maxEndings bounds the memory of Endings. Each waiting element also counts against maxRemoved.
-const maxEndings = maxRemoved / 2
+// maxLastLookups bounds the memory of Endings. Each waiting element also counts against maxDeletedDependents.
+const maxLastLookups = maxDeletedDependents / 2
 
 // Endings has the elements whose entries other members have deleted, until their last lookup.
 //
 // Their keys are parked in Unsettled. Any other event for such a key schedules an ordinary lookup, which then decides.
-type Endings struct {
+type LastLookups struct {
 	options   *Options
 	store     *crdt.Store
 	keys      *keyTable
 	values    *Values
-	capacity  *Room
+	capacity  *Capacity
 	unsettled *Unsettled
 	backlog   *Backlog
 	uses      *Uses
-	links     *Referents
+	links     *Links
 
-	all     endingQueue
-	unkept  endingQueue // A keeper of these elements has ended unused. They are in all, too.
-	budget  int         // The next Ready takes so many elements that are due.
-	hurried bool        // See Hurry.
+	all      lastLookupQueue
+	released lastLookupQueue // A keeper of these elements has ended unused. They are in all, too.
+	budget   int             // The next Ready takes so many elements that are due.
+	hurried  bool            // See Hurry.
 }
 
-// endingQueue has keys in the order of their arrival. Some of them are no longer parked.
-type endingQueue struct {
-	keys  []endingKey
+// lastLookupQueue has keys in the order of their arrival. Some of them are no longer parked.
+type lastLookupQueue struct {
+	keys  []lastLookupKey
 	until int64 // boot: the keys from before then are due
 }
 
-type endingKey struct {
+type lastLookupKey struct {
 	key string
 	u   *unsettledKey
 	at  int64 // boot
 }
 
-func (q *endingQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < q.until }
+func (q *lastLookupQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < q.until }
 
 // popTo removes the oldest key, and appends it to keys if it is still parked.
-func (q *endingQueue) popTo(keys []string) []string {
+func (q *lastLookupQueue) popTo(keys []string) []string {
 	k := q.keys[0]
-	if q.keys[0], q.keys = (endingKey{}), q.keys[1:]; k.u.parked {
+	if q.keys[0], q.keys = (lastLookupKey{}), q.keys[1:]; k.u.parked {
 		return append(keys, k.key)
 	}
 	return keys
 }
 
 // clear forgets all waiting elements.
-func (e *Endings) clear() {
-	e.all, e.unkept, e.budget, e.hurried = endingQueue{}, endingQueue{}, 0, false
+func (e *LastLookups) clear() {
+	e.all, e.released, e.budget, e.hurried = lastLookupQueue{}, lastLookupQueue{}, 0, false
 }
 
-// add queues a settled key whose entry has just ended. held is as endOf returns it.
-func (e *Endings) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
-	k := endingKey{string(key), &unsettledKey{held: held}, now}
+// add queues a settled key whose entry has just ended. held is as classifyDelete returns it.
+func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
+	k := lastLookupKey{string(key), &unsettledKey{held: held}, now}
 	e.keys.unset(slot, flagWrite) // Both flags are about the entry that has ended.
 	e.keys.unset(slot, flagFailed)
 	e.unsettled.park(k.key, k.u)
 	e.all.keys = append(e.all.keys, k)
-	if at := e.keys.last(unkeptAt, slot); at != 0 && now-at < hearDelay {
-		e.unkept.keys = append(e.unkept.keys, k)
+	if at := e.keys.last(parentDeletedAt, slot); at != 0 && now-at < parentDelay {
+		e.released.keys = append(e.released.keys, k)
 	}
 	return k.u
 }
 
 // replacing notes that a tombstone is about to be merged with cur. If this host's cleanup was first, no lookup will read the element.
-func (e *Endings) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
+func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
-	if gone := e.keys.prior(slot) == absence || u != nil && u.told[byProgram]; gone && tombstone.Compare(cur) > 0 {
-		e.unkeep(cur, now)
+	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
+		e.releaseDependents(cur, now)
 	}
 }
 
 // unkeep shortens the wait of all that an ended, unused element refers to.
-func (e *Endings) unkeep(keeper crdt.Entry, now int64) {
+func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	if !e.options.Keeps {
 		return
 	}
-	for to, key := range e.links.keptBy(keeper) {
-		to.Conns.Endings.keeperEnded(key, now)
+	for to, key := range e.links.dependents(parent) {
+		to.Conns.LastLookups.parentDeleted(key, now)
 	}
 }
 
-// keeperEnded is unkeep for one kept key. The key's own tombstone may still be on its way.
-func (e *Endings) keeperEnded(key []byte, now int64) {
-	if u := e.unsettled.find(key); u != nil && u.parked && len(e.unkept.keys) < maxEndings {
-		e.unkept.keys = append(e.unkept.keys, endingKey{string(key), u, now})
+// parentDeleted is unkeep for one kept key. The key's own tombstone may still be on its way.
+func (e *LastLookups) parentDeleted(key []byte, now int64) {
+	if u := e.unsettled.find(key); u != nil && u.parked && len(e.released.keys) < maxLastLookups {
+		e.released.keys = append(e.released.keys, lastLookupKey{string(key), u, now})
 	} else if slot, known := e.store.Find(key); known {
-		e.keys.advance(unkeptAt, slot, now)
+		e.keys.advance(parentDeletedAt, slot, now)
 	}
 }
 
-// KeepersKnown notes that no keeper is about to be revived at now, and that scans have shown all uses before scanned. Both are boot times.
-func (e *Endings) KeepersKnown(scanned, now int64) {
-	e.all.until, e.unkept.until = scanned-hearDelay, now // A keeper's tombstone can come a little after that of its kept element.
+// ParentsKnown notes that no keeper is about to be revived at now, and that scans have shown all uses before scanned. Both are boot times.
+func (e *LastLookups) ParentsKnown(scanned, now int64) {
+	e.all.until, e.released.until = scanned-parentDelay, now // A keeper's tombstone can come a little after that of its kept element.
 }
 
 // Hurry ends all waiting, because the agent is about to give up the map. No program deletes a kept element whose keeper is gone.
-func (e *Endings) Hurry() { e.hurried = true }
+func (e *LastLookups) Hurry() { e.hurried = true }
 
 // Due reports whether a kept element has waited long enough.
-func (e *Endings) Due() bool { return e.unkept.due() || e.all.due() }
+func (e *LastLookups) Due() bool { return e.released.due() || e.all.due() }
 
 // Admit lets the next Ready have at most limit of the elements that are Due, so that a burst does not stall the event loop.
-func (e *Endings) Admit(limit int) { e.budget = limit }
+func (e *LastLookups) Admit(limit int) { e.budget = limit }
 
 // mayWait reports whether so many elements can stay in the kernel map for now. They take at most half of its free capacity, because
 // programs of this host may insert elements, too.
-func (e *Endings) mayWait(elements int) bool {
-	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxEndings && e.capacity.holds(2*elements)
+func (e *LastLookups) mayWait(elements int) bool {
+	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
 }
 
 // take returns at most limit keys to look up now. A key can occur twice.
-func (e *Endings) take(limit int) (keys []string) {
+func (e *LastLookups) take(limit int) (keys []string) {
 	for len(keys) < limit {
 		switch {
-		case e.budget > 0 && e.unkept.due():
-			keys, e.budget = e.unkept.popTo(keys), e.budget-1
+		case e.budget > 0 && e.released.due():
+			keys, e.budget = e.released.popTo(keys), e.budget-1
 		case e.budget > 0 && e.all.due():
 			keys, e.budget = e.all.popTo(keys), e.budget-1
 		case len(e.all.keys) > 0 && !e.mayWait(e.unsettled.parked-len(keys)):
@@ -146,7 +146,7 @@ func (e *Endings) take(limit int) (keys []string) {
 
 // LookedUp takes what the kernel holds at a key of Ready.Ending: one content, one for each CPU if these differ, or none if the
 // lookup has failed. It queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
-func (e *Endings) LookedUp(key string, kernel []Content, now int64) {
+func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	u := e.unsettled.keys[key]
 	slot, _ := e.store.Find([]byte(key))
 	switch {
@@ -162,40 +162,40 @@ func (e *Endings) LookedUp(key string, kernel []Content, now int64) {
 		}
 		e.backlog.write(slot)
 		if kernel[0].Present {
-			e.unkeep(crdt.Entry{Key: []byte(key), Value: kernel[0].Value}, now)
+			e.releaseDependents(crdt.Entry{Key: []byte(key), Value: kernel[0].Value}, now)
 		}
 	}
 }
 
 // ending says how a tombstone ends an entry.
-type ending uint8
+type endCause uint8
 
 const (
-	endDeleted   ending = iota // a program deleted the key, or there was no entry to end
-	endExpired                 // no member used the element: the tombstone has the version of the entry
-	endByProxy                 // a member ended it for another one, and may not know of a use here
-	endElsewhere               // Another host has ended the connection, but its packets may just have moved here.
-	endUnclear                 // one of these, but perhaps a program of this host uses the element: give it time to
+	endDeleted   endCause = iota // a program deleted the key, or there was no entry to end
+	endExpired                   // no member used the element: the tombstone has the version of the entry
+	endByProxy                   // a member ended it for another one, and may not know of a use here
+	endElsewhere                 // Another host has ended the connection, but its packets may just have moved here.
+	endUnclear                   // one of these, but perhaps a program of this host uses the element: give it time to
 )
 
-// endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
+// classifyDelete returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
 // holds if no program uses the element, see heldFingerprint; 0: that does not matter.
-func (cs *Conns) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
+func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (how endCause, held fingerprint) {
 	m := cs.m
 	switch u := m.Unsettled.find(e.Key); {
 	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
-	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot)) || isFound(cur.Version) && m.options.Expire > 0) &&
+	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) || isPreexisting(cur.Version) && m.options.Expire > 0) &&
 		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
 		how = endUnclear
-	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Found.watched) < int64(m.options.Refresh):
+	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Preexisting.watched) < int64(m.options.Refresh):
 		// The value may be younger than its version: a clock was behind, this host was suspended, or the agent has just read it.
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)): // it did not know of the use here
 		how = endUnclear
 	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
@@ -219,17 +219,17 @@ func (cs *Conns) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending
 }
 
 // deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
-// program uses the element. held is as endOf returns it.
-func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
+// program uses the element. held is as classifyDelete returns it.
+func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how endCause, now int64) *unsettledKey {
 	m := cs.m
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
-		return cs.Endings.add(slot, key, held, now)
+		return cs.LastLookups.add(slot, key, held, now)
 	}
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
 	u.held, u.endedAt = held, now
-	switch kept := m.keys.last(keptAnywhere, slot); {
+	switch kept := m.keys.last(parentUsedAt, slot); {
 	case how == endUnclear:
 		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
 	case m.options.Expire > 0 && cs.Uses.mayExpire(slot):

@@ -31,9 +31,9 @@ import (
 const (
 	// Of the time after which an element expires, this part passes between two versions that it gets
 	// from the member that uses it. The others wait twice as long: it may not know Keep.
-	keptPart = 8
-	// After hearDelay, see again whether Heard has come.
-	hearDelay = int64(time.Second)
+	renewalsPerExpire = 8
+	// After parentDelay, see again whether Heard has come.
+	parentDelay = int64(time.Second)
 )
 
 // Keep notes that an element refers to key. by is the version that the element got because a
@@ -48,38 +48,38 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
 		// Another host's found version shows no use. To spare the element would make this member its owner.
-		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isFound(by))
+		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isPreexisting(by))
 		if m.options.Expire == 0 { // an owner that is back publishes the element itself, and so stays its owner
 			// Another host's use does not vouch for a value that this host has only found.
-			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
+			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
 		}
 		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
 			recent = false // The host with the packets spares the element. If this host spared it, too, this host would become its owner.
 		}
-		if recent && by.Member == m.member && !isFound(by) {
-			cs.Removed.want(slot, key, now)
+		if recent && by.Member == m.member && !isPreexisting(by) {
+			cs.DeletedDependents.want(slot, key, now)
 		}
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
-		case m.options.impliesExpiry() && isFound(by) && u.older != nil && u.older.Present:
+		case m.options.impliesExpiry() && isPreexisting(by) && u.older != nil && u.older.Present:
 			// A stamp would say that this host carries traffic.
-			cs.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
+			cs.Preexisting.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterPreexisting(e.Version), now)
 			m.Unsettled.again(key, now)
 		default:
-			m.keys.advance(keptAnywhere, slot, now-max(int64(ageOf(by, wall)), 0)) // else it comes back as an orphan, which never expires
+			m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0)) // else it comes back as an orphan, which never expires
 			m.Unsettled.spare(key, u, now)
 		}
 		return 0, false
 	}
-	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
+	here, often := by.Member == m.member, cmp.Or(m.options.Expire/renewalsPerExpire, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
-	m.keys.advance(keptAnywhere, slot, usedAt)
+	m.keys.advance(parentUsedAt, slot, usedAt)
 	cs.Deadlines.kept(slot, now)
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
 	// A found version shows no use. And another member may have found another value than this one has.
-	if isFound(by) || isFound(e.Version) && !here && e.Version.Member != by.Member {
+	if isPreexisting(by) || isPreexisting(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
 	m.LRU.rewriteCopy(slot, e, by, now)
@@ -89,11 +89,11 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	written := madeAt(e.Version)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
-	old, found := time.Duration(since-written) >= often, isFound(e.Version)
+	old, found := time.Duration(since-written) >= often, isPreexisting(e.Version)
 	if !here && m.options.Expire == 0 {
 		old = false // age ends nothing, and a version that its owner does not know would win over the owner's delete
 	}
-	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.fate(contentOf(e), slot, true) != FateSpread {
+	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.policy(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
 	// The next version is that of a delete whose host does not know of this use, see Stamps.ofChange.
@@ -109,19 +109,19 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 // on another member. The others then get the entry again.
 func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := cs.m
-	if cs.Found.isCopy(slot) {
+	if cs.Preexisting.isCopy(slot) {
 		return false
 	}
 	if from != "" && cs.Owners.endsByProxy(cur, e, from, cs.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
 		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
-		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
+		if m.options.Expire > 0 && isPreexisting(cur.Version) { // else the new version could expire at once
 			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
-			cs.Remnants.strandIfKept(slot, now)
+			cs.ImpliedExpiry.strandIfDependent(slot, now)
 		}
 		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
 			m.out.used(slot, true)
@@ -131,10 +131,10 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false
 	}
-	if !cs.isKept(slot, cur, now) && !cs.Uses.hidden() && !cs.endsLater(cur, now) && !cs.endsHere(slot, cur) {
+	if !cs.hasActiveParent(slot, cur, now) && !cs.Uses.hidden() && !cs.endsLater(cur, now) && !cs.endsHere(slot, cur) {
 		return false
 	}
-	cs.Signs.held = cs.Uses.hidden()
+	cs.Activity.held = cs.Uses.hidden()
 	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
 	cs.prolong(slot, cur, cur.Version.Time, now)
 	return true
@@ -147,7 +147,7 @@ func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now
 		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
 		e.Version.Member = m.member
 		if cs.Uses.isOrphan(slot) {
-			cs.Signs.orphaned = now
+			cs.Activity.orphaned = now
 		}
 	}
 	m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(0, after), Member: e.Version.Member}, now)
@@ -163,9 +163,9 @@ func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	return cs.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
 }
 
-// isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if
+// hasActiveParent reports whether something that refers to an element is in use, or the element was made here a moment ago: if
 // it has expired on another member, this host's clock is behind.
-func (cs *Conns) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
+func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	m := cs.m
 	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
 		return false
@@ -176,7 +176,7 @@ func (cs *Conns) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	}
 	// Versions lag behind uses, so others are always a little early. A refusal would add a whole Expire, and another one
 	// for each link. In the last third, the element waits for its time instead, see deleteUnused.
-	return within(m.keys.last(keptAnywhere, slot), m.options.Expire/3*2)
+	return within(m.keys.last(parentUsedAt, slot), m.options.Expire/3*2)
 }
 
 // endsLater reports whether an entry that expires has a time that is still to come.
@@ -186,24 +186,24 @@ func (cs *Conns) endsLater(e crdt.Entry, now int64) bool {
 }
 
 // Referents yields the maps and keys that an entry keeps.
-type Referents func(crdt.Entry) iter.Seq2[*Map, []byte]
+type Links func(crdt.Entry) iter.Seq2[*Map, []byte]
 
-// keptBy yields the maps and keys that an entry keeps.
-func (r Referents) keptBy(e crdt.Entry) iter.Seq2[*Map, []byte] {
+// dependents yields the maps and keys that an entry keeps.
+func (r Links) dependents(e crdt.Entry) iter.Seq2[*Map, []byte] {
 	if r == nil {
 		return func(func(*Map, []byte) bool) {}
 	}
 	return r(e)
 }
 
-// SetReferents says how to follow the links of an entry.
-func (cs *Conns) SetReferents(r Referents) { cs.links = r }
+// SetLinks says how to follow the links of an entry.
+func (cs *Conns) SetLinks(r Links) { cs.links = r }
 
-// searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has inserted or deleted its element.
+// searchDependents schedules lookups of the elements that the entry in a slot keeps, after a program has inserted or deleted its element.
 // The program has probably done the same to them. Until the next scan of their maps, the agent would know only half of the connection.
-func (f *Found) searchKept(slot crdt.Slot, now int64) {
+func (f *Preexisting) searchDependents(slot crdt.Slot, now int64) {
 	e, _ := f.m.Store.At(slot)
-	for to, key := range f.m.Conns.links.keptBy(e) {
+	for to, key := range f.m.Conns.links.dependents(e) {
 		if to.restored == nil && to.options.IdleTimeout > 0 {
 			to.Search(key, now)
 		}

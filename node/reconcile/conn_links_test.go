@@ -43,7 +43,7 @@ func TestKeepAfterCut(t *testing.T) {
 	now := cut
 	for ; now < cut+int64(6*time.Hour); now += int64(time.Minute) {
 		m.Store.Progress().Update("self", now, now, nil, 24*time.Hour, false)
-		m.Conns.Uses.Heard(now)
+		m.Conns.Uses.SetWatermark(now)
 		m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		m.scan(number(1), number(1), now, now)
 		if e, _ := m.Store.Get(number(1)); e.Deleted || e.Version.Member != "self" {
@@ -101,7 +101,7 @@ func TestExpiredInOwnName(t *testing.T) {
 			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		}
 		now += int64(time.Second)
-		m.Conns.Uses.Heard(now)
+		m.Conns.Uses.SetWatermark(now)
 		m.settleAll(Content{true, number(1)}, now)
 		m.apply(now)
 		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
@@ -122,7 +122,7 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		}
 		now += int64(time.Second)
-		m.Conns.Uses.Heard(now)
+		m.Conns.Uses.SetWatermark(now)
 		for _, deleted := range []bool{false, true} { // first its last use there
 			e := remoteEntry(1, now)
 			if deleted {
@@ -138,7 +138,7 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 		now += int64(time.Second)
 		if used {
 			m.Conns.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
-			m.Conns.Uses.Heard(now)
+			m.Conns.Uses.SetWatermark(now)
 			m.settleAll(Content{true, number(1)}, now)
 		}
 		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
@@ -165,7 +165,7 @@ func TestEarlyExpiryAddsNoTime(t *testing.T) {
 			if keptAgain && second == 65 {
 				keep(at(second))
 			}
-			m.Conns.Uses.Heard(at(second))
+			m.Conns.Uses.SetWatermark(at(second))
 			m.settleAll(Content{true, e.Value}, at(second))
 			if ops := m.apply(at(second)); len(ops) > 0 && (second < 70 || keptAgain) {
 				t.Fatalf("kept again %t: written after %d s: %v", keptAgain, second, ops)

@@ -30,14 +30,14 @@ type Presence struct {
 
 // Owners decides which entries end without their owner.
 type Owners struct {
-	options *Options
-	store   *crdt.Store
-	keys    *keyTable
-	values  *Values
-	standby *Standby
-	uses    *Uses
-	found   *Found
-	member  string // this one
+	options     *Options
+	store       *crdt.Store
+	keys        *keyTable
+	values      *Values
+	standby     *Standby
+	uses        *Uses
+	preexisting *Preexisting
+	member      string // this one
 
 	ask   func(member string) Presence // nil: all are alive
 	known map[string]Presence          // the answers of ask
@@ -72,7 +72,7 @@ func (o *Owners) Owns(key []byte) bool {
 
 // owns reports whether this member has written or used an element last. Any host can have written what the agent found at its start.
 func (o *Owners) owns(e crdt.Entry) bool {
-	return e.Version.Member == o.member && !isFound(e.Version)
+	return e.Version.Member == o.member && !isPreexisting(e.Version)
 }
 
 func (o *Owners) isAbsent(member string) bool {
@@ -82,8 +82,8 @@ func (o *Owners) isAbsent(member string) bool {
 // byProxy returns the version of the tombstone that ends an entry in its owner's name.
 // That of a found entry is a found version, so that each host that has found the key refuses it.
 func byProxy(v crdt.Version) crdt.Version {
-	if isFound(v) && v.Time.Wall != 0 {
-		v.Time.Logical += foundStep - 1
+	if isPreexisting(v) && v.Time.Wall != 0 {
+		v.Time.Logical += preexistingStep - 1
 	}
 	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
 }
@@ -98,14 +98,14 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 		// The entry expires here, too, unless this host has found a packet that its earlier run could not publish.
 		// A future time, as of a ban, is no packet: it does not count against another member's delete.
 		idle := time.Duration(wall - o.lastPacket(cur))
-		return cur.Version.Member == o.member && isFound(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
+		return cur.Version.Member == o.member && isPreexisting(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
 	}
 	switch {
 	case !o.options.owned(): // the other member may have other options
 		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
 	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
 		return true
-	case e.Version.Member != o.member && cur.Version.Member == o.member && isFound(cur.Version) && o.options.connects():
+	case e.Version.Member != o.member && cur.Version.Member == o.member && isPreexisting(cur.Version) && o.options.connects():
 		p := o.Presence(e.Version.Member) // that may be this host's earlier name
 		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():

@@ -68,12 +68,12 @@ func TestExpiredTooSoon(t *testing.T) {
 func TestOwnExpiry(t *testing.T) {
 	m := newAgingMap()
 	m.SetOptions(Options{Deletes: FateOwn, OneHost: true, Refresh: 10 * time.Second, Expire: time.Minute, Kept: 20 * time.Second})
-	m.Conns.Uses.Heard(agingStart)
+	m.Conns.Uses.SetWatermark(agingStart)
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(0), Captured: agingStart, Context: 1}, agingStart, agingStart)
 	now := agingStart + int64(20*time.Second)
 	m.scan(number(1), number(12), now, now)
 	now = agingStart + int64((12*time.Second + time.Minute))
-	m.Conns.Uses.Heard(now)
+	m.Conns.Uses.SetWatermark(now)
 	m.scan(number(1), number(12), now, now)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Errorf("it has not expired: %+v", e)
@@ -92,7 +92,7 @@ func TestDropEvictedConnection(t *testing.T) {
 		m.Record(c, agingStart, agingStart)
 		m.Settle(agingStart+1, agingStart+1, asItIs)
 	}
-	m.Stamps.Promise(agingStart + int64(time.Minute))
+	m.Stamps.SetWatermark(agingStart + int64(time.Minute))
 	old, _ := m.Store.Get(number(1))
 	m.LRU.Drop(old, agingStart)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {

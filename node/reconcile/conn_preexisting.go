@@ -25,20 +25,20 @@ import (
 const observation = int64(3 * time.Second)
 
 // A tombstone needs a wall time, or it would be forgotten at once; so does the version that answers it. These found
-// versions have a logical time that is a multiple of foundStep, from foundFrom and below twice that. Timestamp.Next
+// versions have a logical time that is a multiple of preexistingStep, from preexistingFrom and below twice that. Timestamp.Next
 // leads out of them.
-const foundFrom, foundStep = 1 << 28, 1 << 8
+const preexistingFrom, preexistingStep = 1 << 28, 1 << 8
 
-// isFound reports whether v is a found version: no write and no use has shown whose the element is.
-func isFound(v crdt.Version) bool {
-	return v.Time.Wall == 0 || v.Time.Logical/foundFrom == 1 && v.Time.Logical%foundStep == 0
+// isPreexisting reports whether v is a found version: no write and no use has shown whose the element is.
+func isPreexisting(v crdt.Version) bool {
+	return v.Time.Wall == 0 || v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0
 }
 
 // ShowsUse reports whether a write or a use made a version.
-func ShowsUse(v crdt.Version) bool { return !isFound(v) }
+func ShowsUse(v crdt.Version) bool { return !isPreexisting(v) }
 
 // Found decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
-type Found struct {
+type Preexisting struct {
 	m           *Map
 	watched     int64 // boot: when the first scan read its last element
 	imported    bool  // the first scan gave an element a found version
@@ -69,10 +69,10 @@ const (
 
 // Overrides count the elements that a loader or a program put into the kernel map or left out, and that the agent changes.
 type Overrides struct {
-	Found    Override // at the first start
-	Replaced Override // in a kernel map that took the place of another one
-	Guessed  int      // of Found.Overwritten: no evidence decided, only the names of the members
-	Shared   int      // deleted here and added again, because another host has found them, too
+	Preexisting Override // at the first start
+	Replaced    Override // in a kernel map that took the place of another one
+	Guessed     int      // of Found.Overwritten: no evidence decided, only the names of the members
+	Shared      int      // deleted here and added again, because another host has found them, too
 }
 
 // Override counts elements by what the agent does to them.
@@ -88,67 +88,67 @@ func (o *Override) count(e crdt.Entry) {
 }
 
 // Overrides returns the counts since the last call of Reported.
-func (f *Found) Overrides() Overrides { return f.changes }
+func (f *Preexisting) Overrides() Overrides { return f.changes }
 
 // Reported sets the Overrides to zero.
-func (f *Found) Reported() { f.changes = Overrides{} }
+func (f *Preexisting) Reported() { f.changes = Overrides{} }
 
 // Disputes returns how many entries wait for Resolve.
-func (f *Found) Disputes() int { return len(f.disputes) }
+func (f *Preexisting) Disputes() int { return len(f.disputes) }
 
 // Watching returns how many of the Disputes no Resolve has weighed yet.
-func (f *Found) Watching() int { return len(f.disputes) - f.tied }
+func (f *Preexisting) Watching() int { return len(f.disputes) - f.tied }
 
 // holdsAgainst reports whether this host has found or written the element of a key, and the entry is not that of a member.
-func (f *Found) holdsAgainst(key []byte, member string) bool {
+func (f *Preexisting) holdsAgainst(key []byte, member string) bool {
 	slot, known := f.m.Store.Find(key)
 	e, _ := f.m.Store.At(slot)
-	return known && !e.Deleted && e.Version.Member != member && (f.here(slot, e) || f.m.Conns.Owners.owns(e))
+	return known && !e.Deleted && e.Version.Member != member && (f.defends(slot, e) || f.m.Conns.Owners.owns(e))
 }
 
 // startedWith reports whether this host has found the element of cur, the entry in slot.
-func (f *Found) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
+func (f *Preexisting) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	m := f.m
-	return isFound(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.foundToo(slot)) && m.options.Updates == FateSpread
+	return isPreexisting(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) && m.options.Updates == FateSpread
 }
 
 // here is startedWith for an element that the host still has, and defends.
-func (f *Found) here(slot crdt.Slot, cur crdt.Entry) bool {
+func (f *Preexisting) defends(slot crdt.Slot, cur crdt.Entry) bool {
 	return f.startedWith(slot, cur) && f.m.keys.prior(slot) != absence && !f.isCopy(slot)
 }
 
 // changed notes that the key in slot has a new entry.
-func (f *Found) changed(slot crdt.Slot) {
-	if f.m.keys.foundToo(slot) {
+func (f *Preexisting) changed(slot crdt.Slot) {
+	if f.m.keys.alsoPreexisting(slot) {
 		e, _ := f.m.Store.At(slot)
-		f.m.keys.setFoundToo(slot, isFound(e.Version) && !e.Deleted)
+		f.m.keys.setAlsoPreexisting(slot, isPreexisting(e.Version) && !e.Deleted)
 	}
 }
 
 // deleted notes that a program has deleted an element whose entry stays. The host no longer defends that element.
-func (f *Found) deleted(slot crdt.Slot) {
-	if f.m.keys.foundToo(slot) {
-		f.m.keys.setFoundToo(slot, false)
+func (f *Preexisting) deleted(slot crdt.Slot) {
+	if f.m.keys.alsoPreexisting(slot) {
+		f.m.keys.setAlsoPreexisting(slot, false)
 		f.m.Backlog.restated = append(f.m.Backlog.restated, slot)
 		f.changes.Shared++
 	}
 }
 
 // predates reports whether an entry is from before this member watched its kernel map.
-func (f *Found) predates(e crdt.Entry) bool {
+func (f *Preexisting) predates(e crdt.Entry) bool {
 	start, found := f.m.Stamps.importTime.FoundAt()
 	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down
 }
 
 // adding notes an entry of a key that the store does not know.
-func (f *Found) adding(e crdt.Entry) {
+func (f *Preexisting) adding(e crdt.Entry) {
 	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
-		f.changes.Found.Added++
+		f.changes.Preexisting.Added++
 	}
 }
 
 // restoring notes that the entry in slot is written over what the first scan read.
-func (f *Found) restoring(slot crdt.Slot, kernel Content) {
+func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
 	switch e, _ := m.Store.At(slot); {
 	case !m.restored.replaced() || m.options.SendOnly || Dropped(e) || m.Values.holds(kernel, contentOf(e)):
@@ -161,29 +161,29 @@ func (f *Found) restoring(slot crdt.Slot, kernel Content) {
 
 // contests reports whether e must not be merged over cur, the entry in slot, at least not yet. Its other arguments are those of
 // Map.Receive.
-func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
+func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
-	if !isFound(cur.Version) && !isFound(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
+	if !isPreexisting(cur.Version) && !isPreexisting(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
-	here := f.here(slot, cur)
+	here := f.defends(slot, cur)
 	if f.isOwnCopy(slot, cur) && m.options.movesTimers() {
 		f.yieldCopy(cur, e, now)
 		return false
 	}
 	switch {
-	case !isFound(cur.Version): // e was made without knowing that a use has decided
+	case !isPreexisting(cur.Version): // e was made without knowing that a use has decided
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
 		if owner {
 			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
 		}
 		return owner
 	case cur.Deleted:
-		if cur.Version.Member == m.member && cur.Version.Time.Wall != 0 && isFound(e.Version) && !e.Deleted {
+		if cur.Version.Member == m.member && cur.Version.Time.Wall != 0 && isPreexisting(e.Version) && !e.Deleted {
 			f.changes.Shared++
 		}
 		return false
-	case !isFound(e.Version) && !(here && f.mayBeOutdated(e)):
+	case !isPreexisting(e.Version) && !(here && f.mayBeOutdated(e)):
 		if here && (joining || f.predates(e)) && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
 			f.count(cur, e)
 		}
@@ -194,27 +194,27 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
 		if taken { // the standby may have flushed, see Remnants
-			m.Conns.Remnants.strand(slot, now)
+			m.Conns.ImpliedExpiry.strand(slot, now)
 		}
 		return taken && f.refuseDelete(slot, cur, e, from, now)
 	case m.Values.holds(contentOf(cur), contentOf(e)) && !(here && f.costsTimer(cur, e)):
-		m.keys.setFoundToo(slot, here)
+		m.keys.setAlsoPreexisting(slot, here)
 		return false
 	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
-		f.claimKept(cur, now)
+		f.claimDependents(cur, now)
 		f.publish(cur, f.next(e.Version), now) // once: e may be a copy with a stopped timer, which then gives way
 		return true
-	case m.Numbers.isRefound(cur, e): // this host's number leads nowhere
-		m.keys.setFoundToo(slot, false)
+	case m.Numbers.isRepublished(cur, e): // this host's number leads nowhere
+		m.keys.setAlsoPreexisting(slot, false)
 		return false
 	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // as most elements of an array: nothing to lose
-		if m.keys.setFoundToo(slot, false); here {
+		if m.keys.setAlsoPreexisting(slot, false); here {
 			f.count(cur, e)
 		}
 		return false
-	case here && isFound(e.Version) && fuller(cur.Value, e.Value, false) > 0: // no observation can change that
+	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0: // no observation can change that
 		f.publish(cur, f.next(e.Version), now)
 		return true
 	}
@@ -234,26 +234,26 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 }
 
 // mayBeOutdated reports whether e, a write or a use, may be older than an element that this host has found. That happens if the agent
-// restarts without state while connections come and go, or if its fields change. For tombstones, see Map.refuses and Map.endOf.
-func (f *Found) mayBeOutdated(e crdt.Entry) bool {
+// restarts without state while connections come and go, or if its fields change. For tombstones, see Map.refuses and Map.classifyDelete.
+func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
 	return !e.Deleted && (f.m.options.OneHost && f.predates(e) || isRecalled(e.Version))
 }
 
 // Changing reports whether programs of this host have changed the map since the agent started.
-func (f *Found) Changing() bool { return f.m.Counters.Local+f.m.Counters.Refreshed > 0 }
+func (f *Preexisting) Changing() bool { return f.m.Counters.Local+f.m.Counters.Refreshed > 0 }
 
 // count counts a found element that gives way to e, and reports whether that changes the element.
-func (f *Found) count(cur, e crdt.Entry) bool {
+func (f *Preexisting) count(cur, e crdt.Entry) bool {
 	if f.m.options.SendOnly || f.m.Values.holds(contentOf(cur), contentOf(e)) {
 		return false
 	}
-	f.changes.Found.count(e)
+	f.changes.Preexisting.count(e)
 	return true
 }
 
 // refuseDelete answers e, a tombstone with a found version, by publishing the element that this host has found. It returns false if
 // e counts: the entry has expired, the map has no owners, or another host carries the traffic.
-func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := f.m
 	switch {
 	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // this member ends it
@@ -264,31 +264,31 @@ func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now
 		f.count(cur, e)
 		return false
 	}
-	f.publish(cur, f.m.Stamps.afterFound(e.Version), now)
+	f.publish(cur, f.m.Stamps.afterPreexisting(e.Version), now)
 	return true
 }
 
 // showsPacket reports whether e only answers this member's offer of cur, and the element had a packet within Options.Expire. An
 // agent without state is on standby until it gets its role, also on the active host. A future time, as of a ban, is no packet.
-func (f *Found) showsPacket(cur, e crdt.Entry, now int64) bool {
+func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
 	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
 	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
 }
 
 // next returns this member's version just after v. That is a found version if v is one, and loses to the writes since v.
-func (f *Found) next(v crdt.Version) crdt.Version {
+func (f *Preexisting) next(v crdt.Version) crdt.Version {
 	switch {
-	case !isFound(v):
+	case !isPreexisting(v):
 		return f.m.Stamps.version(0, v.Time)
 	case v.Time.Wall != 0:
-		return f.m.Stamps.afterFound(v)
+		return f.m.Stamps.afterPreexisting(v)
 	}
 	return crdt.Version{Time: v.Time.Next(), Member: f.m.member}
 }
 
 // publish gives cur another version, and sends it to all members.
-func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
+func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // the store had cur, so it fits
@@ -299,25 +299,25 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 }
 
 // Observed reports whether a scan that begins at some time (boot) comes after the observation.
-func (f *Found) Observed(at int64) bool { return at-f.watched >= observation }
+func (f *Preexisting) Observed(at int64) bool { return at-f.watched >= observation }
 
 // Undecided reports whether disputes or withheld entries wait for such a scan.
-func (f *Found) Undecided() bool { return f.Watching() > 0 || f.m.Conns.Leftovers.Undecided() }
+func (f *Preexisting) Undecided() bool { return f.Watching() > 0 || f.m.Conns.Stale.Undecided() }
 
 // Resolve decides the disputes that were open when a scan began (boot). Observed was true then. Call it when that scan is over, and the changes
 // that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
 // Resolve calls won for each entry of another member that it merges.
-func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
+func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
 	m, writers := f.m, Writers{}
 	writers.Add(m.Store)
 	for slot, d := range f.disputes {
 		cur, known := m.Store.At(slot)
-		here := known && f.here(slot, cur)
+		here := known && f.defends(slot, cur)
 		switch {
 		case !known || !bytes.Equal(cur.Key, d.rival.Key) || d.rival.Compare(cur) <= 0: // a write or a use has decided
 		case d.opened > began || m.Unsettled.find(cur.Key) != nil:
 			continue
-		case cur.Deleted || !isFound(cur.Version):
+		case cur.Deleted || !isPreexisting(cur.Version):
 			f.merge(slot, d, now, won)
 		case d.rival.Version.Member == m.member && (busy || m.options.IdleTimeout > 0) && fuller(cur.Value, d.rival.Value, false) >= 0:
 			// A program has written the element since this member's last run: the host still carries traffic, or the map holds
@@ -327,7 +327,7 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isRecalled(d.rival.Version) && writers[m.member] && !writers[d.rival.Version.Member]:
 			f.publish(cur, f.next(d.rival.Version), now)
-		case isFound(d.rival.Version):
+		case isPreexisting(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
 			if bias := f.breakTie(cur); by > byTraffic && bias != 0 {
 				order = bias
@@ -356,7 +356,7 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 
 // breakTie orders two connections of a pair by the roles: it is positive if cur wins, and 0 if the roles say nothing. An active
 // member insists only once, because the other one may be active, too.
-func (f *Found) breakTie(cur crdt.Entry) int {
+func (f *Preexisting) breakTie(cur crdt.Entry) int {
 	switch m := f.m; {
 	case !m.options.Pair || m.options.IdleTimeout == 0:
 	case m.Standby.Idle() && m.Standby.otherActive:
@@ -369,7 +369,7 @@ func (f *Found) breakTie(cur crdt.Entry) int {
 
 // awaitsTraffic reports whether a dispute between two connections stays open, because its evidence may be chance or a wrong field.
 // Each of the two gets a packet or ends within Options.IdleTimeout.
-func (f *Found) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
+func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
 	m, timeout := f.m, f.m.options.IdleTimeout
 	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
 	switch {
@@ -384,14 +384,14 @@ func (f *Found) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Wr
 }
 
 // decide ends a dispute between two found entries. order and by are as weigh returns them.
-func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
+func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
 	m := f.m
-	here := f.here(slot, cur)
+	here := f.defends(slot, cur)
 	if by > byTraffic && f.costsTimer(cur, d.rival) && m.Values.holds(contentOf(cur), contentOf(d.rival)) {
 		order = -1 // one of the two timers must stop, and names would only cost another round
 	}
 	if order > 0 && (here || by <= byTraffic) {
-		f.claimKept(cur, now)
+		f.claimDependents(cur, now)
 		f.publish(cur, f.next(d.rival.Version), now)
 		return
 	}
@@ -399,25 +399,25 @@ func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by 
 		f.changes.Guessed++
 	}
 	// If a use has decided for another value, this host has no connection left to defend.
-	m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
+	m.keys.setAlsoPreexisting(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 	if f.costsTimer(cur, d.rival) {
 		f.setLapse(slot, by, now)
 	}
 	f.merge(slot, d, now, won)
 }
 
-// claimKept publishes the elements that e keeps, if another member has found them, too. A connection has one owner.
-func (f *Found) claimKept(e crdt.Entry, now int64) {
-	for to, key := range f.m.Conns.links.keptBy(e) {
-		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.foundToo(slot) {
+// claimDependents publishes the elements that e keeps, if another member has found them, too. A connection has one owner.
+func (f *Preexisting) claimDependents(e crdt.Entry, now int64) {
+	for to, key := range f.m.Conns.links.dependents(e) {
+		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.alsoPreexisting(slot) {
 			kept, _ := to.Store.At(slot)
-			to.Conns.Found.publish(kept, to.Conns.Found.next(kept.Version), now)
+			to.Conns.Preexisting.publish(kept, to.Conns.Preexisting.next(kept.Version), now)
 		}
 	}
 }
 
 // merge merges the rival of a dispute.
-func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
+func (f *Preexisting) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
 	f.disputes[slot] = dispute{phase: lost}
 	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // anti-entropy repeats an error
 		won(slot, d.from)
@@ -425,7 +425,7 @@ func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, 
 }
 
 // take makes an entry of an element whose age is unknown.
-func (f *Found) take(key []byte, kernel Content) {
+func (f *Preexisting) importElement(key []byte, kernel Content) {
 	m := f.m
 	// The only error is a wrong size, which cannot happen here.
 	slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: f.versionOf(key)})
@@ -433,7 +433,7 @@ func (f *Found) take(key []byte, kernel Content) {
 		return
 	}
 	f.imported = true
-	m.Conns.Leftovers.had(slot, f.watched)
+	m.Conns.Stale.had(slot, f.watched)
 	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
@@ -441,12 +441,12 @@ func (f *Found) take(key []byte, kernel Content) {
 }
 
 // version returns the version that the first scan gave the elements.
-func (f *Found) version() crdt.Version {
+func (f *Preexisting) version() crdt.Version {
 	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
 }
 
 // reconsider schedules a lookup of each found entry of this run that waits. Whatever differs then is a program's change.
-func (f *Found) reconsider(now int64) {
+func (f *Preexisting) reconsider(now int64) {
 	m := f.m
 	found := f.version()
 	for slot := range m.keys.all() {

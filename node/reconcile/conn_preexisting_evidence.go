@@ -13,7 +13,7 @@ type Writers map[string]bool
 func (w Writers) Add(store *crdt.Store) {
 	last := ""
 	for slot := range store.Slots() {
-		if e, known := store.At(slot); known && !e.Deleted && e.Version.Member != last && !isFound(e.Version) && !isRecalled(e.Version) {
+		if e, known := store.At(slot); known && !e.Deleted && e.Version.Member != last && !isPreexisting(e.Version) && !isRecalled(e.Version) {
 			last = e.Version.Member
 			w[last] = true
 		}

@@ -12,7 +12,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 // recalledBit marks a recalled version in its logical time.
 const recalledBit = 1 << 24
 
-func isRecalled(v crdt.Version) bool { return v.Time.Logical&recalledBit != 0 && !isFound(v) }
+func isRecalled(v crdt.Version) bool { return v.Time.Logical&recalledBit != 0 && !isPreexisting(v) }
 
 // recalled is an entry of the old store, without its key and value.
 type recalled struct {
@@ -21,10 +21,10 @@ type recalled struct {
 }
 
 // Recall takes an entry that the same kernel map had with other fields. Call it before the first scan. It keeps no memory of e.
-func (f *Found) Recall(e crdt.Entry) {
+func (f *Preexisting) Recall(e crdt.Entry) {
 	o, own := &f.m.options, e.Version.Member == f.m.member
 	switch {
-	case isFound(e.Version):
+	case isPreexisting(e.Version):
 	case !own && (!e.Deleted || Dropped(e) || o.SendOnly): // an element under an applied tombstone is this host's write
 	case o.Expire > 0: // an old time could end an element whose use the old fields did not show
 	case !e.Deleted && o.movesTimers(): // the timers show the owner
@@ -38,7 +38,7 @@ func (f *Found) Recall(e crdt.Entry) {
 
 // versionOf returns the version of an element that the store does not know. A program may have changed it since the recalled
 // entry, so that version is two steps later, as in Map.Keep. The connections of a standby have moved.
-func (f *Found) versionOf(key []byte) crdt.Version {
+func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	if r, known := f.recalled[string(key)]; known && (r.deleted || !f.m.Standby.Idle()) {
 		t := r.time.Next().Next()
 		t.Logical |= recalledBit
@@ -49,7 +49,7 @@ func (f *Found) versionOf(key []byte) crdt.Version {
 
 // endRecall restores this member's tombstones of the keys that the first scan has not read. The active host of a pair
 // restores all: it has deleted in the name of a standby that changed its fields first.
-func (f *Found) endRecall() {
+func (f *Preexisting) endRecall() {
 	m := f.m
 	active := m.options.Pair && m.Standby.alone()
 	for key, r := range f.recalled {

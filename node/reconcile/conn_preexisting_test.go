@@ -8,19 +8,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestFoundTombstoneAfterUse: another host deletes what it has found, before it has merged this host's use of the key.
-func TestFoundTombstoneAfterUse(t *testing.T) {
+// TestPreexistingTombstoneAfterUse: another host deletes what it has found, before it has merged this host's use of the key.
+func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	m, now := newMap(Options{Deletes: FateOwn, OneHost: true}), agingStart
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
-	ended := crdt.Version{Time: crdt.Timestamp{Wall: now + int64(time.Second), Logical: foundFrom}, Member: "other"}
+	ended := crdt.Version{Time: crdt.Timestamp{Wall: now + int64(time.Second), Logical: preexistingFrom}, Member: "other"}
 	m.Receive(crdt.Entry{Key: number(1), Version: ended, Deleted: true}, "other", false, now+int64(2*time.Second))
-	if e, _ := m.Store.Get(number(1)); e.Deleted || isFound(e.Version) || e.Version.Compare(ended) <= 0 {
+	if e, _ := m.Store.Get(number(1)); e.Deleted || isPreexisting(e.Version) || e.Version.Compare(ended) <= 0 {
 		t.Errorf("%+v", e)
 	}
 }
 
-// TestKeepOfFound: only a use on a host that has the value makes a found element a member's own.
-func TestKeepOfFound(t *testing.T) {
+// TestKeepOfPreexisting: only a use on a host that has the value makes a found element a member's own.
+func TestKeepOfPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	used := crdt.Timestamp{Wall: now}
 	for by, decides := range map[crdt.Version]bool{
@@ -34,46 +34,46 @@ func TestKeepOfFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.Conns.Keep(number(1), by, now, now)
-		if e, _ := m.Store.Get(number(1)); isFound(e.Version) == decides {
+		if e, _ := m.Store.Get(number(1)); isPreexisting(e.Version) == decides {
 			t.Errorf("kept by %+v: %+v", by, e.Version)
 		}
 	}
 }
 
-// TestPartnerOfFoundIsFound: a found version can have a wall time. It still shows no use, so it gives no stamp.
-func TestPartnerOfFoundIsFound(t *testing.T) {
+// TestPartnerOfPreexistingIsPreexisting: a found version can have a wall time. It still shows no use, so it gives no stamp.
+func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, found := range map[crdt.Timestamp]bool{
 		{Wall: now}:            false,
 		crdt.Found(agingStart): true,
-		{Wall: now, Logical: foundFrom + foundStep}: true,
+		{Wall: now, Logical: preexistingFrom + preexistingStep}: true,
 	} {
 		m := newMap(Options{})
 		m.Reveal(number(1), number(1), crdt.Version{Time: by, Member: "self"}, now)
 		m.Settle(now+1, now+1, asItIs) // no write is in flight
 		m.settleAll(Content{true, number(1)}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || isFound(e.Version) != found {
+		if e, known := m.Store.Get(number(1)); !known || isPreexisting(e.Version) != found {
 			t.Errorf("revealed by %+v: %+v", by, e)
 		}
 	}
 }
 
-// TestFoundKeeperSparesNothing: another member refuses the delete of a connection that its host has found, and the first
+// TestPreexistingParentSparesNothing: another member refuses the delete of a connection that its host has found, and the first
 // element arrives before the one that it keeps. That must not make this member the owner of the kept element.
-func TestFoundKeeperSparesNothing(t *testing.T) {
+func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
-		{Time: crdt.Timestamp{Wall: now}, Member: "third"}:                                 true,
-		{Time: crdt.Timestamp{Wall: now, Logical: foundFrom + foundStep}, Member: "third"}: false,
+		{Time: crdt.Timestamp{Wall: now}, Member: "third"}:                                             true,
+		{Time: crdt.Timestamp{Wall: now, Logical: preexistingFrom + preexistingStep}, Member: "third"}: false,
 	} {
 		m := newMap(Options{Deletes: FateOwn, Expire: time.Hour, Kept: 20 * time.Second})
 		found := crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Found(agingStart), Member: "other"}}
 		m.Receive(found, "other", false, agingStart)
 		m.apply(agingStart)
-		ended := crdt.Version{Time: crdt.Timestamp{Wall: agingStart, Logical: foundFrom}, Member: "other"}
+		ended := crdt.Version{Time: crdt.Timestamp{Wall: agingStart, Logical: preexistingFrom}, Member: "other"}
 		m.Receive(crdt.Entry{Key: found.Key, Version: ended, Deleted: true}, "other", false, now)
 		m.Conns.Keep(found.Key, by, now, now)
-		m.Conns.Uses.Heard(now + int64(time.Second))
+		m.Conns.Uses.SetWatermark(now + int64(time.Second))
 		m.settleAll(contentOf(found), now+int64(time.Second))
 		if e, _ := m.Store.Get(found.Key); e.Deleted == spares {
 			t.Errorf("kept by %+v: %+v", by, e)
@@ -90,38 +90,38 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Receive(remoteEntry(1, now), "other", true, now)
-	if got := m.Conns.Found.Overrides().Found.Overwritten; got != 1 {
+	if got := m.Conns.Preexisting.Overrides().Preexisting.Overwritten; got != 1 {
 		t.Errorf("%d elements count as overwritten, want 1", got)
 	}
 }
 
-// TestPartnerOfRecalledIsFound: with a stamp, an old partner would win over what other hosts have written since.
-func TestPartnerOfRecalledIsFound(t *testing.T) {
+// TestPartnerOfRecalledIsPreexisting: with a stamp, an old partner would win over what other hosts have written since.
+func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	m := newMap(Options{})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	old := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(time.Minute)}, Member: "self"}
-	m.Conns.Found.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
-	m.Reveal(number(2), number(2), m.Conns.Found.versionOf(number(1)), agingStart)
-	if e, known := m.Store.Get(number(2)); !known || !isFound(e.Version) {
+	m.Conns.Preexisting.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
+	m.Reveal(number(2), number(2), m.Conns.Preexisting.versionOf(number(1)), agingStart)
+	if e, known := m.Store.Get(number(2)); !known || !isPreexisting(e.Version) {
 		t.Errorf("got %+v, want a found entry", e)
 	}
 }
 
-// TestFoundBeforeTheRole: an agent without state offers a found element, and another member answers that the key was deleted. Only
+// TestPreexistingBeforeTheRole: an agent without state offers a found element, and another member answers that the key was deleted. Only
 // a recent packet keeps the element, and with a found version, which overwrites no other host's write.
-func TestFoundBeforeTheRole(t *testing.T) {
+func TestPreexistingBeforeTheRole(t *testing.T) {
 	for at, stays := range map[time.Duration]bool{-30 * time.Second: true, -30 * time.Minute: false, time.Hour: false} {
 		m, now := newMap(Options{OneHost: true, Pair: true, Refresh: 5 * time.Second, Expire: time.Minute}), agingStart
 		same := func(to, value []byte) []byte { return append(to, value...) }
 		m.Values.SetNormal(same, same, func(_, _ []byte) (int64, time.Duration) { return now + int64(at), 0 })
 		m.Standby.now = true
 		m.Stamps.SetImportTime(crdt.Found(now))
-		m.Conns.Found.take(number(1), Content{true, number(2)})
+		m.Conns.Preexisting.importElement(number(1), Content{true, number(2)})
 		found, _ := m.Store.Get(number(1))
 		if _, _, err := m.Receive(m.Stamps.TombstoneFor(found, now), "other", false, now+int64(time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		if e, _ := m.Store.Get(number(1)); e.Deleted == stays || !isFound(e.Version) {
+		if e, _ := m.Store.Get(number(1)); e.Deleted == stays || !isPreexisting(e.Version) {
 			t.Errorf("with a time of %v from now: %+v", at, e)
 		}
 	}

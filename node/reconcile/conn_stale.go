@@ -25,7 +25,7 @@ import (
 // connections from before the first start looks like a standby, and a busy host withholds these connections.
 
 // Leftovers decides which entries stay out of the kernel map because their connections may have ended.
-type Leftovers struct {
+type Stale struct {
 	m      *Map
 	pinned int64 // see SetPinned
 
@@ -56,16 +56,16 @@ const (
 
 // Evidence is what all maps of a host say about its leftovers.
 type Evidence struct {
-	traffic  traffic
-	doubtful bool // the removal of an own entry may be no delete
-	early    bool // a map that withholds entries has had no scan after the observation
-	observed []*Map
+	traffic      traffic
+	inconclusive bool // the removal of an own entry may be no delete
+	early        bool // a map that withholds entries has had no scan after the observation
+	observed     []*Map
 }
 
 // Add adds what a map shows at now (boot). scanned is when its latest complete scan began.
 func (e *Evidence) Add(m *Map, scanned, now int64) {
-	l, seen := &m.Conns.Leftovers, quiet
-	if m.Conns.Found.Observed(scanned) && m.restored == nil && !m.unbound {
+	l, seen := &m.Conns.Stale, quiet
+	if m.Conns.Preexisting.Observed(scanned) && m.restored == nil && !m.unbound {
 		e.observed = append(e.observed, m)
 	} else if l.Undecided() && !m.unbound {
 		e.early = true
@@ -74,71 +74,71 @@ func (e *Evidence) Add(m *Map, scanned, now int64) {
 	case !l.Applies():
 	case m.Conns.Uses.Latest() != 0:
 		seen = busy
-	case m.Conns.Uses.onlyTimers() && m.Conns.Found.imported && time.Duration(now-m.Conns.Found.watched) < m.options.IdleTimeout:
+	case m.Conns.Uses.onlyTimers() && m.Conns.Preexisting.imported && time.Duration(now-m.Conns.Preexisting.watched) < m.options.IdleTimeout:
 		seen = unknown // packets keep a found element from ending, so one timeout settles that
 	}
 	e.traffic = max(e.traffic, seen)
-	e.doubtful = e.doubtful || l.Applies() && (l.doubts() || l.earlier.missing && !l.earlier.matching)
+	e.inconclusive = e.inconclusive || l.Applies() && (l.hasOtherCause() || l.earlier.missing && !l.earlier.matching)
 }
 
 // Withholds reports whether a map for which Decide decides has withheld entries.
 func (e *Evidence) Withholds() bool {
-	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Conns.Leftovers.Withheld() > 0 })
+	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Conns.Stale.Withheld() > 0 })
 }
 
 // doubts reports whether something other than the end of a connection may have removed an own entry.
-func (l *Leftovers) doubts() bool {
-	room := &l.m.Room
-	evicted := room.evicts() && (l.earlier.missing || !room.evictsNothing(room.mostElements())) // Nothing says how full the map was before this run.
-	return l.moved || l.earlier.younger || l.m.Conns.Found.othersWrite || evicted
+func (l *Stale) hasOtherCause() bool {
+	capacity := &l.m.Capacity
+	evicted := capacity.evicts() && (l.earlier.missing || !capacity.evictsNothing(capacity.mostElements())) // Nothing says how full the map was before this run.
+	return l.moved || l.earlier.younger || l.m.Conns.Preexisting.othersWrite || evicted
 }
 
 // SetPinned says since when (boot) the kernel map has certainly been at its target; 0: unknown.
-func (l *Leftovers) SetPinned(at int64) { l.pinned = at }
+func (l *Stale) SetPinned(at int64) { l.pinned = at }
 
 // Applies reports whether the map holds connections.
-func (l *Leftovers) Applies() bool {
+func (l *Stale) Applies() bool {
 	o := &l.m.options
 	return o.IdleTimeout > 0 && o.Updates == FateSpread && !o.Copies && !l.m.array
 }
 
 // had notes at some time (boot) that the kernel map has had an element, although no state says so.
-func (l *Leftovers) had(slot crdt.Slot, at int64) {
-	if l.Applies() && !l.doubts() {
+func (l *Stale) had(slot crdt.Slot, at int64) {
+	if l.Applies() && !l.hasOtherCause() {
 		l.m.keys.advance(hadAt, slot, at)
 	}
 }
 
 // noteMissing notes at now (boot) an entry of this member that only other members still knew.
-func (l *Leftovers) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
+func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
 	// Only a time in the future, as of a wrong unit, lets such an entry outlast implied expiry. Its absence suggests no flush.
 	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
-	l.earlier.younger = l.earlier.younger || !m.Conns.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
+	l.earlier.younger = l.earlier.younger || !m.Conns.Preexisting.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
 	l.had(slot, now)
 }
 
 // compare notes e, which another member offers for the key of cur.
-func (l *Leftovers) compare(cur, e crdt.Entry) {
-	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Conns.Found.version() {
+func (l *Stale) compare(cur, e crdt.Entry) {
+	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Conns.Preexisting.version() {
 		l.earlier.matching = e.Version != cur.Version && m.Values.Same(contentOf(cur), contentOf(e))
 	}
 }
 
 // isOwn reports whether the entry in a slot may be an own leftover, if the kernel map lacks it.
-func (l *Leftovers) isOwn(slot crdt.Slot, e crdt.Entry) bool {
-	return e.Version.Member == l.m.member && !l.doubts() && l.m.keys.last(hadAt, slot) > l.decided
+func (l *Stale) isOwn(slot crdt.Slot, e crdt.Entry) bool {
+	return e.Version.Member == l.m.member && !l.hasOtherCause() && l.m.keys.last(hadAt, slot) > l.decided
 }
 
 // isForeign is isOwn for the entries of other members.
-func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
+func (l *Stale) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	switch {
-	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
+	case !isPreexisting(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	case !m.Conns.Found.imported && m.Conns.Remnants.mayBeStatic() && !m.options.Keeps: // a host that began empty takes port forwards
-	case !m.Conns.Found.imported && !l.resumed: // and fills at once
+	case !m.Conns.Preexisting.imported && m.Conns.ImpliedExpiry.mayBeStatic() && !m.options.Keeps: // a host that began empty takes port forwards
+	case !m.Conns.Preexisting.imported && !l.resumed: // and fills at once
 		if l.traffic == busy && m.keys.is(slot, flagFresh) {
 			return true
 		}
@@ -148,8 +148,8 @@ func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	if l.moved { // the standby has said that it is fit
 		return false
 	}
-	for to, key := range m.Conns.links.keptBy(e) {
-		if to.Conns.Found.holdsAgainst(key, e.Version.Member) {
+	for to, key := range m.Conns.links.dependents(e) {
+		if to.Conns.Preexisting.holdsAgainst(key, e.Version.Member) {
 			return true
 		}
 	}
@@ -157,7 +157,7 @@ func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 }
 
 // withhold keeps an entry that is about to be written out of the kernel map if it may be a leftover, and reports whether it did.
-func (l *Leftovers) withhold(slot crdt.Slot) bool {
+func (l *Stale) withhold(slot crdt.Slot) bool {
 	m := l.m
 	if !l.Applies() || m.keys.prior(slot) != absence {
 		return false
@@ -173,23 +173,23 @@ func (l *Leftovers) withhold(slot crdt.Slot) bool {
 }
 
 // Withheld returns how many entries are withheld.
-func (l *Leftovers) Withheld() int { return l.m.keys.withheld }
+func (l *Stale) Withheld() int { return l.m.keys.withheld }
 
 // Undecided reports whether withheld entries wait for Decide.
-func (l *Leftovers) Undecided() bool { return l.undecided && l.Withheld() > 0 }
+func (l *Stale) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 
 // Decide decides for all maps at once, because a packet can meet half of a connection. writers are those of all maps, and matter only if
 // entries are withheld.
 func (e *Evidence) Decide(writers Writers, now int64) {
 	for _, m := range e.observed {
 		if !e.early {
-			m.Conns.Leftovers.decide(e, writers, now)
+			m.Conns.Stale.decide(e, writers, now)
 		}
 	}
 }
 
 // decide queues the entries that are no leftovers, and schedules the lookups that delete own ones.
-func (l *Leftovers) decide(evidence *Evidence, writers Writers, now int64) {
+func (l *Stale) decide(evidence *Evidence, writers Writers, now int64) {
 	m := l.m
 	// Packets can reach a standby before its takeover, which must then write all entries.
 	if l.traffic = evidence.traffic; m.Standby.Idle() {
@@ -199,14 +199,14 @@ func (l *Leftovers) decide(evidence *Evidence, writers Writers, now int64) {
 		l.writers = Writers{}
 	}
 	maps.Copy(l.writers, writers)
-	vouches := m.Standby.Vouches() // until then, a lookup would blame the standby for a removal
-	waits := !evidence.doubtful && (!vouches || l.traffic == unknown)
+	trusts := m.Standby.TrustsRemovals() // until then, a lookup would blame the standby for a removal
+	waits := !evidence.inconclusive && (!trusts || l.traffic == unknown)
 	l.undecided = false
 	for slot := range l.withheld() {
 		e, _ := m.Store.At(slot)
-		switch own := !e.Deleted && !evidence.doubtful && l.isOwn(slot, e); {
+		switch own := !e.Deleted && !evidence.inconclusive && l.isOwn(slot, e); {
 		case own && waits:
-			l.undecided = !vouches && !m.Standby.now
+			l.undecided = !trusts && !m.Standby.now
 		case own && l.traffic == busy:
 			m.keys.synced(slot)
 			m.Unsettled.add(e.Key, now)
@@ -220,7 +220,7 @@ func (l *Leftovers) decide(evidence *Evidence, writers Writers, now int64) {
 }
 
 // withheld yields the slots of the withheld entries.
-func (l *Leftovers) withheld() iter.Seq[crdt.Slot] {
+func (l *Stale) withheld() iter.Seq[crdt.Slot] {
 	return func(yield func(crdt.Slot) bool) {
 		if l.Withheld() == 0 {
 			return

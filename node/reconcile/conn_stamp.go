@@ -6,12 +6,12 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// afterFound returns a found version that is greater than v. No member has forgotten the deletes of its time
+// afterPreexisting returns a found version that is greater than v. No member has forgotten the deletes of its time
 // yet, and it loses to each write that this member may not have.
-func (s *Stamps) afterFound(v crdt.Version) crdt.Version {
-	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: foundFrom}
+func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
+	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: preexistingFrom}
 	if t.Wall == v.Time.Wall {
-		t.Logical = max(foundFrom, v.Time.Logical-v.Time.Logical%foundStep+foundStep)
+		t.Logical = max(preexistingFrom, v.Time.Logical-v.Time.Logical%preexistingStep+preexistingStep)
 	}
 	return crdt.Version{Time: t, Member: s.member}
 }
@@ -48,7 +48,7 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {
-	case isFound(v) || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
+	case isPreexisting(v) || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
 	case s.options.owned():
 		v = byProxy(v)
 	case s.options.connects():

@@ -35,7 +35,7 @@ func TestMissedEnd(t *testing.T) {
 		promise := now - int64(10*time.Second)
 		for _, m := range []*Map{a, b} {
 			m.Settle(now, now, asItIs)
-			m.Stamps.Promise(promise)
+			m.Stamps.SetWatermark(promise)
 			for _, member := range []string{a.member, b.member} {
 				m.Store.Progress().Update(member, now, promise, nil, 24*time.Hour, false)
 			}
@@ -48,12 +48,12 @@ func TestMissedEnd(t *testing.T) {
 		}
 		for _, present := range []bool{expired, false} {
 			now += int64(time.Second)
-			a.Conns.Uses.Heard(now)
+			a.Conns.Uses.SetWatermark(now)
 			a.settleAll(Content{present, number(1)}, now)
 			a.apply(now)
 		}
 		for range 2 {
-			a.Conns.Removed.Forget(now + 1)
+			a.Conns.DeletedDependents.Forget(now + 1)
 		}
 		a.Store.Collect(a.Busy)
 		if _, known := a.Store.Get(number(1)); known {

@@ -157,7 +157,7 @@ func (h *endpoint) isWhole() bool {
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
-		m.Conns.Signs.SetBeside(h.maps[max(0, 1-i)].Conns.Signs.Changed())
+		m.Conns.Activity.SetBeside(h.maps[max(0, 1-i)].Conns.Activity.Changed())
 		for r, more := m.Ready(10); more; r, more = m.Ready(10) {
 			c.now++
 			for _, slot := range r.Lookup {
@@ -260,7 +260,7 @@ func (c *connection) scan(host int) {
 	for range 2 { // Node does each second what it could not do before
 		if !slices.ContainsFunc(h.maps, func(m *Map) bool { return m.Unsettled.Reviving() }) {
 			for _, m := range h.maps {
-				m.Conns.Uses.Heard(began - int64(connectionRefresh))
+				m.Conns.Uses.SetWatermark(began - int64(connectionRefresh))
 			}
 		}
 		c.turn(host)
@@ -393,9 +393,9 @@ func (c *connection) fingerprint() string {
 			e, known := m.Store.Get(connectionKey)
 			slot, _ := m.Store.Find(connectionKey)
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
-			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Conns.Uses.heard), age(m.Store.Progress().Complete(h.name)))
+			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(parentUsedAt, slot)), age(m.keys.last(usedHere, slot)), age(m.Conns.Uses.watermark), age(m.Store.Progress().Complete(h.name)))
 			if c.apart || c.timers {
-				fmt.Fprint(&b, age(m.Conns.Signs.last), age(m.Conns.Signs.changed), age(m.Conns.Signs.beside))
+				fmt.Fprint(&b, age(m.Conns.Activity.last), age(m.Conns.Activity.changed), age(m.Conns.Activity.beside))
 			}
 			if i == 0 && h.kernel[i].Present && known && !e.Deleted {
 				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))

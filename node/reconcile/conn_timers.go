@@ -20,14 +20,14 @@ import (
 const TimerScans = 8
 
 // onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
-func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.signs.last == 0 }
+func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.activity.last == 0 }
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
 // the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
 func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
 	m := cs.m
 	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
-		!(isFound(cur.Version) && !isFound(e.Version) && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
+		!(isPreexisting(cur.Version) && !isPreexisting(e.Version) && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
 }
 
 // isLate reports whether an entry that arrives at wall is older than a scan.
@@ -45,10 +45,10 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
-		by.Time.Logical = foundFrom
+	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isPreexisting(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
+		by.Time.Logical = preexistingFrom
 	}
-	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Found.isOwnCopy(slot, e)
+	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
 }
 
 // takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
@@ -77,7 +77,7 @@ func (cs *Conns) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || cs.Found.isOwnCopy(slot, e))
+	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || cs.Preexisting.isOwnCopy(slot, e))
 }
 
 // TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.
@@ -85,7 +85,7 @@ func (cs *Conns) TimerRuns(key []byte, wall, now int64) {
 	m := cs.m
 	slot, _ := m.Store.Find(key)
 	m.keys.advance(usedHere, slot, now)
-	cs.Remnants.adopt(slot)
+	cs.ImpliedExpiry.adopt(slot)
 	switch e, _ := m.Store.At(slot); {
 	case e.Deleted:
 		m.Unsettled.spare(key, m.Unsettled.find(key), now)
@@ -105,7 +105,7 @@ func (cs *Conns) claim(slot crdt.Slot, wall, now int64) bool {
 
 // RestartTimers returns the Transfer that precedes a takeover. The kernel map may already have elements, from this host's last turn or
 // from a handover. Their timers have missed the packets on the other host, and would end live connections.
-func RestartTimers(m *Map, _ Referents) *Transfer {
+func RestartTimers(m *Map, _ Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !m.options.adoptsTimers() || m.options.IdleTimeout == 0 {
 		return t
@@ -127,7 +127,7 @@ func (o *Owners) runsTimers() bool {
 // hasInherited reports whether an element is from before this host's takeover, and the traffic has really moved here: a program
 // has written the map since, or the element has outlived the timer that the takeover started.
 func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
-	since := max(o.standby.tookOver, o.found.watched)
+	since := max(o.standby.tookOver, o.preexisting.watched)
 	active := time.Duration(now - since)
 	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
 }
@@ -139,7 +139,7 @@ func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 		return false
 	}
 	// An agent without state is on standby until it gets its role. The end of what a program has written is one step after a stamp.
-	return !o.standby.Idle() || isFound(cur.Version) && !isFound(e.Version) && e.Version.Time.Logical > 1
+	return !o.standby.Idle() || isPreexisting(cur.Version) && !isPreexisting(e.Version) && e.Version.Time.Logical > 1
 }
 
 // lastPacket returns the time (wall) of the last packet that a found element proves. In a pair, the agent stops no timer, so

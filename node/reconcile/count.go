@@ -62,7 +62,7 @@ type Counts struct {
 	authors  map[Author]struct{} // of entries, as far as known; some may have no entries left
 	sums     map[string]*sum     // by element
 	below    bool                // a sum was below 0
-	told     bool                // FellBelowZero has said so
+	reported bool                // FellBelowZero has said so
 	counting bool                // programs have counted in this run, see Exchanged
 	due      []string            // elements whose kernel map may need, or have, something new
 }
@@ -204,8 +204,8 @@ func belowZero(total uint64) bool { return int64(total) < 0 }
 // FellBelowZero reports whether programs on several hosts have set a counter to 0 at the same moment.
 // It does so once.
 func (c *Counts) FellBelowZero() bool {
-	fell := c.below && !c.told
-	c.told = c.told || fell
+	fell := c.below && !c.reported
+	c.reported = c.reported || fell
 	return fell
 }
 

@@ -6,10 +6,10 @@ package reconcile
 
 // facts are what is known of a key. The zero value: the kernel map has what the store says.
 type facts struct {
-	holds holding
-	cause cause
-	fate  Fate
-	waits bool // the entry still waits to be written to the kernel map
+	holds  holding
+	cause  cause
+	policy Fate
+	waits  bool // the entry still waits to be written to the kernel map
 }
 
 // holding is what the kernel map holds for a key, compared with the entry.
@@ -38,17 +38,17 @@ const (
 type verdict uint8
 
 const (
-	verdictInSync verdict = iota // nothing
-	verdictLookup                // a lookup
-	verdictKeep                  // write the entry, once this host is active
-	verdictWrite                 // write the entry
-	verdictUndo                  // likewise, over a change that must not stay
-	verdictEvict                 // note that the kernel evicted the entry
-	verdictStamp                 // make a version of the change
+	verdictInSync   verdict = iota // nothing
+	verdictLookup                  // a lookup
+	verdictHoldBack                // write the entry, once this host is active
+	verdictWrite                   // write the entry
+	verdictUndo                    // likewise, over a change that must not stay
+	verdictEvict                   // note that the kernel evicted the entry
+	verdictStamp                   // make a version of the change
 )
 
 // judge returns what a key needs: the first line that fits.
-func judge(k facts) verdict {
+func decide(k facts) verdict {
 	switch {
 	case k.holds == holdsEntry, k.holds == holdsKnown:
 		return verdictInSync
@@ -57,14 +57,14 @@ func judge(k facts) verdict {
 	case k.holds == holdsUnknown:
 		return verdictLookup
 	case k.cause == onStandby:
-		return verdictKeep
+		return verdictHoldBack
 	case k.holds == holdsOlder, k.cause == byKernel && k.waits: // evicted was what there was before the entry
 		return verdictWrite
 	case k.cause == byKernel:
 		return verdictEvict
-	case k.fate == FateSpread:
+	case k.policy == FateSpread:
 		return verdictStamp
-	case k.fate == FateUndo:
+	case k.policy == FateUndo:
 		return verdictUndo
 	case k.waits: // the change would stay, but the entry is newer
 		return verdictWrite

@@ -36,7 +36,7 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 		if value = reread(value[:0], e.Value); bytes.Equal(value, e.Value) {
 			continue
 		}
-		if e.Version.Member != m.member || m.fate(contentOf(e), slot, true) != FateSpread {
+		if e.Version.Member != m.member || m.policy(contentOf(e), slot, true) != FateSpread {
 			if !m.keys.waits(slot) {
 				m.keys.waitMoved(slot, m.Values.fingerprint(Content{true, value}), m.Values.heldFingerprint(Content{true, value}))
 			}

@@ -22,7 +22,7 @@ type Names interface {
 	WithoutRows(value []byte) [][]byte
 	// LacksRow reports whether err is about a missing row, and whether an entry that was last used at some time (wall)
 	// shows that other hosts use that row. moot means that no failover needs the entry.
-	LacksRow(err error, usedAt int64) (lacks, inUse, moot bool)
+	LacksRow(err error, usedAt int64) (lacks, inUse, ignorable bool)
 }
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
@@ -117,45 +117,45 @@ func (n *Numbers) readsWithoutRow(value []byte, f fingerprint) bool {
 // a found version: a stamp would win over the owner's entry.
 //
 // HAZARD: the values have no time. A program may then have chosen another number, so the element counts as written here.
-func (n *Numbers) refind(slot crdt.Slot, kernel Content, now int64) bool {
+func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bool {
 	m := n.m
 	if n.Names == nil || !kernel.Present {
 		return false
 	}
 	cur, _ := m.Store.At(slot)
 	before, packet := m.Values.fingerprint(contentOf(cur)), m.Values.latest(kernel.Value)
-	if !m.Conns.Found.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
+	if !m.Conns.Preexisting.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
 		return false
 	}
 	m.Conns.Uses.reread(slot, contentOf(cur), kernel)
-	m.Conns.Found.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Conns.Found.next(cur.Version), now)
+	m.Conns.Preexisting.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Conns.Preexisting.next(cur.Version), now)
 	m.Backlog.has(slot, before)
 	return true
 }
 
-// isRefound reports whether another member's refind has made e of cur.
-func (n *Numbers) isRefound(cur, e crdt.Entry) bool {
+// isRepublished reports whether another member's refind has made e of cur.
+func (n *Numbers) isRepublished(cur, e crdt.Entry) bool {
 	m := n.m
-	return n.Names != nil && e.Version.Time == m.Conns.Found.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
+	return n.Names != nil && e.Version.Time == m.Conns.Preexisting.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
 		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.
 // A moot entry is excused, and no failover needs it.
-func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, moot bool) {
+func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	if n.Names == nil {
 		return false, false
 	}
 	v := n.m.Store.VersionAt(slot)
-	lacks, inUse, moot := n.Names.LacksRow(why, madeAt(v))
-	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), moot
+	lacks, inUse, ignorable := n.Names.LacksRow(why, madeAt(v))
+	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), ignorable
 }
 
 // Excuse decides anew whether an entry that cannot be written counts in Backlog.Excused, and returns that.
 func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
-	excused, moot := n.excuses(slot, why)
-	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || moot != n.m.keys.is(slot, flagMoot)) {
-		n.m.Backlog.refused(slot, why, excused, moot)
+	excused, ignorable := n.excuses(slot, why)
+	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || ignorable != n.m.keys.is(slot, flagIgnorable)) {
+		n.m.Backlog.refused(slot, why, excused, ignorable)
 	}
 	return excused
 }
@@ -172,8 +172,8 @@ func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	m := n.m
 	e, _ := m.Store.At(slot)
 	v := crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}
-	if isFound(e.Version) {
-		v = m.Conns.Found.next(e.Version)
+	if isPreexisting(e.Version) {
+		v = m.Conns.Preexisting.next(e.Version)
 	}
 	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)
 }

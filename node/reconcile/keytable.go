@@ -19,16 +19,16 @@ const pageKeys = 256
 // sight, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a position.
 // Pages hold no pointers.
 type keyTable struct {
-	pages    []keyPage
-	waiting  int // keys that wait: the kernel does not have their entry
-	failed   int // of these: the kernel refused the last write
-	evicted  int // of these: the kernel evicted the entry
-	withheld int // of these: see Leftovers
-	excused  int // of failed: see flagExcused
-	moot     int // of excused: see flagMoot
-	missed   int // of evicted: the entry is recent
-	lapsed   int // of evicted: see Deadlines
-	kept     int // of evicted: the entry is a drop, and the kernel has the element
+	pages     []keyPage
+	waiting   int // keys that wait: the kernel does not have their entry
+	failed    int // of these: the kernel refused the last write
+	evicted   int // of these: the kernel evicted the entry
+	withheld  int // of these: see Leftovers
+	excused   int // of failed: see flagExcused
+	ignorable int // of excused: see flagIgnorable
+	missed    int // of evicted: the entry is recent
+	lapsed    int // of evicted: see Deadlines
+	retained  int // of evicted: the entry is a drop, and the kernel has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
@@ -40,15 +40,15 @@ type keyPage struct {
 	applies  *[pageKeys]lastApply
 	captures *[pageKeys]lastCapture
 
-	older   *[pageKeys]fingerprint // in per-CPU maps: what the latest write of this member replaced
-	used    int64                  // boot: when a part of recent was last used
-	waits   *[pageKeys]waitCell
-	moved   *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
-	waiting int                    // how many keys in waits do wait
-	seen    *[pageKeys]sight
-	times   [useTimes]*[pageKeys]int64
-	order   *[pageKeys]position
-	found   [pageKeys / 64]uint64 // see foundToo
+	older      *[pageKeys]fingerprint // in per-CPU maps: what the latest write of this member replaced
+	used       int64                  // boot: when a part of recent was last used
+	waits      *[pageKeys]waitCell
+	moved      *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
+	waiting    int                    // how many keys in waits do wait
+	seen       *[pageKeys]snapshot
+	times      [useTimes]*[pageKeys]int64
+	order      *[pageKeys]position
+	preexisted [pageKeys / 64]uint64 // see alsoPreexisting
 }
 
 // recent is what is remembered of a key while a record of it may still arrive. Times are
@@ -80,19 +80,19 @@ func (r *recent) active() int64 { return max(r.applyEnd, r.since, r.captured) }
 type waitCell uint64
 
 const (
-	flagWrite    waitCell = 1 << (iota + 2) // the key is in Backlog.writes
-	flagRetry                               // the key is in Backlog.retries
-	flagFailed                              // the kernel refused the last write
-	flagEvicted                             // the kernel evicted the entry; do not write it again
-	flagMissed                              // with flagEvicted: the entry is recent
-	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
-	flagFresh                               // another member's entry that the kernel never had
-	flagWithheld                            // see Leftovers
-	flagExcused                             // with flagFailed: see Numbers.excuses
-	flagMoot                                // with flagExcused: no failover needs the entry
-	flagLapsed                              // with flagEvicted: see Deadlines
+	flagWrite     waitCell = 1 << (iota + 2) // the key is in Backlog.writes
+	flagRetry                                // the key is in Backlog.retries
+	flagFailed                               // the kernel refused the last write
+	flagEvicted                              // the kernel evicted the entry; do not write it again
+	flagMissed                               // with flagEvicted: the entry is recent
+	flagRetained                             // with flagEvicted: the entry is a drop, and the kernel has the element
+	flagFresh                                // another member's entry that the kernel never had
+	flagWithheld                             // see Leftovers
+	flagExcused                              // with flagFailed: see Numbers.excuses
+	flagIgnorable                            // with flagExcused: no failover needs the entry
+	flagLapsed                               // with flagEvicted: see Deadlines
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused | flagMoot | flagLapsed
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagRetained | flagFresh | flagWithheld | flagExcused | flagIgnorable | flagLapsed
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -283,7 +283,7 @@ func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 }
 
 // seen returns what this member last saw of an element; the zero value if nothing.
-func (t *keyTable) seen(slot crdt.Slot) sight {
+func (t *keyTable) seen(slot crdt.Slot) snapshot {
 	if p := t.page(slot); p != nil && p.seen != nil {
 		return p.seen[slot%pageKeys]
 	}
@@ -291,13 +291,13 @@ func (t *keyTable) seen(slot crdt.Slot) sight {
 }
 
 // see sets what seen returns.
-func (t *keyTable) see(slot crdt.Slot, s sight) {
+func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 	if s == t.seen(slot) {
 		return
 	}
 	p := t.makePage(slot)
 	if p.seen == nil {
-		p.seen = new([pageKeys]sight)
+		p.seen = new([pageKeys]snapshot)
 	}
 	p.seen[slot%pageKeys] = s
 }
@@ -339,21 +339,21 @@ func (t *keyTable) position(slot crdt.Slot) *position {
 	return &p.order[slot%pageKeys]
 }
 
-// foundToo reports whether this host has found a key whose entry another member has found, see Found.
-func (t *keyTable) foundToo(slot crdt.Slot) bool {
+// alsoPreexisting reports whether this host has found a key whose entry another member has found, see Found.
+func (t *keyTable) alsoPreexisting(slot crdt.Slot) bool {
 	p := t.page(slot)
-	return p != nil && p.found[slot%pageKeys/64]&(1<<(slot%64)) != 0
+	return p != nil && p.preexisted[slot%pageKeys/64]&(1<<(slot%64)) != 0
 }
 
-// setFoundToo sets what foundToo returns.
-func (t *keyTable) setFoundToo(slot crdt.Slot, found bool) {
-	if found != t.foundToo(slot) {
-		t.makePage(slot).found[slot%pageKeys/64] ^= 1 << (slot % 64)
+// setAlsoPreexisting sets what alsoPreexisting returns.
+func (t *keyTable) setAlsoPreexisting(slot crdt.Slot, found bool) {
+	if found != t.alsoPreexisting(slot) {
+		t.makePage(slot).preexisted[slot%pageKeys/64] ^= 1 << (slot % 64)
 	}
 }
 
 // lost returns how many entries with a value the kernel evicted.
-func (t *keyTable) lost() int { return t.evicted - t.kept }
+func (t *keyTable) lost() int { return t.evicted - t.retained }
 
 // clear forgets a key that does not wait. Its slot may become another key's.
 func (t *keyTable) clear(slot crdt.Slot) {
@@ -404,8 +404,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 		t.failed += by
 	case flagExcused:
 		t.excused += by
-	case flagMoot:
-		t.moot += by
+	case flagIgnorable:
+		t.ignorable += by
 	case flagEvicted:
 		t.evicted += by
 	case flagWithheld:
@@ -414,8 +414,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 		t.missed += by
 	case flagLapsed:
 		t.lapsed += by
-	case flagKept:
-		t.kept += by
+	case flagRetained:
+		t.retained += by
 	}
 }
 
@@ -428,14 +428,14 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 		t.unset(slot, flagExcused)
 	}
 	if flag == flagExcused {
-		t.unset(slot, flagMoot)
+		t.unset(slot, flagIgnorable)
 	}
 	cell := &t.page(slot).waits[slot%pageKeys]
 	t.count(flag, -1)
 	*cell &^= flag
 	if flag == flagEvicted {
 		t.unset(slot, flagMissed)
-		t.unset(slot, flagKept)
+		t.unset(slot, flagRetained)
 		t.unset(slot, flagLapsed)
 	}
 	return true

@@ -21,7 +21,7 @@ type List struct {
 	store    *crdt.Store
 	keys     *keyTable
 	values   *Values
-	capacity *Room
+	capacity *Capacity
 	conns    *Conns
 	member   string // this member's ID
 	fixed    bool   // the map is an array, or holds the totals of a Counts
@@ -41,8 +41,8 @@ func (l *List) ExpiresUnowned() bool {
 	return l.options.Expire > 0 && !l.options.owned() && l.options.Kept == 0
 }
 
-// FoundElements reports whether the kernel map had elements of unknown age when the agent first read it.
-func (l *List) FoundElements() bool { return l.conns.hasImported() }
+// HasPreexisting reports whether the kernel map had elements of unknown age when the agent first read it.
+func (l *List) HasPreexisting() bool { return l.conns.hasImported() }
 
 // MissesRenewals reports whether Options.Expire deletes an element that a program keeps writing with the same value.
 // recorded means that hooks report the result of each update. A renewal changes a value that has a time.
@@ -74,7 +74,7 @@ func (l *List) countsDelete(key []byte) bool {
 // isRemote reports whether a slot has a live entry that only another host has written.
 func (l *List) isRemote(slot crdt.Slot) bool {
 	e, known := l.store.At(slot)
-	return known && !e.Deleted && e.Version.Member != l.member && !l.keys.foundToo(slot)
+	return known && !e.Deleted && e.Version.Member != l.member && !l.keys.alsoPreexisting(slot)
 }
 
 // TakePurge returns how many entries of other members the programs of this host have deleted, if a series of deletes

@@ -24,7 +24,7 @@ type LRU struct {
 
 // attach connects the parts to m.
 func (l *LRU) attach(m *Map) {
-	l.m, l.Cache = m, Cache{options: &m.options, store: m.Store, keys: &m.keys, room: &m.Room}
+	l.m, l.Cache = m, Cache{options: &m.options, store: m.Store, keys: &m.keys, capacity: &m.Capacity}
 }
 
 // changed notes that the entry in a slot is new. Call it only for an LRU map.
@@ -32,7 +32,7 @@ func (l *LRU) changed(slot crdt.Slot) {
 	m := l.m
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		m.Room.had(m.Room.elements() + 1)
+		m.Capacity.had(m.Capacity.elements() + 1)
 	}
 	l.Cache.changed(slot, e, e.Version.Member == m.member)
 }
@@ -59,7 +59,7 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	if e, _ := b.store.At(slot); !Dropped(e) {
 		return false
 	}
-	b.keep(slot)
+	b.retain(slot)
 	b.restated = append(b.restated, slot)
 	return true
 }
@@ -75,7 +75,7 @@ func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 	m := l.m
 	if Dropped(*e) {
 		l.Cache.noteDrop(*e)
-	} else if !e.Deleted && m.Room.lru {
+	} else if !e.Deleted && m.Capacity.lru {
 		l.Cache.noteValue(slot, *e, e.Version.Member == m.member)
 	}
 }
@@ -89,7 +89,7 @@ func (l *LRU) rebound() { l.Cache.restart() }
 // evict notes that the kernel evicted a key's entry.
 func (l *LRU) evict(slot crdt.Slot) {
 	m := l.m
-	m.Room.had(m.Room.elements())
+	m.Capacity.had(m.Capacity.elements())
 	m.Backlog.evict(slot)
 	l.Cache.evicted(slot)
 	m.Conns.evicted(slot)
@@ -117,7 +117,7 @@ func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 	}
 	m.changed(slot, from)
 	m.keys.wait(slot, kernel)
-	m.Backlog.keep(slot)
+	m.Backlog.retain(slot)
 	return slot, true, nil
 }
 
@@ -130,7 +130,7 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 		return false
 	}
 	entries, _ := m.Store.Len()
-	return c.peers.Earlier || entries >= m.Room.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
+	return c.peers.Earlier || entries >= m.Capacity.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
 }
 
 // readmit takes such an entry back. Beside a member of an earlier release it never returns crdt.ErrDeleted: at the

@@ -63,10 +63,10 @@ type Cache struct {
 	// kernel map still has the elements. nil: none are.
 	Owns func(member string) bool
 
-	options *Options
-	store   *crdt.Store
-	keys    *keyTable
-	room    *Room
+	options  *Options
+	store    *crdt.Store
+	keys     *keyTable
+	capacity *Capacity
 
 	peers Peers
 
@@ -184,13 +184,13 @@ func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 
 // wrote notes that a program or this member wrote an element.
 func (c *Cache) wrote(slot crdt.Slot, content Content) {
-	if !c.room.lru || !content.Present {
+	if !c.capacity.lru || !content.Present {
 		return
 	}
 	p := c.keys.position(slot)
 	if p.state == unwritten {
 		c.unranked++
-		c.credit = min(c.credit+1, c.room.limit*max(c.peers.Living, 1))
+		c.credit = min(c.credit+1, c.capacity.limit*max(c.peers.Living, 1))
 	}
 	displacesOwn := p.rewrites > 0 && c.options.adoptsTimers() && c.foreign < c.entries
 	if p.state != written && p.state != inUse && !displacesOwn {
@@ -210,7 +210,7 @@ func (c *Cache) evicted(slot crdt.Slot) {
 
 // left notes that an element has left an LRU map, and the kernel may have evicted it. On standby nothing else is known.
 func (c *Cache) left(slot crdt.Slot) {
-	if !c.room.lru {
+	if !c.capacity.lru {
 		return
 	}
 	p := c.keys.position(slot)
@@ -225,17 +225,17 @@ func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) 
 
 // pushedOut reports whether the writes of the latest takeover explain that an element is missing.
 func (c *Cache) pushedOut(slot crdt.Slot) bool {
-	return c.overfilled && c.since(c.keys.position(slot)) >= c.room.limit-c.room.limit/10
+	return c.overfilled && c.since(c.keys.position(slot)) >= c.capacity.limit-c.capacity.limit/10
 }
 
 // uses reports whether programs of this host use an element that the kernel map has.
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
-	later := c.room.limit / 8
-	if c.room.evictsFrom > 0 { // the latest elements of a CPU join the order only when it inserts more
-		later = max(later, min(3*(c.room.limit-c.room.evictsFrom), c.room.limit))
+	later := c.capacity.limit / 8
+	if c.capacity.evictsFrom > 0 { // the latest elements of a CPU join the order only when it inserts more
+		later = max(later, min(3*(c.capacity.limit-c.capacity.evictsFrom), c.capacity.limit))
 	}
-	if c.since(p) >= c.room.limit && int(int32(c.evictedAt-p.at)) > later {
+	if c.since(p) >= c.capacity.limit && int(int32(c.evictedAt-p.at)) > later {
 		p.state = inUse
 	}
 	return p.state == inUse
@@ -301,15 +301,15 @@ func (c *Cache) rank(recency int64) int {
 // some time, and the map must still be well filled.
 func (c *Cache) outOfOrder(p *position, rank int) bool {
 	since := c.since(p)
-	return since > rank+c.room.limit/16 && since >= c.room.limit/4 && c.room.elements() >= c.room.evictsFrom/2
+	return since > rank+c.capacity.limit/16 && since >= c.capacity.limit/4 && c.capacity.elements() >= c.capacity.evictsFrom/2
 }
 
 // isRecent reports whether the kernel map must have an entry with some recency. The kernel gives elements that no
 // program has used yet only half of the map, less what the CPUs keep in reserve.
 func (c *Cache) isRecent(recency int64) bool {
-	recent := c.room.limit / 4
-	if c.room.evictsFrom > 0 {
-		recent = min(recent, c.room.evictsFrom/2)
+	recent := c.capacity.limit / 4
+	if c.capacity.evictsFrom > 0 {
+		recent = min(recent, c.capacity.evictsFrom/2)
 	}
 	cut := c.cut(max(recent, 1))
 	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
@@ -318,8 +318,8 @@ func (c *Cache) isRecent(recency int64) bool {
 // Demand returns how many entries the kernel map must hold beside another member's map of some size. Programs size their
 // maps by the host's memory, which differs a little between equal hosts. The kernel's order of eviction is less exact than that.
 func (c *Cache) Demand(size int) int {
-	if size-size/sizeTolerance <= c.room.limit {
-		return min(size, c.room.limit)
+	if size-size/sizeTolerance <= c.capacity.limit {
+		return min(size, c.capacity.limit)
 	}
 	return size
 }
@@ -327,15 +327,15 @@ func (c *Cache) Demand(size int) int {
 // Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
 // map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
-	if !c.room.lru || c.options.Apart {
+	if !c.capacity.lru || c.options.Apart {
 		return 0, c.FallbackExcess()
 	}
 	entries, _ := c.store.Len()
-	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.room.limit)
-	if c.room.writable < c.room.limit { // this host's programs insert on all CPUs, so only the other entries count
+	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.capacity.limit)
+	if c.capacity.writable < c.capacity.limit { // this host's programs insert on all CPUs, so only the other entries count
 		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // as on standby
-		excess = max(excess, min(unwritten, c.peers.Largest)-c.room.writable,
-			min(min(c.foreign, c.peers.Largest)-c.room.writable, c.keys.lost()))
+		excess = max(excess, min(unwritten, c.peers.Largest)-c.capacity.writable,
+			min(min(c.foreign, c.peers.Largest)-c.capacity.writable, c.keys.lost()))
 	}
 	if c.options.Deadlines { // A scan takes a collector's deletes from a full map for evictions, until a sweep has read the deadlines.
 		return min(c.keys.missed, c.sweptMissed), excess
@@ -345,7 +345,7 @@ func (c *Cache) Missing() (recent, excess int) {
 
 // IsOld reports whether e, the entry in a slot, is too old to be missed in the kernel map.
 func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
-	if !c.room.lru || c.keys.prior(slot) != absence {
+	if !c.capacity.lru || c.keys.prior(slot) != absence {
 		return false
 	}
 	if c.options.Apart {
@@ -358,14 +358,14 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 // MayEvict reports whether the kernel map is full, and IsOld will hold once an eviction of the entry is noticed.
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
-	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.room.evictsNothing(c.room.mostElements()) && !c.isRecent(c.recency(slot, e))
+	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))
 }
 
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
-func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.SurveyDue() }
+func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.RankingDue() }
 
-// SurveyDue reports whether many entries have changed since the last survey. The next Map.Maintain then surveys the store.
-func (c *Cache) SurveyDue() bool {
+// RankingDue reports whether many entries have changed since the last survey. The next Map.Maintain then surveys the store.
+func (c *Cache) RankingDue() bool {
 	entries, _ := c.store.Len()
 	return (c.stale || c.values > max(entries/entriesPerValue, int(c.store.Slots())/slotsPerValue)) && c.hasOverflowed()
 }
@@ -373,7 +373,7 @@ func (c *Cache) SurveyDue() bool {
 // hasOverflowed reports whether the kernel map has no room for all entries. Until then, ranks do not matter.
 func (c *Cache) hasOverflowed() bool {
 	entries, _ := c.store.Len()
-	return c.room.evicts() && (c.keys.evicted > 0 || entries > c.room.limit)
+	return c.capacity.evicts() && (c.keys.evicted > 0 || entries > c.capacity.limit)
 }
 
 // Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it
@@ -381,12 +381,12 @@ func (c *Cache) hasOverflowed() bool {
 func (l *LRU) Maintain(thorough bool, now int64) {
 	m := l.m
 	c := &l.Cache
-	if !m.Room.evicts() || m.unbound || m.restored != nil {
+	if !m.Capacity.evicts() || m.unbound || m.restored != nil {
 		return
 	}
 	changed := c.changes > int(m.Store.Slots())/slotsPerChange || c.changes > 0 && m.keys.missed > 0
-	if c.SurveyDue() || thorough && changed && c.hasOverflowed() {
-		l.survey(now)
+	if c.RankingDue() || thorough && changed && c.hasOverflowed() {
+		l.rankAll(now)
 	}
 	for _, slot := range c.evictions {
 		if e, known := m.Store.At(slot); known && !e.Deleted && m.keys.is(slot, flagEvicted) {
@@ -397,14 +397,14 @@ func (l *LRU) Maintain(thorough bool, now int64) {
 }
 
 // survey ranks the entries, and does for each what its rank asks for.
-func (l *LRU) survey(now int64) {
+func (l *LRU) rankAll(now int64) {
 	m := l.m
 	c := &l.Cache
 	c.sample()
-	if cut := c.cut(m.Room.limit); cut != math.MinInt64 {
+	if cut := c.cut(m.Capacity.limit); cut != math.MinInt64 {
 		c.horizon = max(c.horizon, cut, 1)
 	}
-	surplus, renewFrom, drops := l.surplus(), c.cut(m.Room.limit/2), 0
+	surplus, renewFrom, drops := l.surplus(), c.cut(m.Capacity.limit/2), 0
 	var used []crdt.Slot
 	c.foreign = 0
 	for slot := range m.Store.Slots() {
@@ -414,7 +414,7 @@ func (l *LRU) survey(now int64) {
 		}
 		switch {
 		case !known:
-		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:
+		case m.keys.is(slot, flagRetained) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:
 			if c.uses(slot) && l.mayRenew(slot, e) {
 				used = append(used, slot)
 			}
@@ -442,7 +442,7 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
-		rank, limit := c.rank(recency), m.Room.limit
+		rank, limit := c.rank(recency), m.Capacity.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++
@@ -484,7 +484,7 @@ func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 	m := l.m
 	c := &l.Cache
 	price := max(c.peers.Living, 1)
-	wall := c.cut(m.Room.limit / 16) // not the present: a write that is on its way must win
+	wall := c.cut(m.Capacity.limit / 16) // not the present: a write that is on its way must win
 	if wall <= 0 || c.credit < price {
 		return
 	}

@@ -31,7 +31,7 @@ func dropOf(e crdt.Entry) crdt.Entry {
 }
 
 // Capacity returns max_entries of the largest map. The store has less than twice as many entries.
-func (c *Cache) Capacity() int { return max(c.room.limit, c.peers.Largest, c.peers.Awaited) }
+func (c *Cache) Capacity() int { return max(c.capacity.limit, c.peers.Largest, c.peers.Awaited) }
 
 // surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
 // drops it first, so that not all members send the same drop. See also Cache.Owns.
@@ -77,12 +77,12 @@ func (l *LRU) Drop(e crdt.Entry, now int64) {
 }
 
 // keep takes the place of the write of a drop. The key waits.
-func (b *Backlog) keep(slot crdt.Slot) {
+func (b *Backlog) retain(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
 	if b.keys.synced(slot); kernel != absence {
 		b.keys.wait(slot, kernel)
 		b.keys.set(slot, flagEvicted)
-		b.keys.set(slot, flagKept)
+		b.keys.set(slot, flagRetained)
 	}
 }
 

@@ -17,11 +17,11 @@ func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int
 	m := l.m
 	c, o := &l.Cache, &m.options
 	switch {
-	case !c.room.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
+	case !c.capacity.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
 	case c.keys.waits(slot):
 		l.reinsertCopy(slot, now)
-	case c.since(c.keys.position(slot))+c.room.private() < c.room.limit/4: // Each private element may be newer.
+	case c.since(c.keys.position(slot))+c.capacity.private() < c.capacity.limit/4: // Each private element may be newer.
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
 	default:
 		m.Unsettled.add(e.Key, now).rewrite = true

@@ -18,7 +18,7 @@ type Map struct {
 	Values    Values      // what counts of the values in the kernel map
 	Unsettled Unsettled   // keys to look up
 	Backlog   Backlog     // entries that the kernel map lacks
-	Room      Room        // for elements
+	Capacity  Capacity    // for elements
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // of this host
@@ -78,13 +78,13 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Numbers = Numbers{m: m}
-	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Room, conns: &m.Conns, member: member, fixed: m.array}
+	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
 	m.Unsettled.conns = &m.Conns
 	m.Unsettled.clear()
-	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
-	m.Room.SetSize(shape)
+	m.Capacity = Capacity{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
+	m.Capacity.SetSize(shape)
 	m.Conns.attach(m)
 	m.LRU.attach(m)
 	m.SetOptions(options)
@@ -113,7 +113,7 @@ func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
 	m.Conns.changed(slot)
-	if m.Room.lru {
+	if m.Capacity.lru {
 		m.LRU.changed(slot)
 	}
 }

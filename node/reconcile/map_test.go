@@ -19,7 +19,7 @@ func TestExpireUndoesNothing(t *testing.T) {
 	now := int64(time.Hour)
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: 1, Context: 1}, 1, 1)
 	m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(1), Captured: 2, Context: 1}, 2, 2)
-	m.Stamps.Promise(now - int64(5*time.Second))
+	m.Stamps.SetWatermark(now - int64(5*time.Second))
 	m.spread()
 	e, _ := m.Store.Get(number(1))
 	m.LRU.Drop(e, now)
@@ -53,13 +53,13 @@ func TestWriteDuringImport(t *testing.T) {
 	}
 }
 
-// TestFoundAfterPromise: what is found in a new map is not stamped below what
+// TestImportAfterWatermark: what is found in a new map is not stamped below what
 // was promised meanwhile.
-func TestFoundAfterPromise(t *testing.T) {
+func TestImportAfterWatermark(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
 	m.Rebind(crdt.Timestamp{Wall: now})
-	m.Stamps.Promise(now + int64(time.Minute))
+	m.Stamps.SetWatermark(now + int64(time.Minute))
 	s := m.BeginScan(now, nil, false)
 	m.Scanned(s, number(1), number(1), 1, true, now, now)
 	if e, _ := m.Store.Get(number(1)); e.Version.Time.Wall < now+int64(time.Minute) {

@@ -59,13 +59,13 @@ func (m *Map) SetOptions(o Options) {
 }
 
 // fate returns what becomes of a local change to c. slot has the key's entry if that is known.
-func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
-	fate := m.Standby.deletes(m.options.Deletes)
+func (m *Map) policy(c Content, slot crdt.Slot, known bool) Fate {
+	policy := m.Standby.deletes(m.options.Deletes)
 	if c.Present {
-		fate = m.options.Updates
+		policy = m.options.Updates
 	}
-	if fate != FateOwn {
-		return fate
+	if policy != FateOwn {
+		return policy
 	}
-	return m.Conns.ownersFate(slot, known)
+	return m.Conns.ownersPolicy(slot, known)
 }

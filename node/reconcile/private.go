@@ -6,7 +6,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 // of a found or recalled element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
-	case !isFound(by) && (known || !isRecalled(by)):
+	case !isPreexisting(by) && (known || !isRecalled(by)):
 		m.Unsettled.again(key, now)
 		m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
 	case !known && m.options.Updates == FateSpread:
@@ -27,12 +27,12 @@ func (m *Map) Search(key []byte, now int64) {
 // Of an earlier run, only a refusal is known.
 func (m *Map) HasNoCopy(slot crdt.Slot) bool {
 	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
-	return unwritten && m.keys.prior(slot) == absence || m.restored.doubts(slot) && m.restored.keys[slot].Waiting
+	return unwritten && m.keys.prior(slot) == absence || m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting
 }
 
 // MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot ends or drops.
 func (m *Map) MayHaveCopy(slot crdt.Slot) bool {
-	return m.keys.pending(slot) && m.keys.prior(slot) != absence || m.keys.is(slot, flagKept) || m.restored.doubts(slot)
+	return m.keys.pending(slot) && m.keys.prior(slot) != absence || m.keys.is(slot, flagRetained) || m.restored.mayBeUnwritten(slot)
 }
 
 // IsCopy reports whether an element has a value that was there before the entry in a slot, in this run or the last one.

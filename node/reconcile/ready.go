@@ -27,7 +27,7 @@ import (
 // often in Save and Spread. The memory is the Map's, and valid until the next event.
 type Ready struct {
 	Lookup     []crdt.Slot
-	Ending     []string
+	LastLookup []string
 	Save       []crdt.Slot
 	Dropped    []crdt.Entry
 	TimedOut   []crdt.Entry
@@ -37,7 +37,7 @@ type Ready struct {
 	Write      []mapwatch.Op
 	Used       []crdt.Slot
 	Adopted    []crdt.Slot
-	Young      []YoungKey
+	Recent     []RecentKey
 }
 
 // changed notes an entry that won. from is empty for a local change.
@@ -63,7 +63,7 @@ func (r *Ready) used(slot crdt.Slot, adopted bool) {
 func (m *Map) Ready(limit int) (Ready, bool) {
 	if len(m.out.Lookup) == 0 && !m.unbound {
 		if keys := m.Conns.dueLookups(limit); len(keys) > 0 {
-			return Ready{Ending: keys}, true
+			return Ready{LastLookup: keys}, true
 		}
 	}
 	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.out.Adopted)+len(m.Backlog.restated) == 0 {
@@ -88,7 +88,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.Conns.adopt(slot)
 	}
 	r := m.out
-	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0], Young: r.Young[:0]}
+	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0], Recent: r.Recent[:0]}
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write)+len(r.Adopted) > 0
 }
 
@@ -105,15 +105,15 @@ func (m *Map) Written(start, end, wall int64) {
 			continue
 		}
 		if op.Err != nil {
-			excused, moot := m.Numbers.excuses(slot, op.Err)
-			if m.Backlog.refused(slot, op.Err, excused, moot); !excused {
+			excused, ignorable := m.Numbers.excuses(slot, op.Err)
+			if m.Backlog.refused(slot, op.Err, excused, ignorable); !excused {
 				m.Counters.ApplyErrors++
 			}
 			continue
 		}
 		m.Counters.Applied++
 		if op.Delete && !m.array && m.keys.prior(slot) != absence {
-			m.Backlog.gainRoom(1)
+			m.Backlog.gainCapacity(1)
 			if !op.Missing { // else a program was first
 				m.Conns.deleted(slot, op.Key, end)
 			}

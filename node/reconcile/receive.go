@@ -18,7 +18,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if m.totals != nil {
 		return m.totals.receive(e, from)
 	}
-	if m.Room.lru && Dropped(e) {
+	if m.Capacity.lru && Dropped(e) {
 		return m.LRU.mergeDrop(e, from, now)
 	}
 	slot, known := m.Store.Find(e.Key)
@@ -76,12 +76,12 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Counters.Remote++
 	}
 	if m.changed(slot, from); isNew {
-		m.born(slot, Received)
+		m.noteRecent(slot, Received)
 	}
 	if in.mustWrite && same {
 		m.Conns.ownerChanged(slot, &e, now)
 	}
-	verdict := judge(k)
+	verdict := decide(k)
 	if verdict == verdictInSync {
 		return slot, true, nil
 	}

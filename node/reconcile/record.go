@@ -9,26 +9,26 @@ import (
 // change became the key's entry, Record returns its slot and true. It keeps no memory of c.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
-		m.Backlog.gainRoom(1)
+		m.Backlog.gainCapacity(1)
 	}
 	outlives := (c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted) && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
 	if !outlives && m.recordKey(&c, now) {
 		return 0, false
 	}
 	slot, known := m.Store.Find(c.Key)
-	k, crossed := m.recorded(&c, slot, known, outlives, wall)
-	switch judge(k) {
+	k, crossed := m.recordFacts(&c, slot, known, outlives, wall)
+	switch decide(k) {
 	case verdictStamp:
 		if known && m.replays(&c, slot) {
 			return m.replay(&c, slot, k.holds == holdsDue, crossed, wall, now)
 		}
 		return m.stampRecord(&c, slot, known, k.holds == holdsDue, crossed, wall, now)
 	case verdictLookup, verdictUndo:
-		m.doubt(&c, k, now)
+		m.unsettleRecord(&c, k, now)
 	case verdictEvict:
 		m.LRU.evict(slot)
 		m.Unsettled.again(c.Key, now)
-	case verdictKeep:
+	case verdictHoldBack:
 		m.keys.wait(slot, absence)
 		m.Backlog.writeUnlessTaken(slot) // TakeOver may have come in between
 		m.Unsettled.again(c.Key, now)
@@ -51,8 +51,8 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 			u.cpu = c.CPU
 		}
 	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
-	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Room.Private != nil):
-		m.Unsettled.touch(c.Key, c.Captured, now).told[byProgram] = true
+	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Capacity.Private != nil):
+		m.Unsettled.touch(c.Key, c.Captured, now).removedBy[byProgram] = true
 	default:
 		return false
 	}
@@ -62,19 +62,19 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 // recorded returns what a record tells of its key. outlives means that the change was made on
 // standby, and the entry outlives it. If it was made at the same time as another one, crossed has the
 // contents of which any may be the latest.
-func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
+func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
-		return facts{holds: m.removed(c, slot, known, true), cause: onStandby}, nil
+		return facts{holds: m.afterRemoval(c, slot, known, true), cause: onStandby}, nil
 	}
 	if c.Kind == mapwatch.Evicted {
 		m.Counters.Evicted++
-		if m.Room.evicts() {
-			return facts{holds: m.removed(c, slot, known, false), cause: byKernel}, nil
+		if m.Capacity.evicts() {
+			return facts{holds: m.afterRemoval(c, slot, known, false), cause: byKernel}, nil
 		}
 	}
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
-	k = facts{holds: holdsChange, fate: m.fate(got, slot, known)}
-	if !known || k.fate != FateSpread {
+	k = facts{holds: holdsChange, policy: m.policy(got, slot, known)}
+	if !known || k.policy != FateSpread {
 		return k, nil
 	}
 	r := m.keys.recent(slot)
@@ -92,7 +92,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 	}
 	// If nothing is in doubt, the other program wrote the same, and their order does not matter.
 	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
-	if r.captured >= m.Unsettled.upto && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
+	if r.captured >= m.Unsettled.watermark && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
 		if k.holds == holdsEntry {
 			k.holds = holdsDue
 		}
@@ -106,7 +106,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 }
 
 // removed returns what the record of an eviction tells, or that of any removal on standby.
-func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
+func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
 	if !known {
 		return holdsKnown // its insertion was not replicated
 	}
@@ -115,8 +115,8 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	crossed := r.captured != 0 && r.captured >= m.Unsettled.upto && !r.context.Ordered(c.Context) ||
-		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.upto
+	crossed := r.captured != 0 && r.captured >= m.Unsettled.watermark && !r.context.Ordered(c.Context) ||
+		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
 	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
 		return holdsUnknown
 	}
@@ -125,20 +125,20 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 
 // doubt takes a record whose key needs a lookup: its order to another event is unknown, or it is to
 // be undone.
-func (m *Map) doubt(c *mapwatch.Change, k facts, now int64) {
+func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	u := m.Unsettled.add(c.Key, now)
 	switch {
 	case k.cause != byProgram:
-		u.told[byKernel], u.told[onStandby] = k.cause == byKernel, k.cause == onStandby
+		u.removedBy[byKernel], u.removedBy[onStandby] = k.cause == byKernel, k.cause == onStandby
 		if u.lookup != nil { // it may have found the key before its removal
 			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
 		}
-	case k.fate == FateUndo:
+	case k.policy == FateUndo:
 		deleted := c.Kind != mapwatch.Updated
 		if deleted { // an earlier lookup may have found the key
 			m.Unsettled.again(c.Key, now)
 		}
-		u.told[byProgram] = deleted
+		u.removedBy[byProgram] = deleted
 	}
 }
 
@@ -189,18 +189,18 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	}
 
 	r, ours := m.keys.capture(slot, now), m.keys.recent(slot).lastApply
-	if ours.applied != 0 && ours.applyEnd < m.Unsettled.upto { // this write overwrote ours
+	if ours.applied != 0 && ours.applyEnd < m.Unsettled.watermark { // this write overwrote ours
 		ours.applied = 0
 		m.keys.clearApplied(slot, now)
 	}
 	unsettled := !won || ours.applied != 0 || crossed != nil || m.options.PerCPU
-	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.upto
+	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.watermark
 	if won {
 		if same {
 			m.Counters.Refreshed++
 		} else {
 			m.Counters.Local++
-			m.bornByRecord(slot, got, entries)
+			m.noteRecentRecord(slot, got, entries)
 		}
 		m.changed(slot, "")
 		m.Conns.stamped(slot, got, c.Captured)
@@ -226,7 +226,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	m.Unsettled.again(c.Key, now)
 	if unsettled {
 		u := m.Unsettled.add(c.Key, now)
-		u.told[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
+		u.removedBy[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
 		if m.options.PerCPU { // other CPUs may still have it
 			u.past = append(u.past, before)
 		}

@@ -10,7 +10,7 @@ import (
 // know it. The zero value: the entry, or it is about to be written.
 type Standing struct {
 	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.foundToo
+	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.alsoPreexisting
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -19,13 +19,13 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 	if b.keys.is(slot, flagFailed) || b.options.SendOnly && b.keys.waits(slot) {
 		return Standing{Waiting: true}
 	}
-	if b.keys.is(slot, flagKept) {
+	if b.keys.is(slot, flagRetained) {
 		return Standing{Outlived: true} // with Waiting or Older, an earlier release would delete the element
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	return Standing{Outlived: b.keys.foundToo(slot) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
+	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
 }
 
 // restored is what an earlier run left, until the first scan of the kernel map is over. Then it is nil, and
@@ -63,12 +63,12 @@ func (r *restored) obsolete(e crdt.Entry, s Standing) bool {
 }
 
 // doubts reports whether the last run may not have written an entry to the kernel.
-func (r *restored) doubts(slot crdt.Slot) bool {
+func (r *restored) mayBeUnwritten(slot crdt.Slot) bool {
 	if r == nil {
 		return false
 	}
-	_, doubts := r.keys[slot]
-	return doubts
+	_, mayBeUnwritten := r.keys[slot]
+	return mayBeUnwritten
 }
 
 // hasOlder reports whether the kernel map still has what was there before an entry of the earlier run.

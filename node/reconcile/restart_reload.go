@@ -47,7 +47,7 @@ func (m *Map) forgetFingerprints() {
 func (m *Map) queueWaiting(now int64) {
 	var missing []crdt.Slot
 	for slot := range m.keys.all() {
-		if m.options.EvictDeletes && !m.options.Apart && !m.keys.is(slot, flagKept) {
+		if m.options.EvictDeletes && !m.options.Apart && !m.keys.is(slot, flagRetained) {
 			m.keys.unset(slot, flagEvicted)
 		}
 		switch e, _ := m.Store.At(slot); {
@@ -55,7 +55,7 @@ func (m *Map) queueWaiting(now int64) {
 		case m.keys.prior(slot) == absence && !e.Deleted:
 			missing = append(missing, slot)
 		default:
-			m.Unsettled.add(e.Key, now).told[onStandby] = !m.Standby.Vouches()
+			m.Unsettled.add(e.Key, now).removedBy[onStandby] = !m.Standby.TrustsRemovals()
 		}
 	}
 	m.Backlog.Fill(missing)

@@ -26,7 +26,7 @@ func (m *Map) ExpectReplay(now int64) bool {
 // saving an entry and writing it, its capture cannot tell.
 func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
 	r := m.restored
-	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.doubts(slot) && !m.options.SendOnly)
+	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.mayBeUnwritten(slot) && !m.options.SendOnly)
 }
 
 // replay is stampRecord for a record that is replayed.
@@ -49,12 +49,12 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	u := m.Unsettled.add(c.Key, now)
 	switch f := m.Values.fingerprint(got); {
 	case later:
-	case r.doubts(slot) && cur.Version.Member != m.member: // the kernel may never have got the entry
+	case r.mayBeUnwritten(slot) && cur.Version.Member != m.member: // the kernel may never have got the entry
 		written = append(written, f)
 	default: // if the kernel map still has the change, it followed the entry, whatever the clocks say
 		u.scanned = &scanRead{f, c.Captured}
 	}
-	r.written[slot], u.written, u.told[byProgram] = written, written, !got.Present
+	r.written[slot], u.written, u.removedBy[byProgram] = written, written, !got.Present
 	m.out.Lookup = append(m.out.Lookup, slot)
 	return slot, won
 }
@@ -66,7 +66,7 @@ func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	if t.Compare(after) <= 0 {
 		t = after.Next()
 	}
-	if t.Compare(s.promised) <= 0 || !c.Present && (s.options.connects() || isFound(crdt.Version{Time: after})) {
+	if t.Compare(s.watermark) <= 0 || !c.Present && (s.options.connects() || isPreexisting(crdt.Version{Time: after})) {
 		return s.ofChange(c, wall, after)
 	}
 	return crdt.Version{Time: t, Member: s.member}

@@ -74,33 +74,33 @@ type remoteWrite struct {
 
 // world is one state of a story.
 type world struct {
-	story   *story
-	now     int64
-	kernel  Content
-	second  Content // with story.copies: the second copy
-	apart   Content // with Options.Apart: what the other map holds
-	wrote   int     // writers that have written
-	open    []int   // writers that are between their write and its record; of a touching record, between that and the write
-	ring    []int   // writers whose record waits
-	begun   []int64 // when each writer began
-	times   []int64 // when each record was captured
-	ended   []int64 // when each writer was done
-	upto    int64   // Unsettled.upto
-	remotes []int   // remotes that were not delivered yet
-	scans   int
-	ops     []mapwatch.Op // an apply under way
-	start   int64
-	written int // how many maps have it
-	refused bool
-	standby Standby // Map.Standby
-	took    int64   // when that ended; 0: not yet
-	filling bool    // Backlog.Fill is still to come
-	held    bool    // and is for this world's key
-	m       *Map
-	keys    *uint64 // how many keys of m are taken
-	key     string  // this world's
-	parent  *world
-	by      string // the step that led here
+	story     *story
+	now       int64
+	kernel    Content
+	second    Content // with story.copies: the second copy
+	apart     Content // with Options.Apart: what the other map holds
+	wrote     int     // writers that have written
+	open      []int   // writers that are between their write and its record; of a touching record, between that and the write
+	ring      []int   // writers whose record waits
+	begun     []int64 // when each writer began
+	times     []int64 // when each record was captured
+	ended     []int64 // when each writer was done
+	watermark int64   // Unsettled.upto
+	remotes   []int   // remotes that were not delivered yet
+	scans     int
+	ops       []mapwatch.Op // an apply under way
+	start     int64
+	written   int // how many maps have it
+	refused   bool
+	standby   Standby // Map.Standby
+	took      int64   // when that ended; 0: not yet
+	filling   bool    // Backlog.Fill is still to come
+	held      bool    // and is for this world's key
+	m         *Map
+	keys      *uint64 // how many keys of m are taken
+	key       string  // this world's
+	parent    *world
+	by        string // the step that led here
 }
 
 func value(s string) Content { return Content{true, []byte(s)} }
@@ -171,7 +171,7 @@ func (w *world) then(next step) (*world, error) {
 		c.ops[0].Key = []byte(c.key)
 	}
 	c.now++
-	c.m.Unsettled.upto, c.m.Standby = c.upto, c.standby
+	c.m.Unsettled.watermark, c.m.Standby = c.watermark, c.standby
 	if err := next.do(&c); err != nil {
 		return nil, fmt.Errorf("%w after: %s", err, c.trace())
 	}
@@ -374,7 +374,7 @@ func (w *world) steps() []step {
 			w.m.Unsettled.add([]byte(w.key), w.now) // as retry does once it comes to this key
 			return nil
 		}})
-		if w.m.Backlog.lacksRoom(slot) {
+		if w.m.Backlog.refusedAsFull(slot) {
 			steps = append(steps, step{"retry at once", func(w *world) error {
 				w.m.Confirm(slot, w.read(), w.now)
 				w.due()
@@ -416,15 +416,15 @@ func (w *world) steps() []step {
 		}})
 	}
 	u := w.m.Unsettled.keys[w.key]
-	if u != nil && u.lookup == nil && (u.touched == 0 || u.touched < w.upto) {
+	if u != nil && u.lookup == nil && (u.touched == 0 || u.touched < w.watermark) {
 		steps = append(steps, step{"lookup", func(w *world) error {
 			w.m.Unsettled.LookedUp(w.key, w.read(), w.now)
 			return nil
 		}})
 	}
-	if proven := w.proven(); w.covered(proven) != w.covered(w.upto) {
+	if proven := w.proven(); w.covered(proven) != w.covered(w.watermark) {
 		steps = append(steps, step{"prove", func(w *world) error {
-			w.upto, w.m.Unsettled.upto = proven, proven
+			w.watermark, w.m.Unsettled.watermark = proven, proven
 			if u := w.m.Unsettled.keys[w.key]; u != nil && u.lookup != nil && u.lookupAt < proven {
 				return w.settle()
 			}
@@ -446,7 +446,7 @@ func (w *world) takeOver() {
 	w.m.Standby.now = false
 	w.m.Standby.changes = []int64{w.now}
 	if u := w.m.Unsettled.keys[w.key]; u != nil {
-		u.told[onStandby] = true
+		u.removedBy[onStandby] = true
 	}
 }
 
@@ -482,14 +482,14 @@ func (s *story) announces(i int) bool {
 }
 
 // covered says what the Map makes of upto: nothing else depends on it.
-func (w *world) covered(upto int64) (covers [4]bool) {
+func (w *world) covered(watermark int64) (covers [4]bool) {
 	var r recent
 	if slot, known := w.slot(); known {
 		r = w.m.keys.recent(slot)
 	}
-	covers = [4]bool{r.captured < upto, r.applyEnd < upto}
+	covers = [4]bool{r.captured < watermark, r.applyEnd < watermark}
 	if u := w.m.Unsettled.keys[w.key]; u != nil {
-		covers[2], covers[3] = u.lookup != nil && u.lookupAt < upto, u.touched < upto
+		covers[2], covers[3] = u.lookup != nil && u.lookupAt < watermark, u.touched < watermark
 	}
 	return covers
 }
@@ -638,7 +638,7 @@ func (w *world) fingerprint() string {
 	for _, i := range w.open {
 		times = append(times, w.begun[i])
 	}
-	b.WriteString(fmt.Sprint(w.covered(w.upto)))
+	b.WriteString(fmt.Sprint(w.covered(w.watermark)))
 	for i, end := range w.ended { // for newest
 		for _, begin := range w.begun[i+1:] {
 			fmt.Fprint(&b, end != 0 && (begin == 0 || begin > end))
@@ -650,7 +650,7 @@ func (w *world) fingerprint() string {
 		fmt.Fprintf(&b, "|%s%t", op.Value, op.Delete)
 	}
 	if u != nil {
-		fmt.Fprintf(&b, "|u%t%t%t%v", u.touchedAgain, u.told, r.deleted, u.crossed)
+		fmt.Fprintf(&b, "|u%t%t%t%v", u.touchedAgain, u.removedBy, r.deleted, u.crossed)
 		fmt.Fprint(&b, u.older != nil)
 		if u.lookup != nil {
 			fmt.Fprintf(&b, "%t%s", u.lookup.Present, u.lookup.Value)
@@ -663,7 +663,7 @@ func (w *world) fingerprint() string {
 		}
 	}
 	if w.story.standby {
-		fmt.Fprint(&b, w.standby.now, w.standby.doubt != 0, len(w.standby.changes), w.filling, w.held)
+		fmt.Fprint(&b, w.standby.now, w.standby.filledAt != 0, len(w.standby.changes), w.filling, w.held)
 		times = append(times, w.took, w.standby.from.Wall)
 	}
 	sorted := slices.Clone(times)

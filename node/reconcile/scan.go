@@ -48,7 +48,7 @@ type laterChunk struct {
 // before. Several scans may run at the same time.
 func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	slots := m.Store.Slots()
-	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Room.elements(),
+	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Capacity.elements(),
 		pace: pace{from: m.Counters.Settled}}
 }
 
@@ -76,7 +76,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()
 	m.read = m.read[:0]
-	later, postpones := laterChunk{at: at}, s.DeletesFirst && !m.Room.lru
+	later, postpones := laterChunk{at: at}, s.DeletesFirst && !m.Capacity.lru
 	var likely []crdt.Slot // of the next known keys
 	for i := range n {
 		if i%PrefetchKeys == 0 {
@@ -91,14 +91,14 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			likely = likely[1:]
 		}
 		m.read = append(m.read, slot)
-		if m.Room.lru && !m.Room.expects(slot, known) {
+		if m.Capacity.lru && !m.Capacity.expects(slot, known) {
 			s.had++
 		}
 		if known && slot < s.slots {
 			s.seen[slot/64] |= 1 << (slot % 64)
 		}
-		k := m.scanned(kernel, slot, known, importing)
-		switch judge(k) {
+		k := m.scanFacts(kernel, slot, known, importing)
+		switch decide(k) {
 		case verdictInSync:
 			if k.holds != holdsEntry {
 				continue
@@ -106,12 +106,12 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			s.equal++
 			if importing {
 				m.keys.synced(slot)
-				if m.options.Copies && m.restored.doubts(slot) { // other copies may lack it
+				if m.options.Copies && m.restored.mayBeUnwritten(slot) { // other copies may lack it
 					m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 				}
 			}
 		case verdictLookup:
-			if postpones && !known && entries+m.Unsettled.Len() >= m.Room.limit {
+			if postpones && !known && entries+m.Unsettled.Len() >= m.Capacity.limit {
 				later.keys, later.values, later.n = append(later.keys, key...), append(later.values, kernel.Value...), later.n+1
 				continue
 			}
@@ -151,11 +151,11 @@ func (s *Scan) takeLater(m *Map, now int64) {
 
 // scanned returns what an element tells that a scan read. A record may still be on its way, so only a
 // lookup can tell why it differs from the entry.
-func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) facts {
+func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) facts {
 	k := facts{holds: holdsUnknown}
 	unknownAge := importing && !m.restored.stayed()
 	if !known {
-		if k.fate = m.fate(kernel, slot, false); unknownAge || importing && m.restored.isBehind() || k.fate != FateSpread {
+		if k.policy = m.policy(kernel, slot, false); unknownAge || importing && m.restored.isBehind() || k.policy != FateSpread {
 			k.holds = holdsChange
 		}
 		return k
@@ -179,7 +179,7 @@ func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) fac
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-	case e.Deleted && m.options.SendOnly && m.fate(kernel, slot, true) != FateSpread:
+	case e.Deleted && m.options.SendOnly && m.policy(kernel, slot, true) != FateSpread:
 		k.holds = holdsKnown
 	}
 	return k
@@ -221,7 +221,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				continue
 			}
 			u := m.unsettleScanned(e.Key, Content{}, now, now)
-			u.had = max(u.had, s.had, m.Room.mostElements())
+			u.had = max(u.had, s.had, m.Capacity.mostElements())
 			if u.scan = scanDiffers; s.drained || m.Unsettled.drained >= s.began {
 				u.scan = scanDrained
 			}
@@ -234,10 +234,10 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 		return false
 	}
 	m.Standby.scanned(s.began, m.Conns.latestUse())
-	m.Room.scanned()
+	m.Capacity.scanned()
 	m.Conns.scanned()
-	if !m.Room.lru && !m.array {
-		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Room.private() - m.Backlog.tries)
+	if !m.Capacity.lru && !m.array {
+		m.Backlog.gainCapacity(m.Capacity.limit - s.elements - m.Capacity.private() - m.Backlog.tries)
 	}
 	return true
 }
@@ -247,7 +247,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 // or the next scan, will show.
 func (m *Map) missing(slot crdt.Slot, began int64) bool {
 	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // of what waits since ClocksMoved, only the times are wrong
-	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !m.keys.is(slot, flagKept) {
+	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !m.keys.is(slot, flagRetained) {
 		return false
 	}
 	r := m.keys.recent(slot)
@@ -261,9 +261,9 @@ func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsett
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
 	m.noteUndated(key, u, kernel)
-	if !m.Standby.Vouches() {
+	if !m.Standby.TrustsRemovals() {
 		slot, known := m.Store.Find(key)
-		u.told[onStandby] = u.told[onStandby] || !kernel.Present || known && m.keys.waits(slot)
+		u.removedBy[onStandby] = u.removedBy[onStandby] || !kernel.Present || known && m.keys.waits(slot)
 	}
 	f := m.Values.fingerprint(kernel)
 	if u.scanned == nil || u.scanned.content != f {
@@ -332,7 +332,7 @@ func (f *Findings) due(slot crdt.Slot) {
 
 // Tally adds to f.Written the queued entries that the kernel has by now. Call it when no
 // write is due: the kernel refused those that it still lacks.
-func (b *Backlog) Tally(f *Findings) {
+func (b *Backlog) CountWritten(f *Findings) {
 	for _, slot := range f.writing {
 		if !b.keys.waits(slot) {
 			f.Written++

@@ -3,37 +3,37 @@ package reconcile
 import "github.com/mapgossip/mapgossip/crdt"
 
 // Birth is the event that has made a key young: a local insert, a remote insert or a local overwrite.
-type Birth uint8
+type Origin uint8
 
 const (
-	Inserted  Birth = iota // A program of this host has added the key.
-	Received               // Another member has added the key. On an asymmetric route, the reply passes this host.
-	Rewritten              // A hook has reported another value, as when a client reuses the port of a closed connection.
-	Births                 // This is the number of kinds.
+	Inserted  Origin = iota // A program of this host has added the key.
+	Received                // Another member has added the key. On an asymmetric route, the reply passes this host.
+	Rewritten               // A hook has reported another value, as when a client reuses the port of a closed connection.
+	Origins                 // This is the number of kinds.
 )
 
-// YoungKey is an element that a program may soon change through a pointer.
-type YoungKey struct {
-	Slot  crdt.Slot
-	Birth Birth
+// RecentKey is an element that a program may soon change through a pointer.
+type RecentKey struct {
+	Slot   crdt.Slot
+	Origin Origin
 }
 
 // Young compares new elements with the store between two scans. A difference only makes the key unsettled, as the next scan
 // would. Young ignores missing elements and mere uses, so it ends no connection, and only a program's write makes this host an owner.
 
 // born adds a key to Ready.Young.
-func (m *Map) born(slot crdt.Slot, how Birth) {
+func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
 	if m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
-		m.out.Young = append(m.out.Young, YoungKey{slot, how})
+		m.out.Recent = append(m.out.Recent, RecentKey{slot, how})
 	}
 }
 
 // recorded calls born for a change that a hook has reported. The key is new if the store now has more live entries than entriesBefore.
-func (m *Map) bornByRecord(slot crdt.Slot, c Content, entriesBefore int) {
+func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 	if entries, _ := m.Store.Len(); entries > entriesBefore {
-		m.born(slot, Inserted)
+		m.noteRecent(slot, Inserted)
 	} else if c.Present {
-		m.born(slot, Rewritten)
+		m.noteRecent(slot, Rewritten)
 	}
 }
 
@@ -53,7 +53,7 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 		return false
 	}
 	for _, c := range kernel {
-		if c.Present && judge(m.scanned(c, slot, true, false)) == verdictLookup {
+		if c.Present && decide(m.scanFacts(c, slot, true, false)) == verdictLookup {
 			m.unsettleScanned(e.Key, c, now, now-lookupDelay)
 			return true
 		}
@@ -72,10 +72,10 @@ func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all boo
 		if e, _ := m.Store.At(slot); known && !e.Deleted && m.keys.prior(slot) != absence {
 			continue
 		}
-		if m.Unsettled.find(key) != nil || judge(m.scanned(kernel, slot, known, false)) != verdictLookup {
+		if m.Unsettled.find(key) != nil || decide(m.scanFacts(kernel, slot, known, false)) != verdictLookup {
 			continue
 		}
-		if m.Unsettled.Len() >= scanAhead || !m.Room.lru && entries+m.Unsettled.Len() >= m.Room.limit {
+		if m.Unsettled.Len() >= scanAhead || !m.Capacity.lru && entries+m.Unsettled.Len() >= m.Capacity.limit {
 			return false
 		}
 		m.unsettleScanned(key, kernel, at, now)

@@ -24,7 +24,7 @@ func TestUnseen(t *testing.T) {
 		}
 	}
 	long := began - int64(time.Minute)
-	const read, unread, changed, deleted, waits, born = 0, 1000, 2000, 3000, 4000, 5000
+	const read, unread, changed, deleted, waits, noteRecent = 0, 1000, 2000, 3000, 4000, 5000
 	for i := range 300 {
 		Record(read+i, mapwatch.Updated, long)
 		Record(unread+i, mapwatch.Updated, long)
@@ -39,12 +39,12 @@ func TestUnseen(t *testing.T) {
 	for i := range 300 {
 		m.Scanned(s, number(read+i), number(read+i), 1, false, began, began)
 		Record(changed+i, mapwatch.Updated, began+int64(i))
-		Record(born+i, mapwatch.Updated, began+int64(i))
+		Record(noteRecent+i, mapwatch.Updated, began+int64(i))
 	}
 	for !m.Unseen(s, began+int64(time.Second)) {
 	}
 	for i := range 300 {
-		for _, kind := range []int{read, unread, changed, deleted, waits, born} {
+		for _, kind := range []int{read, unread, changed, deleted, waits, noteRecent} {
 			if u := m.Unsettled.find(number(kind + i)); (u != nil && u.scanned != nil) != (kind == unread) {
 				t.Fatalf("key %d: to be looked at: %t", kind+i, u != nil)
 			}

@@ -19,7 +19,7 @@ import (
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
-	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Conns.mayBeTaken(slot)) {
+	if known && u == nil && (m.Backlog.refusedAsFull(slot) || m.Conns.mayBeTaken(slot)) {
 		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
 			m.keys.unset(slot, flagWrite)
 			m.Unsettled.add(e.Key, now)
@@ -81,10 +81,10 @@ func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 
 // Settle notes that Record was given every change from before upto (boot). It settles the
 // keys whose lookup began before upto. wall converts boot time to wall time.
-func (m *Map) Settle(upto, now int64, wall func(boot int64) int64) {
-	m.Standby.pass(upto)
+func (m *Map) Settle(watermark, now int64, wall func(boot int64) int64) {
+	m.Standby.pass(watermark)
 	prefetch := func(next []dueLookup) { m.Prefetch(len(next), func(i int) []byte { return []byte(next[i].key) }) }
-	m.Unsettled.pass(upto, prefetch, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
+	m.Unsettled.pass(watermark, prefetch, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
 }
 
 // settleKey judges key by u.lookup and carries the verdict out. If a local change became the
@@ -96,8 +96,8 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		return 0, false
 	}
 	slot, known := m.Store.Find([]byte(key))
-	k := m.found(u, slot, known)
-	v := judge(k)
+	k := m.lookupFacts(u, slot, known)
+	v := decide(k)
 	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.Values.fingerprint(*u.lookup) {
 		// The kernel no longer holds what we wrote. If the same value shows up again, a
 		// program wrote it.
@@ -113,10 +113,10 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	}
 	u.findings.settled(v)
 	if u.touchedAgain {
-		m.Unsettled.touch([]byte(key), u.touched, now).told[byProgram] = u.told[byProgram]
+		m.Unsettled.touch([]byte(key), u.touched, now).removedBy[byProgram] = u.removedBy[byProgram]
 	}
 	if v == verdictStamp {
-		if known && u.touched == 0 && m.Numbers.refind(slot, *u.lookup, now) {
+		if known && u.touched == 0 && m.Numbers.republishWithRow(slot, *u.lookup, now) {
 			m.writeOthers(slot, u)
 			return 0, false
 		}
@@ -141,11 +141,11 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		if undoes {
 			m.Conns.undoingDelete(slot, now)
 		}
-		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
+		if m.Standby.Outgoing() && v == verdictHoldBack && !u.lookup.Present {
 			m.LRU.left(slot)
 		}
 		m.Counters.SettleWrites++
-		if !k.waits || v == verdictKeep {
+		if !k.waits || v == verdictHoldBack {
 			m.keys.wait(slot, m.Values.fingerprint(*u.lookup))
 		}
 		m.keys.unset(slot, flagEvicted)
@@ -168,7 +168,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 
 // found returns what a lookup shows, once Record has every change from before it. Of several
 // values in a per-CPU map, it leaves the one that counts in u.lookup.
-func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
+func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	var e crdt.Entry
 	entry, older := Content{}, u.crossed
 	if known {
@@ -184,11 +184,11 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		u.lookup = &kernel
 	}
 	kernel := *u.lookup
-	k := facts{holds: holdsChange, fate: m.fate(kernel, slot, known), waits: known && m.keys.waits(slot)}
-	if !known && k.fate == FateUndo {
-		k.fate = FateStay // there is nothing to restore
+	k := facts{holds: holdsChange, policy: m.policy(kernel, slot, known), waits: known && m.keys.waits(slot)}
+	if !known && k.policy == FateUndo {
+		k.policy = FateStay // there is nothing to restore
 	}
-	lost := m.Room.evicts() && entry.Present && !kernel.Present
+	lost := m.Capacity.evicts() && entry.Present && !kernel.Present
 	switch {
 	case kernel.Present && m.Conns.isChange(slot, known, u, entry.Present):
 	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // copies of several ages may be left
@@ -203,7 +203,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		k.holds = holdsKnown
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
-	case lost && m.Room.mayHaveEvicted(u, k.waits):
+	case lost && m.Capacity.mayHaveEvicted(u, k.waits):
 		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) { // no delete on standby
 			return k
 		}
@@ -222,7 +222,7 @@ func (m *Map) Forget(before, now int64) {
 			m.keys.remember(slot, now)
 		}
 	}
-	m.keys.forget(min(before, m.Unsettled.upto))
+	m.keys.forget(min(before, m.Unsettled.watermark))
 }
 
 // Busy reports whether a deleted key must stay in the store: the kernel map may still have
@@ -240,10 +240,10 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	if m.Conns.needsTombstone(slot) {
 		return true
 	}
-	if m.restored.doubts(slot) {
+	if m.restored.mayBeUnwritten(slot) {
 		return true // the first scan will show what the kernel has
 	}
-	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.upto {
+	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.watermark {
 		return true // the record of an earlier write may still arrive
 	}
 	m.keys.clear(slot)
@@ -305,9 +305,9 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	case inPlace:
 		m.out.used(slot, adopted)
 	case u.touched != 0:
-		m.bornByRecord(slot, *u.lookup, entries)
+		m.noteRecentRecord(slot, *u.lookup, entries)
 	case u.lookup.Present:
-		m.born(slot, Inserted)
+		m.noteRecent(slot, Inserted)
 		m.Conns.insertedOrDeleted(slot, now)
 	}
 	m.Backlog.has(slot, before)

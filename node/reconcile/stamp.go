@@ -14,19 +14,19 @@ type Stamps struct {
 	values   *Values
 	member   string // this one
 
-	promised   crdt.Timestamp // each local change gets a later time
+	watermark  crdt.Timestamp // each local change gets a later time
 	importTime crdt.Timestamp // see SetImportTime
 }
 
 // Promise makes each later stamp newer than promise (wall). This member has promised the
 // others to stamp nothing up to that time. The floor can reach it, and compares only wall times. A stamp that the promise
 // has moved gets a logical part, by which Signs tells it from a use.
-func (s *Stamps) Promise(promise int64) {
-	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise) + 1}
+func (s *Stamps) SetWatermark(wall int64) {
+	s.watermark = crdt.Timestamp{Wall: max(s.progress.Floor(), wall) + 1}
 }
 
 // Promised returns the least wall time of a new stamp.
-func (s *Stamps) Promised() int64 { return s.promised.Wall }
+func (s *Stamps) Watermark() int64 { return s.watermark.Wall }
 
 // SetImportTime sets the time of entries that the first scan finds and the store does not
 // know.
@@ -45,8 +45,8 @@ func (s *Stamps) imported() crdt.Version {
 // the time of the entry that the change is known to have replaced, and later than what was
 // promised.
 func (s *Stamps) Stamp(wall int64, after crdt.Timestamp) crdt.Timestamp {
-	if after.Compare(s.promised) < 0 {
-		after = s.promised
+	if after.Compare(s.watermark) < 0 {
+		after = s.watermark
 	}
 	return s.clock.Stamp(wall, after)
 }

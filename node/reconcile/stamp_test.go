@@ -16,7 +16,7 @@ func TestLateRecordIsAboveTheFloor(t *testing.T) {
 		m := newMap(Options{})
 		m.Store.Progress().Update("self", now, promise, nil, 0, false)
 		m.Store.RaiseFloor(promise, m.Busy)
-		m.Stamps.Promise(promise)
+		m.Stamps.SetWatermark(promise)
 		c.Key, c.Captured = number(1), captured
 		m.Record(c, captured, now)
 		if e, known := m.Store.Get(c.Key); !known || e.Version.Time.Wall <= promise {
@@ -33,7 +33,7 @@ func TestRefusalIsNoUse(t *testing.T) {
 	if _, won, err := m.Receive(e, "other", false, 100*second); !won {
 		t.Fatal(err)
 	}
-	m.Stamps.Promise(160 * second)
+	m.Stamps.SetWatermark(160 * second)
 	if _, won, err := m.Receive(crdt.Entry{Key: e.Key, Deleted: true, Version: e.Version}, "other", false, 165*second); won || err != nil {
 		t.Fatalf("the expiry is not refused: %v", err)
 	}

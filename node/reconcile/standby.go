@@ -39,7 +39,7 @@ type Standby struct {
 	successor string // on standby: this host hands over to that member
 	incoming  bool   // active: another host hands over to this one
 
-	census       census
+	linkCount    linkCount
 	outgoingFrom int64 // boot: when the latest Claim ran; 0: before this run
 	steady       bool  // since then, each scan has shown a use, or came within an observation of one
 
@@ -50,7 +50,7 @@ type Standby struct {
 
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
-	doubt int64
+	filledAt int64
 }
 
 // at reports whether the map was on standby at some time (boot).
@@ -68,8 +68,8 @@ func (s *Standby) at(captured int64) bool {
 }
 
 // pass notes that no record from before upto (boot) will come.
-func (s *Standby) pass(upto int64) {
-	s.changes = slices.DeleteFunc(s.changes, func(change int64) bool { return change <= upto })
+func (s *Standby) pass(watermark int64) {
+	s.changes = slices.DeleteFunc(s.changes, func(change int64) bool { return change <= watermark })
 }
 
 // StandBy puts the map on standby at now (boot), which is wall as wall time.
@@ -80,7 +80,7 @@ func (m *Map) StandBy(now, wall int64) {
 	if !m.Standby.now {
 		m.Standby.changes = append(m.Standby.changes, now)
 	}
-	m.Standby.now, m.Standby.doubt, m.Standby.relieved = true, math.MaxInt64, m.Standby.hadActive
+	m.Standby.now, m.Standby.filledAt, m.Standby.relieved = true, math.MaxInt64, m.Standby.hadActive
 	m.Standby.from = crdt.Timestamp{Wall: wall}
 	for slot := range m.Store.Slots() { // a clock may have been ahead
 		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
@@ -106,26 +106,26 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		return nil
 	}
 	first := m.Standby.Idle() && !m.Standby.hadActive
-	if m.Conns.Leftovers.moved = !first; first && m.Conns.Uses.written != 0 && m.Conns.Found.imported && m.Conns.Leftovers.Applies() {
+	if m.Conns.Stale.moved = !first; first && m.Conns.Uses.written != 0 && m.Conns.Preexisting.imported && m.Conns.Stale.Applies() {
 		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
-		m.Conns.Found.reconsider(now)
+		m.Conns.Preexisting.reconsider(now)
 	}
 	m.Standby.hadActive = true
-	m.Conns.Remnants.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
+	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
 			slots = append(slots, slot)
 		}
 	}
-	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
+	if m.Capacity.lru { // there may be more than the kernel map can hold, and it keeps the last ones
 		m.LRU.Cache.sortByRecency(slots)
-		m.LRU.Cache.overfilled = m.Room.elements() > m.Room.limit
+		m.LRU.Cache.overfilled = m.Capacity.elements() > m.Capacity.limit
 	}
 	m.Standby.now = false
 	m.Standby.changes = append(m.Standby.changes, now)
 	for _, u := range m.Unsettled.keys {
-		u.told[onStandby] = true
+		u.removedBy[onStandby] = true
 	}
 	m.Lags.restart(wall)
 	return slots
@@ -175,21 +175,21 @@ func (s *Standby) Resume(from crdt.Timestamp) {
 
 // Vouches reports whether each entry that the kernel map lacks was deleted there. It is false
 // on standby, and until a scan after Map.TakeOver is over.
-func (s *Standby) Vouches() bool { return s.doubt == 0 }
+func (s *Standby) TrustsRemovals() bool { return s.filledAt == 0 }
 
 // Filled notes that Backlog.Fill got every entry, and that the kernel took them before now (boot). It
 // does nothing if the map was active already.
 func (s *Standby) Filled(now int64) {
 	if !s.now {
-		s.doubt = min(s.doubt, now)
+		s.filledAt = min(s.filledAt, now)
 	}
 }
 
 // scanned notes that a scan is over. used is Uses.Latest.
 func (s *Standby) scanned(began, used int64) {
 	s.steady = s.steady && began-max(used, s.outgoingFrom) < observation
-	if began >= s.doubt {
-		s.doubt = 0
+	if began >= s.filledAt {
+		s.filledAt = 0
 	}
 }
 
@@ -207,10 +207,10 @@ func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, conne
 	switch {
 	case s.Outgoing() && !present:
 		k.cause = onStandby
-	case present && removed && (s.Outgoing() || connections && (s.now || u.told[onStandby])): // a new connection, even if it has the value of the old one
+	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])): // a new connection, even if it has the value of the old one
 		k.holds = holdsChange
 	case connections && s.hasReleased(e): // in an earlier run
-	case (s.now || u.told[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
+	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
 		k.cause = onStandby
 	}
 	return k

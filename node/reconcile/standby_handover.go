@@ -20,7 +20,7 @@ const transferSlots = 16 << 10
 // then Map.SetOptions.
 func (s *Standby) SetHandover(successor string, incoming bool) {
 	if successor == "" {
-		s.census = census{}
+		s.linkCount = linkCount{}
 	}
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {
@@ -64,12 +64,12 @@ func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 
 // hasReleased reports whether e has a version of Release, of this run or an earlier one.
 func (s *Standby) hasReleased(e crdt.Entry) bool {
-	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isFound(e.Version)
+	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isPreexisting(e.Version)
 }
 
 // isTransferred reports whether a connection of a pair got its version from a Transfer. In a kept map, Keep makes such versions, too.
 func (m *Map) isTransferred(v crdt.Version) bool {
-	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isFound(v) && !isRecalled(v)
+	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isPreexisting(v) && !isRecalled(v)
 }
 
 // Transfer gives entries another owner, or deletes them. Other events may come between two calls of Step.
@@ -83,8 +83,8 @@ type Transfer struct {
 type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 
 // Claim returns the Transfer that makes this member the owner of every entry that its kernel map holds.
-func Claim(m *Map, referents Referents) *Transfer {
-	count, _ := m.Standby.census.begin(m, referents)
+func Claim(m *Map, links Links) *Transfer {
+	count, _ := m.Standby.linkCount.begin(m, links)
 	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		if m.Standby.outgoingFrom, m.Standby.steady = now, true; !m.keys.waits(slot) && !m.Conns.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
@@ -95,8 +95,8 @@ func Claim(m *Map, referents Referents) *Transfer {
 
 // Release returns the Transfer that passes to the incoming host the entries that programs of the outgoing host have
 // removed. It begins with Prune.
-func Release(m *Map, referents Referents) *Transfer {
-	t := Prune(m, referents)
+func Release(m *Map, links Links) *Transfer {
+	t := Prune(m, links)
 	t.passes = append(t.passes, func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		if e.Version.Member == m.member && t.isRemoved(slot, e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.Standby.successor, wall), now)
@@ -122,7 +122,7 @@ func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 
 // ofTransfer returns the version that a Transfer gives to e. As in Keep, any write that is still on its way wins.
 func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version {
-	if isFound(e.Version) {
+	if isPreexisting(e.Version) {
 		return crdt.Version{Time: s.Stamp(wall, e.Version.Time), Member: owner}
 	}
 	return crdt.Version{Time: e.Version.Time.Next().Next(), Member: owner}

@@ -15,14 +15,14 @@ import "github.com/mapgossip/mapgossip/crdt"
 // HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
 
 // Prune returns the Transfer that deletes the superseded entries. It does nothing unless this host is outgoing.
-func Prune(m *Map, referents Referents) *Transfer {
+func Prune(m *Map, links Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() {
 		return t
 	}
-	count, round := s.census.begin(m, referents)
+	count, round := s.linkCount.begin(m, links)
 	t.passes = []pass{count, func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if t.wasOwn(slot, e) && s.census.supersedes(e, referents, round, wall-now) {
+		if t.wasOwn(slot, e) && s.linkCount.supersedes(e, links, round, wall-now) {
 			t.end(e, now, wall)
 		}
 	}}
@@ -30,10 +30,10 @@ func Prune(m *Map, referents Referents) *Transfer {
 }
 
 // census counts which elements the entries of one map keep. It lasts for one handover.
-type census struct {
+type linkCount struct {
 	round   uint32
-	kept    map[*Map]*keptMap
-	keepers map[*Map]*keptMap // what the censuses of other maps know of this one
+	kept    map[*Map]*dependentMap
+	parents map[*Map]*dependentMap // what the censuses of other maps know of this one
 
 	held, heldBefore *int  // elements in the kernel map, by the latest round and the one before; each round counts in its own
 	used             int64 // Uses.Latest when heldBefore was set
@@ -42,7 +42,7 @@ type census struct {
 
 // showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next. With hidesUse,
 // rounds without a write count as one: its timers empty the map once the address has moved.
-func (c *census) showsFlush() bool {
+func (c *linkCount) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
@@ -50,21 +50,21 @@ func (c *census) showsFlush() bool {
 // because a port was reused during a scan.
 const rareSharing = 100
 
-// keptMap is what a census knows of a map with kept elements.
-type keptMap struct {
-	elements        []keptElement // by slot
+// dependentMap is what a census knows of a map with kept elements.
+type dependentMap struct {
+	elements        []dependentCount // by slot
 	counted, shared int
 }
 
-type keptElement struct {
+type dependentCount struct {
 	round  uint32 // the latest that counted it
 	shared bool
 }
 
 // count notes an entry that keeps the element in a slot.
-func (k *keptMap) count(slot crdt.Slot, round uint32) {
+func (k *dependentMap) count(slot crdt.Slot, round uint32) {
 	if missing := int(slot) + 1 - len(k.elements); missing > 0 {
-		k.elements = append(k.elements, make([]keptElement, missing)...)
+		k.elements = append(k.elements, make([]dependentCount, missing)...)
 	}
 	e := &k.elements[slot]
 	if e.round == 0 {
@@ -76,7 +76,7 @@ func (k *keptMap) count(slot crdt.Slot, round uint32) {
 }
 
 // share notes that the element in a slot is shared. It returns false if no round has counted that element.
-func (k *keptMap) share(slot crdt.Slot) bool {
+func (k *dependentMap) share(slot crdt.Slot) bool {
 	counted := int(slot) < len(k.elements) && k.elements[slot].round != 0
 	if counted && !k.elements[slot].shared {
 		k.elements[slot].shared = true
@@ -85,25 +85,25 @@ func (k *keptMap) share(slot crdt.Slot) bool {
 	return counted
 }
 
-// addKeeper returns the empty record for a map whose entries keep elements of this one.
-func (c *census) addKeeper(m *Map) *keptMap {
-	if c.keepers == nil {
-		c.keepers = make(map[*Map]*keptMap)
+// addParent returns the empty record for a map whose entries keep elements of this one.
+func (c *linkCount) addParent(m *Map) *dependentMap {
+	if c.parents == nil {
+		c.parents = make(map[*Map]*dependentMap)
 	}
-	c.keepers[m] = &keptMap{}
-	return c.keepers[m]
+	c.parents[m] = &dependentMap{}
+	return c.parents[m]
 }
 
 // isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may be nil.
-func (k *keptMap) isExclusive(slot crdt.Slot, round uint32) bool {
+func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
 }
 
 // begin returns the pass that takes the next census of m, and its round. The first census counts removed entries, too:
 // the agent may have been down during a flush. So that census supersedes nothing.
-func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
+func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	if c.round++; c.round == 1 {
-		c.kept = make(map[*Map]*keptMap)
+		c.kept = make(map[*Map]*dependentMap)
 	}
 	kept, round, held := c.kept, c.round, new(int)
 	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.Conns.Uses.hidesUse() || c.used != m.Conns.Uses.Latest() {
@@ -117,14 +117,14 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		if round > 1 && (m.keys.prior(slot) == absence || m.Unsettled.find(e.Key) != nil) {
 			return
 		}
-		for to, key := range referents(e) {
+		for to, key := range links(e) {
 			if slot, known := to.Store.Find(key); known {
 				if kept[to] == nil {
-					kept[to] = to.Standby.census.addKeeper(m)
+					kept[to] = to.Standby.linkCount.addParent(m)
 				}
 				kept[to].count(slot, round)
-				for keeper, other := range to.Standby.census.keepers {
-					if keeper != m && other.share(slot) {
+				for parent, other := range to.Standby.linkCount.parents {
+					if parent != m && other.share(slot) {
 						kept[to].share(slot)
 					}
 				}
@@ -134,8 +134,8 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 }
 
 // supersedes reports whether a round shows that a removed entry is superseded. booted is the wall time of the boot.
-func (c *census) supersedes(e crdt.Entry, referents Referents, round uint32, booted int64) bool {
-	for to, key := range referents(e) {
+func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted int64) bool {
+	for to, key := range links(e) {
 		if slot, known := to.Store.Find(key); known && round > 1 && c.kept[to].isExclusive(slot, round) {
 			if at := to.keys.last(rewrittenAt, slot); at != 0 && madeAt(e.Version) < booted+at {
 				return true

@@ -18,10 +18,10 @@ import "github.com/mapgossip/mapgossip/crdt"
 type Undo struct {
 	Incoming bool // the takeover is a step of a handover back, so the other host may still carry the traffic
 
-	used     bool // by this host
-	steady   bool // likewise, without a pause
-	absent   bool // the incoming host is
-	doubtful bool // the address may have moved
+	used         bool // by this host
+	steady       bool // likewise, without a pause
+	absent       bool // the incoming host is
+	inconclusive bool // the address may have moved
 }
 
 // hidesUse reports whether packets change only timers, so that no use shows, and the map has no links. A restored element may then be
@@ -29,25 +29,25 @@ type Undo struct {
 func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 
 // Review returns the Transfer that collects the evidence of one map.
-func (u *Undo) Review(m *Map, _ Referents) *Transfer {
+func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}
 	u.used = u.used || m.Conns.Uses.Latest() > s.outgoingFrom
 	u.steady, u.absent = u.steady || s.steady && m.Conns.Uses.Latest() > s.outgoingFrom, u.absent || m.Conns.Owners.Presence(s.successor) != Presence{}
-	u.doubtful = u.doubtful || s.census.showsFlush()
+	u.inconclusive = u.inconclusive || s.linkCount.showsFlush()
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
-		u.doubtful = u.doubtful || e.Version.Member == s.successor && !s.hasReleased(e) && !isFound(e.Version)
+		u.inconclusive = u.inconclusive || e.Version.Member == s.successor && !s.hasReleased(e) && !isPreexisting(e.Version)
 	}}
 	return t
 }
 
 // Delete returns the Transfer that deletes the removed connections of one map, if their removals count. Otherwise the takeover
 // restores them, so they pass back to this member: the other host's cleanup must not end what packets may use here again.
-func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
+func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
-	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0
+	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0
 	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		switch {
 		case !t.wasOwn(slot, e):
@@ -55,7 +55,7 @@ func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 			t.end(e, now, wall)
 		case !u.Incoming && m.Standby.hasReleased(e):
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
-			m.Conns.Remnants.strandIfKept(slot, now) // as the incoming host has done
+			m.Conns.ImpliedExpiry.strandIfDependent(slot, now) // as the incoming host has done
 		}
 	}}
 	return t

@@ -47,7 +47,7 @@ type unsettledKey struct {
 
 	// told says who removed the key, as far as records tell. On standby, a scan can tell, too, and
 	// also of what the kernel still holds.
-	told [onStandby + 1]bool
+	removedBy [onStandby + 1]bool
 
 	held    fingerprint // see deleteUnused; 0: what the kernel holds may be deleted
 	endedAt int64       // boot: when held was set
@@ -147,7 +147,7 @@ type Unsettled struct {
 
 	// Every change made before upto (boot) was passed to Map.Record. So a later record is newer
 	// than any event before upto. Its order to an event after upto is unknown.
-	upto int64
+	watermark int64
 }
 
 // Len returns how many keys are unsettled, without parked ones. A busy map always has parked keys, and nothing needs to wait for them.
@@ -219,7 +219,7 @@ func (s *Unsettled) again(key []byte, now int64) {
 	}
 	if u := s.find(key); u != nil {
 		u.unread, u.scanned, u.held = 0, nil, 0
-		clear(u.told[:])
+		clear(u.removedBy[:])
 		s.schedule(string(key), u, now+lookupDelay)
 	}
 }
@@ -271,12 +271,12 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 			s.schedule(key, u, u.due)
 			continue
 		}
-		if u.touched != 0 && u.touched >= s.upto { // that write may still be in flight
+		if u.touched != 0 && u.touched >= s.watermark { // that write may still be in flight
 			s.schedule(key, u, now+lookupDelay)
 			continue
 		}
 		if s.conns.delaysLookup(u) {
-			s.schedule(key, u, now+hearDelay)
+			s.schedule(key, u, now+parentDelay)
 			continue
 		}
 		keys = append(keys, key)
@@ -307,18 +307,18 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 // backdateAfterStall dates the doubt back to the watermark if the capture has stalled, because an entry that waits for a
 // lookup may then be much older than the doubt about its key.
 func (s *Unsettled) backdateAfterStall(now int64) {
-	if now-s.upto > stalledWatermark {
-		s.since = min(s.since, s.upto)
+	if now-s.watermark > stalledWatermark {
+		s.since = min(s.since, s.watermark)
 	}
 }
 
 // Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
 // lookup. A change without a value waits from when a program made it. Doubt is 0 if no key is unsettled.
-func (s *Unsettled) Doubt(now int64) time.Duration {
+func (s *Unsettled) PendingFor(now int64) time.Duration {
 	if s.Len() == 0 {
 		return 0
 	}
-	return max(time.Duration(now-max(s.upto, s.since)), s.Behind(now), s.touches.age(now))
+	return max(time.Duration(now-max(s.watermark, s.since)), s.Behind(now), s.touches.age(now))
 }
 
 // Behind returns how late the next lookup is, or 0.
@@ -355,16 +355,16 @@ func (s *Unsettled) Drained(now int64) {
 // pass notes that Map.Record was given every change from before upto (boot). It calls settle for the
 // keys whose lookup began before upto.
 // Before that, it calls prefetch with the next keys.
-func (s *Unsettled) pass(upto int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
-	s.upto = upto
+func (s *Unsettled) pass(watermark int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
+	s.watermark = watermark
 	waiting := s.lookedUp[:0]
 	for i, l := range s.lookedUp {
-		if i%PrefetchKeys == 0 && l.due < upto {
+		if i%PrefetchKeys == 0 && l.due < watermark {
 			prefetch(s.lookedUp[i:])
 		}
-		if l.due >= upto {
+		if l.due >= watermark {
 			waiting = append(waiting, l)
-		} else if u := s.keys[l.key]; u != nil && u.lookup != nil && u.lookupAt < upto { // else settled, or looked up again
+		} else if u := s.keys[l.key]; u != nil && u.lookup != nil && u.lookupAt < watermark { // else settled, or looked up again
 			settle(l.key, u)
 		}
 	}

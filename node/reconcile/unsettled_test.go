@@ -48,19 +48,19 @@ func TestBehind(t *testing.T) {
 	}
 }
 
-// TestDoubt: on an idle host, the kernel was last asked for all changes a second ago. A key that is
+// TestPendingFor: on an idle host, the kernel was last asked for all changes a second ago. A key that is
 // unsettled from now on has not been in doubt for that long.
-func TestDoubt(t *testing.T) {
+func TestPendingFor(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
 	m.Settle(now, now, asItIs)
 	now += int64(time.Second)
 	m.Unsettled.add(number(1), now)
-	if doubt := m.Unsettled.Doubt(now + 5); doubt != 5 {
+	if doubt := m.Unsettled.PendingFor(now + 5); doubt != 5 {
 		t.Errorf("in doubt for %v, want 5ns", doubt)
 	}
 	m.Settle(now+10, now+20, asItIs)
-	if doubt := m.Unsettled.Doubt(now + 20); doubt != 10 {
+	if doubt := m.Unsettled.PendingFor(now + 20); doubt != 10 {
 		t.Errorf("in doubt for %v, want 10ns", doubt)
 	}
 }
@@ -80,15 +80,15 @@ func TestLookupOnce(t *testing.T) {
 	}
 }
 
-// TestDoubtOfLateRecord: after a stall, the agent reads an old record without a value. The change is in no entry
+// TestPendingForLateRecord: after a stall, the agent reads an old record without a value. The change is in no entry
 // until its key is settled, whichever step the key has reached and whatever other keys wait.
-func TestDoubtOfLateRecord(t *testing.T) {
+func TestPendingForLateRecord(t *testing.T) {
 	m := newMap(Options{})
 	written := int64(time.Hour)
 	now := written + int64(time.Minute)
 	wantOld := func(step string) {
 		t.Helper()
-		if doubt := m.Unsettled.Doubt(now); doubt < time.Minute-time.Second {
+		if doubt := m.Unsettled.PendingFor(now); doubt < time.Minute-time.Second {
 			t.Errorf("%s: in doubt for %v, and the change is a minute old", step, doubt)
 		}
 	}
@@ -103,21 +103,21 @@ func TestDoubtOfLateRecord(t *testing.T) {
 	wantOld("after the lookup")
 	now++
 	m.Settle(now, now, asItIs)
-	if doubt := m.Unsettled.Doubt(now); doubt > time.Second {
+	if doubt := m.Unsettled.PendingFor(now); doubt > time.Second {
 		t.Errorf("in doubt for %v although the old change is settled", doubt)
 	}
 }
 
-// TestDoubtOfPostponedWrite: after a stall, an old entry can wait for a lookup that cannot be settled yet. The key has only just
+// TestPendingForPostponedWrite: after a stall, an old entry can wait for a lookup that cannot be settled yet. The key has only just
 // become unsettled, but the kernel map has lacked the entry for long.
-func TestDoubtOfPostponedWrite(t *testing.T) {
+func TestPendingForPostponedWrite(t *testing.T) {
 	m, now := newMap(Options{}), agingStart+int64(time.Minute)
 	m.Settle(agingStart, agingStart, nil)
 	m.Scanned(m.BeginScan(now, nil, false), number(1), number(7), 1, false, now, now)
 	if _, _, err := m.Receive(remoteEntry(1, agingStart), "other", false, now); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.Unsettled.Doubt(now); got != time.Minute {
+	if got := m.Unsettled.PendingFor(now); got != time.Minute {
 		t.Errorf("the doubt is %v old", got)
 	}
 }
@@ -130,7 +130,7 @@ func TestIdleWatermarkIsNoStall(t *testing.T) {
 	if _, _, err := m.Receive(remoteEntry(1, agingStart), "other", false, now); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.Unsettled.Doubt(now); m.Unsettled.Len() != 1 || got != 0 {
+	if got := m.Unsettled.PendingFor(now); m.Unsettled.Len() != 1 || got != 0 {
 		t.Errorf("%d keys are in doubt for %v, want one key whose doubt has just begun", m.Unsettled.Len(), got)
 	}
 }

@@ -92,7 +92,7 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a late record counts as one of a later write than an apply",
 		file:  "../../node/reconcile/record.go",
-		old:   "ours.applyEnd < m.Unsettled.upto {",
+		old:   "ours.applyEnd < m.Unsettled.watermark {",
 		new:   "ours.applyEnd < c.Captured {",
 		story: "records-come-after-later-writes.txt",
 		rule:  "stamped again",
@@ -100,7 +100,7 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a late record counts as one of a later write than another one",
 		file:  "../../node/reconcile/record.go",
-		old:   "if r.captured >= m.Unsettled.upto && r.captured != 0",
+		old:   "if r.captured >= m.Unsettled.watermark && r.captured != 0",
 		new:   "if r.captured >= c.Captured && r.captured != 0",
 		story: "records-come-after-later-writes.txt",
 		rule:  "stamped again",
@@ -108,15 +108,15 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a look is believed before all records of before have come",
 		file:  "../../node/reconcile/unsettled.go",
-		old:   "s.upto = upto",
-		new:   "s.upto, upto = upto, 1<<62",
+		old:   "s.watermark = watermark",
+		new:   "s.watermark, watermark = watermark, 1<<62",
 		story: "lookup-sees-a-write-before-its-record.txt",
 		rule:  "stamped again",
 	},
 	{
 		name:  "what judges a late record is forgotten after a quiet time",
 		file:  "../../node/reconcile/settle.go",
-		old:   "m.keys.forget(min(before, m.Unsettled.upto))",
+		old:   "m.keys.forget(min(before, m.Unsettled.watermark))",
 		new:   "m.keys.forget(before)",
 		story: "record-later-than-its-key-is-remembered.txt",
 		rule:  "invented",
@@ -180,8 +180,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a restored element stays although nothing refers to it",
 		file:  "../../node/reconcile/conn_implied_expiry.go",
-		old:   "r.keys.last(copiedAt, slot); at != 0 &&",
-		new:   "r.keys.last(copiedAt, slot); false &&",
+		old:   "r.keys.last(strandedAt, slot); at != 0 &&",
+		new:   "r.keys.last(strandedAt, slot); false &&",
 		story: "twin-incoming-host-refuses-a-delete.txt",
 		rule:  "connection left",
 	},
