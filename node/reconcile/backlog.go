@@ -7,16 +7,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Backlog has the entries that the kernel map lacks, and says which of them to write next. An entry is
-// in it for one of these reasons:
+// Backlog tracks the entries that the kernel map lacks, and chooses which of them to write next. Such an entry is said to wait,
+// for one of these reasons:
 //
 //   - It is about to be written.
-//   - The kernel refused it. A lookup comes before the next attempt, see Retry.
-//   - The kernel evicted it.
-//   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
-//   - It is withheld, see Leftovers.
-//   - It is deferred or lapsed, see Deadlines.
-//   - It is a drop, and the kernel map keeps the element.
+//   - The kernel has refused it. A lookup precedes the next attempt, see Retry.
+//   - The kernel has evicted it.
+//   - It waits for Map.TakeOver, or for WriteMoved after a change of the clocks.
+//   - Conns leaves it out of the kernel map: it is withheld (Stale), or deferred or lapsed (Deadlines).
+//   - It is a drop, whose element stays in the kernel map (lru_drop.go).
 //   - This member never writes to the kernel map.
 type Backlog struct {
 	options   *Options
@@ -31,11 +30,11 @@ type Backlog struct {
 
 	writes   crdt.Queue  // keys whose entry must be written
 	retries  crdt.Queue  // keys to look up before their entry is written again
-	writing  []crdt.Slot // what take returned last
-	second   []crdt.Slot // memory for take
-	restated []crdt.Slot // entries whose Standing changed: saved once nothing is left to write
-	refusal  error       // why the kernel refused a write, the latest reason
-	tries    int         // how many of retries the kernel is likely to take now, see Retry
+	writing  []crdt.Slot // the slots of the writes that take returned last
+	second   []crdt.Slot // a buffer that take reuses for the second kind of writes
+	restated []crdt.Slot // entries whose Standing has changed; they are saved once nothing is left to write
+	refusal  error       // the error of the latest write that the kernel refused
+	tries    int         // how many keys of retries the kernel is likely to accept now, see Retry
 }
 
 // clear forgets all entries.
@@ -43,13 +42,13 @@ func (b *Backlog) clear() {
 	*b.keys, b.writes, b.retries = keyTable{}, crdt.Queue{}, crdt.Queue{}
 }
 
-// write queues the entry of a key that waits, to be written. Every write passes here, and no drop does.
+// write queues a waiting entry for the kernel map. Every write passes through here. A drop is never queued.
 func (b *Backlog) write(slot crdt.Slot) {
 	if b.capacity.lru && b.lru.skipsWrite(slot) {
 		return
 	}
 	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
-		// Another host has ended a released or withheld entry. If the kernel map has the key, that is a new connection.
+		// The kernel map lacks the key, so a tombstone needs no write. An element with that key would be a program's new one.
 		if e, _ := b.store.At(slot); e.Deleted {
 			b.keys.synced(slot)
 			b.restated = append(b.restated, slot)
@@ -61,7 +60,8 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
-// writeUnlessTaken is write for a key that no lookup has just read. If mayBeTaken, a lookup comes first, and Confirm can cancel the write.
+// writeUnlessTaken is write for a key that no lookup has just read. If a program may have inserted the key unnoticed, a lookup
+// comes first, and Map.Confirm can cancel the write.
 func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {
 	if b.write(slot); b.conns.mayBeTaken(slot) {
 		b.out.Lookup = append(b.out.Lookup, slot)
@@ -74,17 +74,17 @@ func (b *Backlog) inserts(slot crdt.Slot) bool {
 	return b.keys.prior(slot) == absence && !b.options.Copies && !b.options.PerCPU
 }
 
-// take appends at most limit writes to ops, each key once.
+// take appends at most limit queued writes to ops, each key once.
 func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 	b.writing, b.second = b.writing[:0], b.second[:0]
 	add := func(slot crdt.Slot, e *crdt.Entry) {
 		ops = append(ops, mapwatch.Op{})
-		op := &ops[len(ops)-1] // in place: to copy an Op takes longer than to fill it
+		op := &ops[len(ops)-1] // Filling an Op in place is faster than copying one.
 		op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
 		b.writing = append(b.writing, slot)
 	}
-	// The kernel takes only writes of one kind in a batch. Deletes go first if they make room or release ports. Otherwise
-	// they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
+	// A batch system call takes only updates or only deletes. Deletes go first if they free capacity, or if Conns asks for it.
+	// Otherwise they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
 	deletesFirst := b.full() || b.conns.deletesFirst()
 	sorts := deletesFirst || b.capacity.holds(b.writes.Len())
 	for len(b.writing)+len(b.second) < limit {
@@ -118,7 +118,7 @@ func (b *Backlog) next() (crdt.Slot, bool) {
 	return 0, false
 }
 
-// took notes that the kernel took an entry.
+// took notes that the kernel has accepted the write of an entry.
 func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	if u := b.unsettled.find(key); u != nil && u.older != nil {
 		u.older = nil
@@ -129,11 +129,12 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 	if b.keys.is(slot, flagFailed) {
 		b.restated = append(b.restated, slot)
-		b.gainCapacity(2) // it takes them again, so it will take more
+		b.gainCapacity(2) // The kernel accepts refused entries again, so it will probably accept more.
 	}
 }
 
-// refused notes that the kernel refused an entry. For excused and moot, see Numbers.excuses.
+// refused notes that the kernel has refused the write of an entry, and queues the entry for Retry. Numbers.excuses explains
+// excused and ignorable.
 func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 	b.keys.unset(slot, flagExcused)
 	if excused {
@@ -153,8 +154,7 @@ func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 	b.postpone(slot)
 }
 
-// postpone queues a key for Retry if it waits, is not queued to be written, was not evicted
-// and does not wait for TakeOver.
+// postpone queues a waiting key for Retry, unless its write is queued already, the kernel has evicted it, or it is held back.
 func (b *Backlog) postpone(slot crdt.Slot) {
 	if b.mayRetry(slot) && b.keys.set(slot, flagRetry) {
 		b.retries.Push(slot)
@@ -168,16 +168,15 @@ func (b *Backlog) mayRetry(slot crdt.Slot) bool {
 // retryWindow is how many keys Retry may make unsettled, or have looked up, at a time.
 const retryWindow = 8 << 10
 
-// Retry schedules lookups of keys whose write failed or was put off. Settling such a key queues its
-// entry again, unless a program has written the key. Keys take turns.
+// Retry schedules lookups of keys whose write has failed or was postponed. Settling such a key queues its entry again, unless a
+// program has written the key. The keys are tried in rotation.
 //
-// A new element for a full map need not be settled, which would take several times as long as the write. Its
-// key goes to Ready.Lookup, and Confirm queues the entry if the kernel map still lacks the key.
+// A new element for a full map need not be settled, which would take several times as long as the write. Its key goes to
+// Ready.Lookup, and Map.Confirm queues the entry if the kernel map still lacks the key.
 //
-// The kernel sets the pace. Each element that leaves a full map makes room for one entry, and each
-// entry that the kernel takes after all is followed by two more. One that a full map refuses ends
-// that. Call Retry after each event with least 0, and now and then with a few keys that it tries in
-// any case: nothing reports that another reason for a refusal is gone.
+// The kernel sets the pace. Each element that leaves a full map allows one attempt, and each successful attempt allows two
+// more. The attempts stop when a full map refuses one. least is how many keys are tried in any case. Call Retry with 0 after
+// each event, and now and then with a few keys: nothing reports that another cause of a refusal is gone.
 func (b *Backlog) Retry(least int, now int64) {
 	b.tries = max(b.tries, least)
 	limit := min(b.tries, max(least, retryWindow-b.unsettled.Len()))
@@ -195,7 +194,7 @@ func (b *Backlog) Retry(least int, now int64) {
 			limit--
 		}
 	}
-	b.tries = 0 // all are being tried
+	b.tries = 0 // Every queued key is being tried.
 }
 
 // retry is Retry for one key. It returns false if the key is being tried already.
@@ -212,31 +211,32 @@ func (b *Backlog) retry(slot crdt.Slot, now int64) bool {
 	return true
 }
 
-// refusedAsFull reports whether a full map has refused an entry as a new element.
+// refusedAsFull reports whether the entry in a slot is a new element that a full kernel map has refused.
 func (b *Backlog) refusedAsFull(slot crdt.Slot) bool {
 	return b.full() && b.keys.is(slot, flagFailed) && b.inserts(slot)
 }
 
-// Retrying reports whether Retry has more to try, even with least 0.
+// Retrying reports whether Retry would try more keys, even with the argument 0 for least.
 func (b *Backlog) Retrying() bool { return b.tries > 0 && b.keys.failed > 0 }
 
-// gainCapacity notes that the kernel is likely to take so many of the entries that it refused.
+// gainCapacity lets Retry try this many more of the refused entries, because the kernel is likely to accept them.
 func (b *Backlog) gainCapacity(entries int) {
 	if b.keys.failed > 0 && entries > 0 {
 		b.tries = min(b.tries+entries, b.keys.failed)
 	}
 }
 
-// full reports whether entries wait because the kernel map had no room for the latest one.
+// full reports whether the kernel has refused entries, the latest one because the map was full.
 func (b *Backlog) full() bool { return b.Refused() > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
 
-// evict notes that the kernel evicted a key's entry.
+// evict marks the entry in a slot as evicted: it waits, but is not written again.
 func (b *Backlog) evict(slot crdt.Slot) {
 	b.keys.wait(slot, absence)
 	b.keys.set(slot, flagEvicted)
 }
 
-// HoldsBack reports whether the entry in a slot waits for TakeOver, or is withheld.
+// HoldsBack reports whether the entry in a slot is kept out of the kernel map on purpose: it waits for Map.TakeOver, or Stale
+// withholds it.
 func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
 	if !b.standby.now || !b.keys.waits(slot) {
 		return b.keys.is(slot, flagWithheld)
@@ -245,7 +245,7 @@ func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
 	return known && !e.Deleted
 }
 
-// Held returns how many entries wait for TakeOver, or are withheld.
+// Held returns for how many entries HoldsBack is true.
 func (b *Backlog) Held() int {
 	if !b.standby.now {
 		return b.keys.withheld
@@ -253,23 +253,24 @@ func (b *Backlog) Held() int {
 	return b.keys.waiting - b.keys.evicted - b.keys.failed - b.unsettled.parked
 }
 
-// ChangedSince reports whether a program or the agent has changed the element in a slot after some time (boot).
+// ChangedSince reports whether a program or the agent has changed the element in a slot after the boot time at.
 func (b *Backlog) ChangedSince(slot crdt.Slot, at int64) bool {
 	r := b.keys.recent(slot)
 	return r.active() > max(at, 0)
 }
 
-// Refused returns how many entries the kernel refused and still lacks, without those of Excused.
+// Refused returns how many entries the kernel has refused and still lacks. It does not count those of Excused.
 func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
-// Excused returns how many entries wait for a row that no host is known to use.
+// Excused returns how many entries cannot be written because this host lacks a table row that no host is known to use. See
+// Numbers.
 func (b *Backlog) Excused() int { return b.keys.excused }
 
-// Moot returns how many entries of Excused no failover needs.
+// Ignorable returns how many of the Excused entries no failover needs.
 func (b *Backlog) Ignorable() int { return b.keys.ignorable }
 
-// Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
-// none: they are in the other map.
+// Evicted returns how many entries of the store the kernel has evicted. With Options.Apart it returns 0, because the fallback
+// map has them.
 func (b *Backlog) Evicted() int {
 	if b.options.Apart {
 		return 0
@@ -277,8 +278,8 @@ func (b *Backlog) Evicted() int {
 	return b.keys.lost() - b.keys.lapsed
 }
 
-// Pending returns how many entries still wait to be written, without those of Held, Excused and Endings. If the
-// kernel refused one of them, reason is the latest error.
+// Pending returns how many entries still wait to be written. It does not count those of Held, Excused and LastLookups. If the
+// kernel has refused one of the entries, reason is the latest error.
 func (b *Backlog) Pending() (n int, reason error) {
 	if b.options.SendOnly {
 		return 0, nil
@@ -296,20 +297,20 @@ func (b *Backlog) Lacks(slot crdt.Slot) (pending, evicted bool) {
 	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagRetained|flagLapsed) && !b.options.Apart
 }
 
-// Copy is what this member holds of one key. It has its own memory.
+// Copy is a copy of one entry, together with its state in the kernel map. It shares no memory with the store.
 type Copy struct {
 	crdt.Entry
 	Pending bool // the kernel map does not have the entry yet
 	Evicted bool // the kernel map had the entry and evicted it
 }
 
-// Copy copies the entry in a slot, which must hold one.
+// Copy returns a Copy of the entry in a slot. The slot must hold an entry.
 func (b *Backlog) Copy(slot crdt.Slot) Copy {
 	e, _ := b.store.At(slot)
 	return b.AppendCopy(make([]byte, 0, len(e.Key)+len(e.Value)), slot, e)
 }
 
-// AppendCopy copies an entry to the end of memory, which must have room for key and value.
+// AppendCopy is Copy without an allocation: it puts key and value at the end of memory, which must have the capacity for them.
 func (b *Backlog) AppendCopy(memory []byte, slot crdt.Slot, e crdt.Entry) Copy {
 	memory = append(append(memory, e.Key...), e.Value...)
 	at := len(memory) - len(e.Value)

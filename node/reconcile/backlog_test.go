@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestWritesOfOneKindTogether: a batch call takes either updates or deletes. A rule must not be deleted before its successor
-// is there, nor a map overflow.
+// TestWritesOfOneKindTogether checks the order of updates and deletes in a batch of writes. A batch call takes only one of the
+// two kinds. A rule must not be deleted before its successor is there, and a map must not overflow.
 func TestWritesOfOneKindTogether(t *testing.T) {
 	for want, test := range map[string]struct {
 		options  Options
@@ -51,8 +51,8 @@ func TestWritesOfOneKindTogether(t *testing.T) {
 	}
 }
 
-// TestRetryTurns: entries that the kernel goes on refusing are all looked at
-// again in turn, a limited number at a time.
+// TestRetryTurns checks that entries which the kernel keeps refusing are all looked up again in rotation, a limited number at a
+// time.
 func TestRetryTurns(t *testing.T) {
 	for _, refusal := range []error{mapwatch.ErrFull, mapwatch.ErrBusy} {
 		t.Run(refusal.Error(), func(t *testing.T) { retryTurns(t, refusal) })
@@ -99,8 +99,8 @@ func retryTurns(t *testing.T, refusal error) {
 	}
 }
 
-// TestRetryAtOnce: a new element for a full map is written after one lookup, unless a program has inserted
-// the key.
+// TestRetryAtOnce checks that a new element for a full map is written after a single lookup, unless a program has inserted the
+// key.
 func TestRetryAtOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		options Options

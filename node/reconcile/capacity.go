@@ -7,52 +7,51 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Room tells whether an LRU map can have evicted a key: it evicts nothing while it has few
-// elements. Between two scans, the number of elements is known from the entries of the store. What
-// a removal without a record means depends on the most that there can have been since the key was
-// last known to be there.
+// Capacity knows how many elements the kernel map has and can hold, and so whether an LRU map can have evicted a key: the
+// kernel evicts nothing while the map has few elements. Between two scans, the store's entries give the number of elements.
+// Whether a removal without a record is a delete depends on the peak of that number since the key was last seen.
 //
-// HAZARD: between two scans and without records, programs fill an LRU map and empty it again. What
-// it evicted in that time counts as deleted.
+// HAZARD: between two scans and without records, programs fill an LRU map and empty it again. The keys that the kernel evicted
+// in that time count as deleted.
 type Capacity struct {
-	// Private returns how many further elements the kernel map has, which lookups and scans do not show. If it is
-	// not nil, the record of a delete may be that of such an element, so its key is looked up.
+	// Private returns how many further elements the kernel map has that are not replicated, and that lookups and scans do not
+	// show. If Private is not nil, a recorded delete may be that of such an element, so its key is looked up.
 	Private func() int
 
 	options *Options
 	store   *crdt.Store
 	keys    *keyTable
 
-	lru        bool   // the kernel evicts keys
+	lru        bool   // the kernel map is an LRU map
 	limit      int    // how many elements the kernel map can hold
-	writable   int    // how many of them this member can insert
-	evictsFrom int    // see mapwatch.Shape.EvictsFrom
-	most       [2]int // elements since the last scan, and between that and the one before
+	writable   int    // how many of those elements the agent can insert
+	evictsFrom int    // the number of elements from which the kernel may evict, see mapwatch.Shape.EvictsFrom
+	most       [2]int // the peak number of elements since the latest scan, and between the two latest scans
 }
 
 // evicts reports whether the kernel evicts keys, and an eviction is not a delete.
 func (r *Capacity) evicts() bool { return r.lru && !r.options.EvictDeletes }
 
-// SetSize notes how many elements the kernel map can have. Call it when there is another one.
+// SetSize takes the size of the kernel map from its shape. Call it when another kernel map replaces the present one.
 func (r *Capacity) SetSize(shape mapwatch.Shape) {
 	r.limit, r.writable, r.evictsFrom = shape.MaxEntries, shape.MaxEntries, shape.EvictsFrom
 }
 
-// SetCapacity corrects SetSize for an LRU map with a list for each CPU, or with a fallback map: it holds so many elements, and
-// this member can insert so many of them.
+// SetLimits corrects SetSize for an LRU map with a list for each CPU, or with a fallback map. The map holds elements in all, of
+// which the agent can insert writable.
 func (r *Capacity) SetLimits(elements, writable int) { r.limit, r.writable = elements, writable }
 
-// MayHaveEvicted notes that an earlier run did not know each key that the kernel map has evicted.
-// What the first scan misses then counts as evicted.
+// MayHaveEvicted notes that the kernel may have evicted keys without the knowledge of the agent's earlier run. The keys that
+// the first scan misses then count as evicted.
 func (r *Capacity) MayHaveEvicted() { r.had(math.MaxInt) }
 
-// elements returns how many elements the kernel map has, as far as the store knows, at most.
+// elements returns an upper bound of the number of elements in the kernel map, as far as the store knows.
 func (r *Capacity) elements() int {
 	entries, _ := r.store.Len()
 	return entries - r.keys.lost() + r.keys.retained
 }
 
-// expects reports whether elements counts a key.
+// expects reports whether the method elements includes a key in its count.
 func (r *Capacity) expects(slot crdt.Slot, known bool) bool {
 	if !known || r.keys.is(slot, flagEvicted) {
 		return known && r.keys.is(slot, flagRetained)
@@ -61,20 +60,19 @@ func (r *Capacity) expects(slot crdt.Slot, known bool) bool {
 	return !e.Deleted
 }
 
-// had notes that the kernel map had so many elements.
+// had notes that the kernel map had this many elements at some moment, which may raise the peak.
 func (r *Capacity) had(elements int) { r.most[0] = max(r.most[0], elements) }
 
-// scanned notes that a scan has read the whole map.
+// scanned starts a new period for the peak, because a scan has read the whole map.
 func (r *Capacity) scanned() { r.most = [2]int{r.elements(), r.most[0]} }
 
-// mostElements returns how many elements the kernel map can have had since any key was read that
-// the last scan has read.
+// mostElements returns the peak number of elements since the start of the latest complete scan, or since a little earlier.
 func (r *Capacity) mostElements() int { return max(r.most[0], r.most[1], r.elements()) }
 
-// evictsNothing reports whether a map with so many elements, or fewer, evicts none.
+// evictsNothing reports whether the kernel evicts no key while the map has at most this many replicated elements.
 func (r *Capacity) evictsNothing(elements int) bool { return elements+r.private() < r.evictsFrom }
 
-// holds reports whether the kernel map has capacity for so many more elements than the store has entries.
+// holds reports whether the kernel map can take this many more elements without refusing or evicting one.
 func (r *Capacity) holds(more int) bool {
 	if r.lru {
 		return r.evictsNothing(r.elements() + more)
@@ -89,14 +87,14 @@ func (r *Capacity) private() int {
 	return r.Private()
 }
 
-// mayHaveEvicted reports whether the kernel evicted a key whose entry is a value. waits means that
-// the key was to get a newer one.
+// mayHaveEvicted reports whether a missing element with a live entry counts as evicted, not as deleted. waits means that a
+// newer entry was about to be written.
 //
-// Every delete has a record in all capture modes that have records; mapwatch.Touched stands
-// for updates only. Without a record, the key was deleted if the map cannot have evicted any:
-// see Room. Otherwise it counts as evicted: one delete too few does less harm than one too many.
+// In all capture modes that have records, every delete has one; mapwatch.Touched stands for updates only. Without a record, the
+// key was deleted if the map was too empty to evict. Otherwise it counts as evicted: one delete too few does less harm than one
+// too many.
 func (r *Capacity) mayHaveEvicted(u *unsettledKey, waits bool) bool {
 	deleted := u.scan == scanDrained || u.removedBy[byProgram] && !u.removedBy[byKernel]
-	recorded := u.removedBy[byKernel] && r.Private != nil // only scans count the private elements
+	recorded := u.removedBy[byKernel] && r.Private != nil // Only scans count the private elements, so the map may be fuller than is known.
 	return !deleted && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestExploreRoomyLRU: an LRU map with few elements obeys the laws of a hash map. A delete whose
-// record is lost is a delete.
+// TestExploreRoomyLRU checks that an LRU map with few elements obeys the laws of a hash map. In particular, a delete whose
+// record is lost still counts as a delete.
 func TestExploreRoomyLRU(t *testing.T) {
 	gone := Content{}
 	states, told, every := 0, 0, 7*raceproc.Slower
@@ -36,7 +36,7 @@ func TestExploreRoomyLRU(t *testing.T) {
 	t.Logf("%d states", states)
 }
 
-// lruMap has an LRU map that evicts from 10 elements on, and each of its elements.
+// lruMap is a Map together with the elements of its kernel map, an LRU map that evicts from 10 elements on.
 type lruMap struct {
 	*Map
 	there map[int]bool
@@ -71,11 +71,11 @@ func (m *lruMap) scan() {
 	m.Settle(m.now+1, m.now+1, asItIs)
 }
 
-// TestCapacityOfLRU: what a scan misses was deleted if the map cannot have had enough elements to evict
-// it since an earlier scan read it.
+// TestCapacityOfLRU checks that a key which a scan misses counts as deleted if the map has been too empty to evict since an
+// earlier scan read the key.
 func TestCapacityOfLRU(t *testing.T) {
 	for name, c := range map[string]struct {
-		before, gone, fresh int // elements, how many of them a scan misses, and how many others it finds
+		before, gone, fresh int // how many elements there are, how many of them a scan misses, and how many new ones it finds
 		evicted             bool
 	}{
 		"few":                {before: 9, gone: 3},
@@ -109,8 +109,8 @@ func TestCapacityOfLRU(t *testing.T) {
 	}
 }
 
-// TestEvictionAfterLookup: the kernel evicts a key that was looked up and is not settled yet. The
-// eviction counts without a scan, whether its record is ordered with that of the insertion or not.
+// TestEvictionAfterLookup lets the kernel evict a key that was looked up and is not settled yet. The eviction must count
+// without a scan, whether or not its record is ordered with that of the insertion.
 func TestEvictionAfterLookup(t *testing.T) {
 	for _, evicter := range []mapwatch.Context{1, 2} {
 		m := newMapOf(mapwatch.TypeLRUPerCPUHash, Options{PerCPU: true, AnyCPU: true})

@@ -6,11 +6,12 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// This file is the seam between the merge and the lifetime of connections. The merge uses Conns only through the methods
-// here, which are in the order of the events. The rules are in the other files conn_*.go.
+// This file is the seam between the merge and the lifetime of connections. The merge uses Conns only through the methods here,
+// which are grouped by event. The rules are in the other files conn_*.go.
 //
-// A method whose comment says "All maps" also acts in a map without options. The others do nothing in a map that never had
-// an option about lifetime, and whose host takes no part in a handover. Some state outlasts a reload that removes its option.
+// A method whose comment ends in "It acts in all maps" also has an effect or a result that matters in a map without options.
+// The others do nothing in a map that has never had an option about lifetime or deletes, and whose host takes no part in a
+// handover. Some state outlasts a reload that removes its option.
 
 // Conns decides who owns an element, and how long the element lives. Most of its parts matter only if the elements are
 // connections. Pre-existing elements and Options.Expire also occur in other maps.
@@ -53,7 +54,7 @@ func (cs *Conns) optionsChanging(o *Options) {
 		cs.Uses.firstWatermark = 0
 	}
 	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
-		cs.Activity.last = 0 // these were the signs
+		cs.Activity.last = 0 // The earlier activity showed only under the old options.
 	}
 	if m.options.Deadlines && !o.Deadlines {
 		cs.Deadlines.clear()
@@ -102,7 +103,7 @@ func (cs *Conns) merged(slot crdt.Slot, deleted bool) {
 	}
 }
 
-// changed notes that the new entry in a slot is about to be saved and sent. All maps.
+// changed notes that the new entry in a slot is about to be saved and sent. It acts in all maps.
 func (cs *Conns) changed(slot crdt.Slot) {
 	cs.Preexisting.changed(slot)
 	cs.Deadlines.changed(slot)
@@ -110,12 +111,12 @@ func (cs *Conns) changed(slot crdt.Slot) {
 
 // Changes by programs of this host, in record.go, settle.go and stamp.go.
 
-// needsRefresh reports whether a write that changes nothing still gives cur a new version. at (boot) and wall are its time.
+// needsRefresh reports whether a write that changes nothing still gives cur a new version. at (boot time) and wall are its time.
 func (cs *Conns) needsRefresh(slot crdt.Slot, cur *crdt.Entry, at, wall int64) bool {
 	return cs.m.options.Refresh > 0 && cs.isDue(slot, *cur, at, wall)
 }
 
-// programWrote notes that a program gave a known key the content c at some time (boot), which may mean that a port was reused.
+// programWrote notes that a program gave a known key the content c at the given boot time, which may mean that a port was reused.
 // The change is not merged yet.
 func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 	m := cs.m
@@ -142,7 +143,7 @@ func (s *Stamps) ofBackdatedDelete(after crdt.Timestamp) (crdt.Version, bool) {
 	return crdt.Version{}, false
 }
 
-// deleteCameLater reports whether a program deleted a connection after a change that was captured at some time (boot). The
+// deleteCameLater reports whether a program deleted a connection after a change that was captured at the given boot time. The
 // change must then lose, although the backdated tombstone may be older.
 func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 	m := cs.m
@@ -154,16 +155,18 @@ func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 }
 
 // timeOfChange corrects the arguments of Stamps.ofChange for a change that a lookup has read as kernel. The change was first
-// seen at captured (boot). ownInPlace means that a program changed an element of this member in place.
+// seen at captured (boot time). ownInPlace means that a program changed an element of this member in place.
 func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp, ownInPlace bool, captured, now int64, wall func(int64) int64) (int64, crdt.Timestamp) {
 	m := cs.m
 	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Preexisting.watched && m.options.Expire == 0 {
 		// The program made the change while the agent was down, and before the address moved. So any write of the incoming host
-		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would end the entry.
+		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would expire the
+		// entry.
 		made, after = 0, after.Next()
 	}
 	if m.options.Refresh > 0 && kernel.Present {
-		// The lookup may be much later than the change. The entry has the packets since, so no scan takes them for a use.
+		// The lookup may be much later than the change. The entry includes the packets since then, so no scan takes them for a
+		// use.
 		if packet := m.Values.latest(kernel.Value); packet <= wall(now) {
 			made = max(made, packet)
 		}
@@ -180,7 +183,7 @@ func (cs *Conns) deleting(key []byte, v crdt.Version) crdt.Version {
 // the element, and its client may have come back.
 func (cs *Conns) overwriting(slot crdt.Slot) { cs.ImpliedExpiry.timingOut(slot) }
 
-// stamped notes that a program's change to c, made at some time (boot), has become the entry. All maps.
+// stamped notes that a program's change to c, made at the given boot time, has become the entry. It acts in all maps.
 func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted(slot, c, at) }
 
 // insertedOrDeleted schedules lookups of the dependents of an element that a program has inserted or deleted without a record.
@@ -206,7 +209,8 @@ func (a arrival) needsLookup() bool { return a.held != 0 }
 func (a arrival) isBackdated() bool { return a.how == endExpired || a.how == endByProxy }
 
 // rejects reports whether e must not be merged over cur, the entry in slot, at least not yet. It may publish cur again instead.
-// The other arguments are those of Map.Receive. All maps: it defends pre-existing elements, and refuses deletes by proxy.
+// The other arguments are those of Map.Receive. It acts in all maps, where it defends pre-existing elements, and refuses
+// deletes by proxy.
 func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joining bool, now int64) bool {
 	m := cs.m
 	cs.Stale.compare(*cur, *e)
@@ -236,7 +240,7 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 }
 
 // received notes that e, which the member from sent, has won. known means that the store had the key before, and same that the
-// earlier entry had the same content. All maps: it records that another host writes the map.
+// earlier entry had the same content. It acts in all maps, where it records that another host writes the map.
 func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, same bool, now int64) {
 	m := cs.m
 	if !known {
@@ -244,14 +248,14 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 	}
 	if !isPreexisting(e.Version) && e.Version.Member != m.member {
 		if m.Standby.hadActive, cs.Preexisting.othersWrite = true, true; !same {
-			m.keys.reset(strandedAt, slot) // as after a write on this host
+			m.keys.reset(strandedAt, slot) // A new value is no longer stranded, as after a write on this host.
 		}
 	}
 	if !e.Deleted && e.Version.Member == m.member {
 		if !known {
 			cs.Stale.noteMissing(slot, *e, now)
 		}
-		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now) // a found time is rounded down
+		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now) // The time of a pre-existing version is rounded down.
 	}
 }
 
@@ -360,7 +364,7 @@ func (cs *Conns) writing() { cs.Deadlines.protect() }
 // adopt notes that an element gets the agent's timer, if the map has timers: the agent has written it, or takes it over.
 func (cs *Conns) adopt(slot crdt.Slot) { cs.ImpliedExpiry.adopt(slot) }
 
-// deleted notes that the agent has deleted an element from the kernel map at some time (boot).
+// deleted notes that the agent has deleted an element from the kernel map at the given boot time.
 func (cs *Conns) deleted(slot crdt.Slot, key []byte, at int64) {
 	cs.DeletedDependents.deleted(slot, key, at)
 }
@@ -371,15 +375,15 @@ func (cs *Conns) written(slot crdt.Slot, kernel Content) { cs.Uses.wrote(slot, c
 // backdatesDeletes reports whether a tombstone has the time of the connection's last use instead of the time of the delete.
 func (cs *Conns) backdatesDeletes() bool { return cs.m.options.connects() }
 
-// evicted notes that the kernel has evicted an element. All LRU maps.
+// evicted notes that the kernel has evicted an element. It acts in all LRU maps.
 func (cs *Conns) evicted(slot crdt.Slot) { cs.Deadlines.evicted(slot) }
 
 // Scans, in scan.go.
 
-// importing notes that the first scan has read more elements at some time (boot). All maps.
+// importing notes that the first scan has read more elements at the given boot time. It acts in all maps.
 func (cs *Conns) importing(at int64) { cs.Preexisting.watched = at }
 
-// importElement makes an entry of a pre-existing element, whose age is unknown. All maps.
+// importElement makes an entry of a pre-existing element, whose age is unknown. It acts in all maps.
 func (cs *Conns) importElement(key []byte, kernel Content) { cs.Preexisting.importElement(key, kernel) }
 
 // overridesTombstone publishes an element that the first scan of a replaced kernel map has read, if the element may be a new
@@ -395,19 +399,19 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 	return true
 }
 
-// restoring counts, for the log, that the entry in a slot is written over what the first scan has read. All maps.
+// restoring counts, for the log, that the entry in a slot is written over what the first scan has read. It acts in all maps.
 func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
 
-// latestUse returns when (boot) a program of this host last wrote or used an element, or 0. All maps.
+// latestUse returns the boot time at which a program of this host last wrote or used an element, or 0. It acts in all maps.
 func (cs *Conns) latestUse() int64 { return cs.Uses.Latest() }
 
-// scanned notes that a scan has read the whole kernel map. All maps.
+// scanned notes that a scan has read the whole kernel map. It acts in all maps.
 func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 
 // Restarts and reloads, in restart.go and restart_reload.go.
 
 // restored notes e, an entry of the earlier run. ours means that a program of this host wrote it, and outlived is
-// Standing.Outlived. All maps.
+// Standing.Outlived. It acts in all maps.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
 	cs.Stale.resumed = cs.Stale.resumed || m.restored.same && ours && !e.Deleted
@@ -434,10 +438,10 @@ func (cs *Conns) importEnding() {
 	}
 }
 
-// imported notes that the first scan is over, and restores the tombstones from before a change of the fields. All maps.
+// imported notes that the first scan is over, and restores the tombstones from before a change of the fields. It acts in all maps.
 func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 
-// rebound forgets what was known of the earlier kernel map. The Backlog is empty already. All maps.
+// rebound forgets what was known of the earlier kernel map. The Backlog is empty already. It acts in all maps.
 func (cs *Conns) rebound() {
 	cs.Preexisting.recalled, cs.DeletedDependents.elements, cs.Stale.resumed = nil, nil, false
 	cs.Deadlines.clear()
@@ -450,10 +454,10 @@ func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
 // Lists and their operators, in list.go and operator.go.
 
-// hasImported reports whether the first scan has found pre-existing elements. All maps.
+// hasImported reports whether the first scan has found pre-existing elements. It acts in all maps.
 func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }
 
-// isPresent reports whether a member is alive, or may be. All maps.
+// isPresent reports whether a member is alive, or may be. It acts in all maps.
 func (cs *Conns) isPresent(member string) bool { return cs.Owners.Presence(member).AbsentSince == 0 }
 
 // startsTimers reports whether the agent starts the timers of elements.

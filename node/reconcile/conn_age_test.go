@@ -17,7 +17,7 @@ func newAgingMap() *Map {
 	return m
 }
 
-// laterBy is for Values.SetNormal if the last byte of a value is a time: so many units after start.
+// laterBy returns the argument later of Values.SetNormal for values whose last byte is a time, counted in units since start.
 func laterBy(start, unit int64) func(a, b []byte) (int64, time.Duration) {
 	return func(a, b []byte) (int64, time.Duration) {
 		if b == nil {
@@ -30,7 +30,7 @@ func laterBy(start, unit int64) func(a, b []byte) (int64, time.Duration) {
 	}
 }
 
-// apply writes all that is due to the kernel at a time (boot).
+// apply carries out all writes that are due, at the boot time at, and returns them.
 func (m *Map) apply(at int64) (ops []mapwatch.Op) {
 	for r, more := m.Ready(10); more; r, more = m.Ready(10) {
 		for _, op := range r.Write {
@@ -44,14 +44,14 @@ func (m *Map) apply(at int64) (ops []mapwatch.Op) {
 	return ops
 }
 
-// scan reads one element, from at on, and ends later.
+// scan passes one element to the Map as a scan does that reads it at the boot time at, and ends at now.
 func (m *Map) scan(key, value []byte, at, now int64) {
 	s := m.BeginScan(at, nil, false)
 	m.Scanned(s, key, value, 1, false, at, now)
 	m.Conns.Age(key, value, 1, at, at, now)
 }
 
-// settleAll looks up all unsettled keys at a time (boot).
+// settleAll answers the lookups of all unsettled keys with the content kernel, at the boot time at.
 func (m *Map) settleAll(kernel Content, at int64) {
 	for _, key := range m.Unsettled.DueLookups(10, at) {
 		m.Unsettled.LookedUp(key, kernel.Clone(), at)
@@ -61,8 +61,8 @@ func (m *Map) settleAll(kernel Content, at int64) {
 
 const agingStart = int64(time.Hour)
 
-// TestRefresh: what a program does not change gets a new version only if the program uses it,
-// the entry is old enough, and the scan has read what came after the entry.
+// TestRefresh checks that an unchanged element gets a new version only if a program uses it, its entry is old enough, and the
+// scan read the element after the entry was written.
 func TestRefresh(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -93,9 +93,8 @@ func TestRefresh(t *testing.T) {
 	}
 }
 
-// TestRefreshOfOthersIsWritten: a newer time of another member must get into the kernel map,
-// also if a lookup comes before the write and finds the rest equal. Else the next scan would
-// take the older time for a use of this host.
+// TestRefreshOfOthersIsWritten checks that another member's newer time reaches the kernel map, even if a lookup precedes the
+// write and finds the other bytes equal. Otherwise the next scan would take the older time for a use on this host.
 func TestRefreshOfOthersIsWritten(t *testing.T) {
 	m := newAgingMap()
 	e := remoteEntry(1, agingStart)
@@ -117,8 +116,8 @@ func TestRefreshOfOthersIsWritten(t *testing.T) {
 	}
 }
 
-// TestKeptTimeIsNoUse: the kernel map keeps a later time than that of the entry. If it came with an earlier
-// entry, this host has not used the element. If a packet came here, it has, and is the owner from then on.
+// TestKeptTimeIsNoUse covers an element that retains a later time than its entry has. If that time came with an earlier entry,
+// this host has not used the element. If it came from a packet here, this host becomes the owner.
 func TestKeptTimeIsNoUse(t *testing.T) {
 	for _, packet := range []bool{false, true} {
 		m := newAgingMap()
@@ -143,11 +142,11 @@ func TestKeptTimeIsNoUse(t *testing.T) {
 	}
 }
 
-// TestOwnerByLastUse: two hosts have used an element. The one that used it last owns it, in whichever order
-// they find that, and also if the element has the time at which it ends.
+// TestOwnerByLastUse checks that of two hosts, the one that used an element last owns it. That holds in whichever order the
+// hosts scan, and also if the element's time is a deadline.
 func TestOwnerByLastUse(t *testing.T) {
 	for _, timeout := range []int{0, 100} {
-		for _, late := range []bool{false, true} { // this host used it first, and finds it last
+		for _, late := range []bool{false, true} { // If late, this host used the element first, but scans last.
 			m := newAgingMap()
 			m.options.OneHost = true
 			e := remoteEntry(1, agingStart)
@@ -169,8 +168,8 @@ func TestOwnerByLastUse(t *testing.T) {
 	}
 }
 
-// TestExpired: an entry that is too old is deleted at its own version, whoever notices, unless
-// a last lookup finds that a program uses the element.
+// TestExpired checks that an entry that is too old gets a tombstone with its own version, whichever member notices the age,
+// unless the last lookup shows that a program uses the element.
 func TestExpired(t *testing.T) {
 	for _, here := range []bool{false, true} {
 		for _, used := range []bool{false, true} {
@@ -206,10 +205,10 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// TestExpiredWithoutKernel: an entry that the kernel evicted, or never had, expires, too.
+// TestExpiredWithoutKernel checks that an entry also expires if the kernel has evicted it, or never had it.
 func TestExpiredWithoutKernel(t *testing.T) {
 	m := newAgingMap()
-	m.Receive(remoteEntry(1, agingStart), "other", false, agingStart) // and is not written yet
+	m.Receive(remoteEntry(1, agingStart), "other", false, agingStart) // The entry is not written yet.
 	now := agingStart + int64(time.Minute)
 	s := m.BeginScan(now, nil, false)
 	for !m.Conns.AgeUnseen(s, now, now) {
@@ -219,8 +218,8 @@ func TestExpiredWithoutKernel(t *testing.T) {
 	}
 }
 
-// TestNewestDeletes: with FateOwn, the delete of an entry counts only if this member wrote
-// it last. Else the entry is written again.
+// TestNewestDeletes checks that with FateOwn, a delete counts only if this member wrote the entry last. Otherwise the entry is
+// written again.
 func TestNewestDeletes(t *testing.T) {
 	for _, own := range []bool{false, true} {
 		m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn})
@@ -242,8 +241,8 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
-// TestDeletesOfPreexisting: the delete of an element that this host has found counts. With owner's deletes its tombstone has a
-// found version, so that another host that has found the key can refuse it.
+// TestDeletesOfPreexisting checks that the delete of an element that pre-existed on this host counts. With FateOwn, its
+// tombstone has a pre-existing version, so that another host on which the key pre-existed can refuse it.
 func TestDeletesOfPreexisting(t *testing.T) {
 	for name, test := range map[string]struct {
 		options   Options
@@ -268,7 +267,7 @@ func TestDeletesOfPreexisting(t *testing.T) {
 	}
 }
 
-// TestRefreshWritesCopies: packets change one copy of a key. The others get its time with the refresh.
+// TestRefreshWritesCopies lets packets change one copy of a key. The refresh must write that copy's time to the other copies.
 func TestRefreshWritesCopies(t *testing.T) {
 	m := newAgingMap()
 	m.options.Copies = true
@@ -283,7 +282,7 @@ func TestRefreshWritesCopies(t *testing.T) {
 	}
 }
 
-// TestRefreshOfStaleValue gives an old value a young version, as Keep and Claim do. The next packet must still be sent at once.
+// TestRefreshOfStaleValue gives an old value a new version, as Keep and Claim do. The next packet must still be sent at once.
 func TestRefreshOfStaleValue(t *testing.T) {
 	m, now := newAgingMap(), agingStart+int64(27*time.Second)
 	e := remoteEntry(1, now)

@@ -8,38 +8,38 @@ import (
 )
 
 // Some programs store a deadline in each connection, and leave expired connections to a collector. The agent must not undo that
-// collector: a restored connection occupies its port, and the next collection deletes its kept elements, whoever has them by then.
+// collector: a restored connection occupies its port, and the next collection deletes its dependents, whoever has them by then.
 //
 // So with Options.Deadlines, a removed element is not restored at once. Its entry is deferred, and a Restorer then writes the
-// entry or lets it lapse. A lapsed entry stays in the store like an evicted one, but is not missing. It gets no tombstone,
-// because its owner may have extended the deadline.
+// entry or lets it lapse. A lapsed entry stays in the store like an evicted one, but does not count as missing. It gets no
+// tombstone, because its owner may have extended the deadline.
 //
 // HAZARD: the kernel map has never had an expired connection, as when its host joins. The agent writes that connection once,
-// because the entries of a connection arrive in any order, and no collector finds kept elements without their keeper.
+// because the entries of a connection arrive in any order, and no collector finds dependents without their parent.
 
 // Deadlines knows which entries of one map are deferred or lapsed, and what the sweeps of a Restorer have found.
 type Deadlines struct {
-	// Of returns the deadline (wall) of a value, or 0 if the value has none. It is nil if no value has one.
+	// Of returns the deadline (wall time) of a value, or 0 if the value has none. It is nil if no value has one.
 	Of func(value []byte) int64
 
 	m        *Map
 	deferred map[crdt.Slot]deferral
-	roots    []crdt.Slot        // These deferred entries have a deadline, and no Restorer has taken them yet.
+	roots    []crdt.Slot        // These deferred entries have a deadline, and no Restorer has queued them yet.
 	admitted map[crdt.Slot]bool // These queued writes must not replace an element.
-	swept    int64              // boot: when the latest complete sweep began
+	swept    int64              // boot time: when the latest complete sweep began
 	wanted   bool               // An entry waits for the next sweep.
 	crowded  bool               // The kernel has evicted entries, which wait for a sweep that finds space.
-	scans    int                // So many scans have ended since the latest eviction.
-	proven   bool               // An entry has had a deadline that was still to come when the entry was made.
+	scans    int                // This many scans have ended since the latest eviction.
+	proven   bool               // An entry has had a deadline that was in the future when the entry was made.
 	searched bool               // All entries were checked for such a deadline.
 }
 
 type deferral struct {
-	at     int64 // boot
+	at     int64 // boot time: when the write was deferred
 	undoes bool  // The write would undo a program's delete.
 }
 
-// of returns the deadline (wall) of an entry, or 0. No deadline passes until one has been in the future: the field
+// of returns the deadline (wall time) of an entry, or 0. No deadline passes until one has been in the future: the field
 // may really hold the time of the last packet, and every idle connection would then count as expired.
 func (d *Deadlines) of(e crdt.Entry) int64 {
 	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
@@ -63,7 +63,7 @@ func (d *Deadlines) isProven() bool {
 	return d.proven
 }
 
-// prove notes whether the deadline of an entry lay clearly after the time of its version.
+// prove sets proven if the deadline of the entry in a slot lies clearly after the time of its version.
 func (d *Deadlines) prove(slot crdt.Slot) {
 	if d.proven || d.Of == nil {
 		return
@@ -102,7 +102,7 @@ func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 	return true
 }
 
-// isOmitted reports whether an entry is deferred or lapsed.
+// isOmitted reports whether the kernel map lacks an entry because it is deferred or lapsed.
 func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
 	_, deferred := d.deferred[slot]
 	return d.m.keys.prior(slot) == absence && (deferred || d.m.keys.is(slot, flagLapsed))
@@ -122,13 +122,13 @@ func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 		m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
 }
 
-// evicted notes that the kernel has evicted an element.
+// evicted notes that the kernel has evicted an element, which a later sweep may restore or find orphaned.
 func (d *Deadlines) evicted(slot crdt.Slot) {
 	d.crowded, d.scans = true, 0
 	d.checkOrphan(slot)
 }
 
-// admit queues the write of an entry whose key the kernel map lacks.
+// admit queues the write of an entry whose key the kernel map lacks, and so ends its deferral.
 func (d *Deadlines) admit(slot crdt.Slot) {
 	m := d.m
 	if d.deferred[slot].undoes || !m.keys.waits(slot) {
@@ -145,7 +145,8 @@ func (d *Deadlines) admit(slot crdt.Slot) {
 	}
 }
 
-// protect makes the admitted entries of Ready.Write fail if a program has taken their keys.
+// protect sets Op.IfAbsent for the admitted entries in Ready.Write, so that their writes fail if a program has taken their
+// keys.
 func (d *Deadlines) protect() {
 	if len(d.admitted) == 0 {
 		return
@@ -158,7 +159,7 @@ func (d *Deadlines) protect() {
 	}
 }
 
-// lapse leaves an entry out of the kernel map, if the map is known to lack its key.
+// lapse leaves the entry of an expired connection out of the kernel map, if the map is known to lack its key.
 func (d *Deadlines) lapse(slot crdt.Slot) {
 	m := d.m
 	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
@@ -176,7 +177,7 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	}
 }
 
-// changed notes that an entry has a new version, about which no sweep knows anything.
+// changed discards what sweeps have found about an entry, because the entry has a new version.
 func (d *Deadlines) changed(slot crdt.Slot) {
 	if d.m.options.Deadlines {
 		d.prove(slot)
@@ -187,7 +188,7 @@ func (d *Deadlines) changed(slot crdt.Slot) {
 	}
 }
 
-// kept notes at now (boot) that a keeper of an entry has a new version.
+// kept notes that a parent of the entry in a slot has a new version, so that the entry is still needed.
 func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	if d.m.options.Deadlines {
 		d.m.keys.advance(neededAt, slot, now)
@@ -196,7 +197,8 @@ func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	}
 }
 
-// noteWrite notes a change that a program made at some time (boot), before the change is merged.
+// noteWrite notes that a program has given a dependent another value at the boot time at, before the change is merged. See
+// part.isTaken.
 func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
 		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
@@ -210,13 +212,13 @@ func (d *Deadlines) hasPassed(slot crdt.Slot) bool {
 	return d.swept != 0 && d.m.keys.last(expiredAt, slot) >= d.swept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// IsOver reports whether no failover needs the entry in a slot, as of the latest sweep. Unlike a restore, a verdict allows no time
-// for a later deadline: this host's collector does not either, and most such connections are closed.
+// IsOver reports whether no failover needs the entry in a slot, as of the latest sweep. Unlike a restore, this check allows no
+// time for the owner to publish a later deadline: this host's collector does not either, and most such connections are closed.
 func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
 
-// Lapsed returns how many entries are lapsed.
+// Lapsed returns how many entries stay out of the kernel map because their connections have expired.
 func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
 
 // Applies reports whether deadlines govern the entries.
@@ -230,11 +232,11 @@ func (d *Deadlines) WantsSweep() bool {
 	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.LRU.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }
 
-// BeginSweep notes that a sweep begins.
+// BeginSweep clears the requests for a sweep, because a pass of Restorer.Sweep over all entries is about to begin.
 func (d *Deadlines) BeginSweep() { d.wanted, d.crowded = false, d.crowded && !d.hasSpace() }
 
-// EndSweep notes that Restorer.Sweep has read all entries of all maps since began (boot). The absent entries of expired connections
-// lapse, and lost orphans end. Other deferred entries, such as port forwards, are written.
+// EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began. The absent entries of expired
+// connections lapse, and evicted orphans are deleted. Other deferred entries, such as port forwards, are written.
 func (d *Deadlines) EndSweep(began, now int64) {
 	if !d.Applies() {
 		return

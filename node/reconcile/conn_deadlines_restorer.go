@@ -6,22 +6,22 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// maxParts cuts a chain of links. A connection has one to three elements.
+// maxParts limits how many entries a chain of links can add to one connection. A real connection has one to three elements.
 const maxParts = 8
 
-// Restorer decides about the deferred entries of all maps of a host, see deadlines.go. A connection is an entry with a deadline,
-// its root, and all that the root keeps, also through other entries.
+// Restorer decides about the deferred entries of all maps of a host, see conn_deadlines.go. A connection is an entry with a
+// deadline, called its root, together with the root's direct and indirect dependents.
 //
-// A root is decided at once. A kept entry does not name its keepers, and can have several. So unless a restored root takes
-// it along, a kept entry waits for a sweep through all roots.
+// A root is decided at once. A dependent does not name its parents, and can have several. So unless it is restored together
+// with a root, a dependent waits for a sweep through all roots.
 //
-// Kept elements are written before their keepers. If a new connection takes one of their keys, the keepers lapse.
+// Dependents are written before their parents. If a new connection takes the key of a dependent, its parents lapse.
 type Restorer struct {
 	// Lookup returns what a kernel map holds for a key, or false if that is not known.
 	Lookup func(m *Map, key []byte) (Content, bool)
 
 	queue []restoration
-	parts []part // connection reuses this memory.
+	parts []part // The method connection reuses this buffer.
 }
 
 // part is one entry of a connection.
@@ -35,14 +35,15 @@ func (p part) entry() crdt.Entry {
 	return e
 }
 
-// restoration is a connection whose first parts may still need a write.
+// restoration is a queued connection. Of its parts, in the order of Restorer.connection, only the first parts may still need a
+// write.
 type restoration struct {
 	root  part
 	parts int
 }
 
-// connection returns root and all entries that it keeps, directly or indirectly, with keepers first. It returns nil if
-// root has no deadline. The result is valid until the next call.
+// connection returns root and all its direct and indirect dependents, with parents first. It returns nil if root has no
+// deadline. The result is valid until the next call.
 func (r *Restorer) connection(root part) []part {
 	if e, known := root.m.Store.At(root.slot); !known || root.m.Conns.Deadlines.of(e) == 0 {
 		return nil
@@ -67,7 +68,8 @@ func isLive(parts []part, wall int64) bool {
 	})
 }
 
-// Sweep notes whether the connections have expired whose roots are in some slots of m. wall and now (boot) are the present.
+// Sweep marks the connections whose roots are in the slots from from up to to as expired or as needed, and queues the live ones
+// that the kernel map lacks. wall and now are the present.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt
@@ -119,7 +121,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	}
 	if d := &root.m.Conns.Deadlines; !isLive(parts, wall) {
 		d.lapse(root.slot)
-		d.wanted = d.wanted || root.m.options.Kept > 0 // A live connection may keep the root.
+		d.wanted = d.wanted || root.m.options.Kept > 0 // The root may be a dependent of a live connection.
 		return false
 	}
 	last := -1 // This part is the last one that needs a write.
@@ -127,7 +129,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 		kernel, known := r.Lookup(p.m, p.entry().Key)
 		switch {
 		case !known:
-		case p.m.keys.is(p.slot, flagWrite): // The keepers wait for the result of that write.
+		case p.m.keys.is(p.slot, flagWrite): // The parents wait for the result of that write.
 			r.queue = append(r.queue, next)
 			return false
 		case p.isTaken(kernel, root.entry().Version, wall-now):
@@ -150,8 +152,8 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	return true
 }
 
-// isTaken reports whether a program of this host has given a kept element to a new connection, since the root of another
-// member got its version. kernel is what the element holds, and booted is the wall time of the boot.
+// isTaken reports whether a program of this host has given a dependent to a new connection since another member's root got its
+// version. kernel is what the element holds, and booted is the wall time of the boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {
@@ -163,7 +165,8 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	return kernel.Present && !m.Values.Same(kernel, contentOf(e)) && m.Values.fingerprint(kernel) != m.keys.prior(p.slot)
 }
 
-// mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its delete yet.
+// mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its
+// delete yet.
 func (p part) mayRestore() bool {
 	m := p.m
 	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||

@@ -6,19 +6,21 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Connections can share a kept element. A program that finds the element does not write it, so only the new connection shows the
-// use. The agent may delete the element before it has seen that connection, and no order of reads and writes rules that out.
+// Connections can share a dependent. A program that finds the dependent in the map does not write it, so only the new
+// connection shows the use. The agent may delete the dependent before it has seen that connection, and no order of reads and
+// writes rules that out.
 //
-// So the agent remembers the value of each kept element that it deletes, until it has seen all connections from before the delete.
-// If one of them refers to the element, and a lookup shows that no program has written another one, the agent restores the element.
+// So the agent remembers the value of each dependent that it deletes, until it has seen all connections from before the delete.
+// If one of them refers to the dependent, and a lookup shows that no program has written the key, the agent restores the
+// dependent.
 //
-// HAZARD: the agent is killed meanwhile, or deletes more than maxDeletedDependents elements at once. The connection then lacks the element.
-// If the connection ends before the element is back, only expiry deletes the element.
+// HAZARD: the agent is killed meanwhile, or deletes more than maxDeletedDependents elements at once. The connection then lacks
+// the dependent. If the connection ends before the dependent is back, only expiry deletes the dependent.
 
-// maxDeletedDependents bounds the memory of Removed, for a flush.
+// maxDeletedDependents bounds the memory of DeletedDependents when a whole map is flushed.
 const maxDeletedDependents = 1 << 16
 
-// Removed has the kept elements that the agent is about to delete from the kernel map, or has just deleted.
+// DeletedDependents remembers the dependents that the agent is about to delete from the kernel map, or has just deleted.
 type DeletedDependents struct {
 	options   *Options
 	store     *crdt.Store
@@ -27,24 +29,25 @@ type DeletedDependents struct {
 	standby   *Standby
 
 	elements map[crdt.Slot]removal
-	latest   int64 // boot: see Latest
-	read     int64 // boot: the argument of the last Forget
+	latest   int64 // boot time: when the agent last deleted a remembered element
+	read     int64 // boot time: the argument of the last Forget
 }
 
 type removal struct {
 	value  []byte
-	at     int64 // boot: when the agent deleted the element; 0: it has not
+	at     int64 // boot time: when the agent deleted the element; 0: it has not
 	wanted bool  // a connection of this host refers to the element
 }
 
 // Len returns how many elements are remembered.
 func (r *DeletedDependents) Len() int { return len(r.elements) }
 
-// Latest returns when (boot) the agent last deleted a remembered element, or 0.
+// Latest returns the boot time at which the agent last deleted a remembered element, or 0.
 func (r *DeletedDependents) Latest() int64 { return r.latest }
 
-// Forget notes that records or scans have shown all connections that began on this host before some time (boot). Call it each
-// second. It takes effect at the next call: the lookups that confirm those connections are over by then.
+// Forget notes that records or scans have shown all connections that began on this host before the boot time read, and forgets
+// the dependents that none of them needs. Call it each second. read takes effect at the next call, when the lookups that
+// confirm those connections are over.
 func (r *DeletedDependents) Forget(read int64) {
 	before := r.read
 	r.read = read
@@ -59,7 +62,8 @@ func (r *DeletedDependents) Forget(read int64) {
 	}
 }
 
-// replacing notes that e, which no program of this host made, is about to be merged with cur.
+// replacing remembers the value of the dependent cur, if e is a tombstone that is about to replace it. No program of this host
+// made e.
 func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
 	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
@@ -79,10 +83,10 @@ func (r *DeletedDependents) has(slot crdt.Slot) bool {
 	return has
 }
 
-// drop forgets an element, because its key has another value.
+// drop forgets a remembered element, because its key has a new value.
 func (r *DeletedDependents) drop(slot crdt.Slot) { delete(r.elements, slot) }
 
-// deleted notes that the agent has deleted an element at some time (boot).
+// deleted notes that the agent has deleted an element at the given boot time.
 func (r *DeletedDependents) deleted(slot crdt.Slot, key []byte, at int64) {
 	e, has := r.elements[slot]
 	if !has {
@@ -94,7 +98,7 @@ func (r *DeletedDependents) deleted(slot crdt.Slot, key []byte, at int64) {
 	}
 }
 
-// want notes that a connection of this host refers to a deleted key.
+// want notes that a connection of this host refers to a deleted dependent, which must therefore be restored.
 func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 	e, has := r.elements[slot]
 	if !has {
@@ -106,7 +110,8 @@ func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 	}
 }
 
-// restore brings a wanted element back. A lookup has just shown that the kernel map lacks the key, as its tombstone says.
+// restoreDependent writes a deleted dependent again if a connection of this host needs it. A lookup has just shown that the
+// kernel map lacks the key.
 func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 	m, e := cs.m, cs.DeletedDependents.elements[slot]
 	if !e.wanted || e.at == 0 || m.Standby.now {
@@ -118,7 +123,7 @@ func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 	}
 	m.keys.advance(usedHere, slot, now)
 	m.keys.advance(parentUsedAt, slot, now)
-	cs.ImpliedExpiry.strand(slot, now) // the connection may have ended already
+	cs.ImpliedExpiry.strand(slot, now) // The connection may have ended already.
 	m.keys.wait(slot, absence)
 	m.Backlog.write(slot)
 }

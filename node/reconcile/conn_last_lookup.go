@@ -10,16 +10,16 @@ import (
 // has seen them here. So with Options.IdleTimeout, the agent looks an element up just before it applies another member's delete.
 // If a program has used the element, the element gets a new version instead.
 //
-// A kept element shows no use itself, so it waits until the uses of its keepers are known. Usually a keeper ends at the same
-// time, and its lookup settles that. Otherwise the kept element waits for a scan of all keepers.
+// A dependent shows no use itself, so it waits until the uses of its parents are known. Usually a parent is deleted at the same
+// time, and its lookup settles that. Otherwise the dependent waits for a scan of all parents.
 //
 // HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones are then deleted early, and a
-// connection in use lacks its kept element until Removed has restored it.
+// connection in use lacks its dependent until DeletedDependents has restored it.
 
-// maxLastLookups bounds the memory of Endings. Each waiting element also counts against maxDeletedDependents.
+// maxLastLookups bounds the memory of LastLookups. Each waiting element also counts against maxDeletedDependents.
 const maxLastLookups = maxDeletedDependents / 2
 
-// Endings has the elements whose entries other members have deleted, until their last lookup.
+// LastLookups holds the elements whose entries other members have deleted, until the lookup that precedes their delete.
 //
 // Their keys are parked in Unsettled. Any other event for such a key schedules an ordinary lookup, which then decides.
 type LastLookups struct {
@@ -34,21 +34,21 @@ type LastLookups struct {
 	links     *Links
 
 	all      lastLookupQueue
-	released lastLookupQueue // A keeper of these elements has ended unused. They are in all, too.
-	budget   int             // The next Ready takes so many elements that are due.
-	hurried  bool            // See Hurry.
+	released lastLookupQueue // A parent of these elements was deleted unused, so they need not wait for a scan. They are in all, too.
+	budget   int             // The next Ready takes at most this many elements that are due.
+	hurried  bool            // No element waits for its parents, see Hurry.
 }
 
-// lastLookupQueue has keys in the order of their arrival. Some of them are no longer parked.
+// lastLookupQueue holds keys in the order of their arrival. Some of them may no longer be parked.
 type lastLookupQueue struct {
 	keys  []lastLookupKey
-	until int64 // boot: the keys from before then are due
+	until int64 // boot time: the keys that arrived before this time are due
 }
 
 type lastLookupKey struct {
 	key string
 	u   *unsettledKey
-	at  int64 // boot
+	at  int64 // boot time: when the key was queued
 }
 
 func (q *lastLookupQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < q.until }
@@ -67,10 +67,10 @@ func (e *LastLookups) clear() {
 	e.all, e.released, e.budget, e.hurried = lastLookupQueue{}, lastLookupQueue{}, 0, false
 }
 
-// add queues a settled key whose entry has just ended. held is as classifyDelete returns it.
+// add queues a settled key whose entry has just been deleted. held is the result of classifyDelete.
 func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
 	k := lastLookupKey{string(key), &unsettledKey{held: held}, now}
-	e.keys.unset(slot, flagWrite) // Both flags are about the entry that has ended.
+	e.keys.unset(slot, flagWrite) // Both flags were about the deleted entry.
 	e.keys.unset(slot, flagFailed)
 	e.unsettled.park(k.key, k.u)
 	e.all.keys = append(e.all.keys, k)
@@ -80,7 +80,8 @@ func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int6
 	return k.u
 }
 
-// replacing notes that a tombstone is about to be merged with cur. If this host's cleanup was first, no lookup will read the element.
+// replacing notes that a tombstone is about to be merged over cur. If this host's cleanup has deleted the element already, no
+// lookup will read it, so its dependents are released now.
 func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
 	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
@@ -88,7 +89,7 @@ func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now i
 	}
 }
 
-// unkeep shortens the wait of all that an ended, unused element refers to.
+// releaseDependents lets the dependents of a deleted, unused parent have their last lookup without waiting for a scan.
 func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	if !e.options.Keeps {
 		return
@@ -98,7 +99,7 @@ func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	}
 }
 
-// parentDeleted is unkeep for one kept key. The key's own tombstone may still be on its way.
+// parentDeleted is releaseDependents for one dependent. The dependent's own tombstone may still be on its way.
 func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	if u := e.unsettled.find(key); u != nil && u.parked && len(e.released.keys) < maxLastLookups {
 		e.released.keys = append(e.released.keys, lastLookupKey{string(key), u, now})
@@ -107,22 +108,24 @@ func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	}
 }
 
-// ParentsKnown notes that no keeper is about to be revived at now, and that scans have shown all uses before scanned. Both are boot times.
+// ParentsKnown notes that no parent is about to be revived at now, and that scans have shown all uses before scanned. Both are
+// boot times.
 func (e *LastLookups) ParentsKnown(scanned, now int64) {
-	e.all.until, e.released.until = scanned-parentDelay, now // A keeper's tombstone can come a little after that of its kept element.
+	e.all.until, e.released.until = scanned-parentDelay, now // A parent's tombstone can come a little after that of its dependent.
 }
 
-// Hurry ends all waiting, because the agent is about to give up the map. No program deletes a kept element whose keeper is gone.
+// Hurry makes all last lookups due, because the agent is about to give up the map. No program would delete a dependent whose
+// parent is gone.
 func (e *LastLookups) Hurry() { e.hurried = true }
 
-// Due reports whether a kept element has waited long enough.
+// Due reports whether a dependent has waited long enough for its last lookup.
 func (e *LastLookups) Due() bool { return e.released.due() || e.all.due() }
 
 // Admit lets the next Ready have at most limit of the elements that are Due, so that a burst does not stall the event loop.
 func (e *LastLookups) Admit(limit int) { e.budget = limit }
 
-// mayWait reports whether so many elements can stay in the kernel map for now. They take at most half of its free capacity, because
-// programs of this host may insert elements, too.
+// mayWait reports whether this many dependents can stay in the kernel map for now. They may take at most half of its free
+// capacity, because programs of this host may insert elements, too.
 func (e *LastLookups) mayWait(elements int) bool {
 	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
 }
@@ -144,7 +147,7 @@ func (e *LastLookups) take(limit int) (keys []string) {
 	return keys
 }
 
-// LookedUp takes what the kernel holds at a key of Ready.Ending: one content, one for each CPU if these differ, or none if the
+// LookedUp takes what the kernel holds at a key of Ready.LastLookup: one content, one for each CPU if these differ, or none if the
 // lookup has failed. It queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
 func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	u := e.unsettled.keys[key]
@@ -167,41 +170,42 @@ func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	}
 }
 
-// ending says how a tombstone ends an entry.
+// endCause says why a tombstone has replaced a live entry.
 type endCause uint8
 
 const (
-	endDeleted   endCause = iota // a program deleted the key, or there was no entry to end
+	endDeleted   endCause = iota // a program deleted the key, or there was no live entry
 	endExpired                   // no member used the element: the tombstone has the version of the entry
-	endByProxy                   // a member ended it for another one, and may not know of a use here
-	endElsewhere                 // Another host has ended the connection, but its packets may just have moved here.
-	endUnclear                   // one of these, but perhaps a program of this host uses the element: give it time to
+	endByProxy                   // a member deleted the entry for its owner, and may not know of a use here
+	endElsewhere                 // another host has deleted the connection, but its packets may just have moved here
+	endUnclear                   // a program of this host may be using the element, and gets time to show that
 )
 
-// classifyDelete returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
-// holds if no program uses the element, see heldFingerprint; 0: that does not matter.
+// classifyDelete returns why the tombstone e deletes the entry cur, if e is newer. If the delete needs a last lookup, held is
+// the heldFingerprint that the element has as long as no program uses it. Otherwise held is 0.
 func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (how endCause, held fingerprint) {
 	m := cs.m
 	switch u := m.Unsettled.find(e.Key); {
-	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
+	case cur.Deleted && u != nil && u.held != 0: // The last lookup for an earlier tombstone is still to come.
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
 	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) || isPreexisting(cur.Version) && m.options.Expire > 0) &&
-		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
+		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // The element pre-existed on this host.
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Preexisting.watched) < int64(m.options.Refresh):
-		// The value may be younger than its version: a clock was behind, this host was suspended, or the agent has just read it.
+		// The value may be newer than its version: a clock was behind, this host was suspended, or the agent has just read the
+		// element.
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)): // The deleting member did not know of the use here.
 		how = endUnclear
 	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
 	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
 		how = endElsewhere
-	case m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
+	case m.Standby.incoming && m.options.connects(): // Prune on the outgoing host does not know of a use here.
 		how = endByProxy
 	default:
 		return endDeleted, 0
@@ -218,14 +222,14 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 	return how, held
 }
 
-// deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
-// program uses the element. held is as classifyDelete returns it.
+// deleteUnused schedules the last lookup of a key whose entry is deleted. The element is then deleted unless a program uses it.
+// held and how are the results of classifyDelete.
 func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how endCause, now int64) *unsettledKey {
 	m := cs.m
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
 		return cs.LastLookups.add(slot, key, held, now)
 	}
-	m.keys.unset(slot, flagWrite) // of the entry that has ended
+	m.keys.unset(slot, flagWrite) // The queued write was that of the deleted entry.
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
 	u.held, u.endedAt = held, now
@@ -241,24 +245,25 @@ func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how 
 	return u
 }
 
-// spared is what unsettledKey.held becomes if the element must stay. No value has it as its
-// fingerprint.
+// spared is the value of unsettledKey.held for an element that has turned out to be in use, and must stay. No value has it as
+// its fingerprint.
 const spared = absence
 
-// park makes a settled key unsettled, but schedules no lookup.
+// park makes a settled key unsettled without scheduling a lookup. LastLookups decides when the key is looked up.
 func (s *Unsettled) park(key string, u *unsettledKey) {
 	s.keys[key], u.parked = u, true
 	s.parked++
 }
 
-// spare notes that an element is in use although its entry has ended: a lookup brings that back.
+// spare notes that an element is in use although its entry is deleted. It schedules a lookup, which publishes the element
+// again.
 func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
-	u.held, u.scheduled = spared, false // lookups has it for later
+	u.held, u.scheduled = spared, false // The queue has the key for a later time, so it is queued again.
 	s.schedule(string(key), u, now)
 	s.spared = append(s.spared, string(key))
 }
 
-// Reviving reports whether an entry is about to come back. What it keeps is not known until then.
+// Reviving reports whether a deleted entry is about to be published again. Its dependents are unknown until then.
 func (s *Unsettled) Reviving() bool {
 	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
 	return len(s.spared) > 0

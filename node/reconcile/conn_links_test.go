@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// TestKeepLosesNoWrite: another host changes an element twice in a short time, and this one keeps it
-// when it has only the first change. The second one wins, also if this host's clock is ahead.
+// TestKeepLosesNoWrite lets another host change a dependent twice in a short time, while this member renews it knowing only the
+// first change. The second change must win, even if this host's clock is ahead.
 func TestKeepLosesNoWrite(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 4 * time.Second} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -29,8 +29,8 @@ func TestKeepLosesNoWrite(t *testing.T) {
 	}
 }
 
-// TestKeepAfterCut: another host changed an element during a cut. This one uses the element for long
-// after that, and has not got the change yet. It wins, and the element does not expire here until then.
+// TestKeepAfterCut lets another host change a dependent during a partition, while this host goes on using it for a long time.
+// The change must win when it arrives, and the dependent must not expire here before that.
 func TestKeepAfterCut(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	if _, won, err := m.Receive(remoteEntry(1, agingStart), "other", false, agingStart); !won || err != nil {
@@ -60,8 +60,8 @@ func TestKeepAfterCut(t *testing.T) {
 	}
 }
 
-// TestKeepRefusesExpiry: another member lets an element expire that is in use here. It stays, with a
-// newer version for the others.
+// TestKeepRefusesExpiry lets a dependent expire on another member while its parent is in use here. The dependent must stay, and
+// get a newer version for the other members.
 func TestKeepRefusesExpiry(t *testing.T) {
 	for idle, want := range map[time.Duration]bool{time.Minute: true, 3 * time.Hour: false} {
 		m := newMap(Options{Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -79,8 +79,8 @@ func TestKeepRefusesExpiry(t *testing.T) {
 	}
 }
 
-// TestExpiredInOwnName: an agent stood still while a program used an element. The others kept it in this
-// member's name for as long as they could, and then let it expire. It stays here if it is kept now.
+// TestExpiredInOwnName stalls an agent while a program uses a connection. The other members renew the dependent in this
+// member's name for as long as they can, and then let it expire. It must stay here if its parent is in use now.
 func TestExpiredInOwnName(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 40 * time.Second, Kept: 10 * time.Second})
@@ -110,8 +110,8 @@ func TestExpiredInOwnName(t *testing.T) {
 	}
 }
 
-// TestDeletedElsewhereWhileKept: two hosts use what refers to one element, and one does not know of the other. It
-// deletes the element when its own use is over.
+// TestDeletedElsewhereWhileKept lets two hosts use parents of one dependent, and one host does not know of the other's use.
+// That host deletes the dependent when its own use is over.
 func TestDeletedElsewhereWhileKept(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -123,7 +123,7 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 		}
 		now += int64(time.Second)
 		m.Conns.Uses.SetWatermark(now)
-		for _, deleted := range []bool{false, true} { // first its last use there
+		for _, deleted := range []bool{false, true} { // The other host's last use arrives first, and then its delete.
 			e := remoteEntry(1, now)
 			if deleted {
 				e = crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time.Next(), Member: "other"}}
@@ -147,8 +147,8 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 	}
 }
 
-// TestEarlyExpiryAddsNoTime: another member lets a kept element expire a little early. The element stays for its time and no longer,
-// unless it is kept again.
+// TestEarlyExpiryAddsNoTime lets a dependent expire a little early on another member. The element must stay here for its full
+// time and no longer, unless a parent is used again.
 func TestEarlyExpiryAddsNoTime(t *testing.T) {
 	for _, keptAgain := range []bool{false, true} {
 		m := newMap(Options{Expire: time.Minute, Kept: 10 * time.Second})

@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestDeleteOfWhatOthersUse: a connection of this host ends, and with it the element that another host has used
-// since, for one of its own. This agent did not know: the hosts were apart, or it was not running. The
-// element stays.
+// TestDeleteOfWhatOthersUse ends a connection of this host, together with a dependent that another host has used since for a
+// connection of its own. This agent did not know of that use, because of a partition or because it was not running. The
+// dependent must stay.
 func TestDeleteOfWhatOthersUse(t *testing.T) {
 	options := Options{Deletes: FateOwn, OneHost: true, Kept: 10 * time.Second}
 	for _, running := range []bool{true, false} {
@@ -50,7 +50,8 @@ func TestDeleteOfWhatOthersUse(t *testing.T) {
 	}
 }
 
-// TestExpiredTooSoon: this host's clock is behind, so what it has just written looks old to another member.
+// TestExpiredTooSoon covers a host whose clock is behind, so that an element which it has just written looks expired to another
+// member.
 func TestExpiredTooSoon(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: time.Minute, Kept: 10 * time.Second})
 	now := agingStart
@@ -64,7 +65,7 @@ func TestExpiredTooSoon(t *testing.T) {
 	}
 }
 
-// TestOwnExpiry: this member used an element last, and lets it expire as soon as it is old enough.
+// TestOwnExpiry checks that an element which this member used last expires as soon as it is old enough.
 func TestOwnExpiry(t *testing.T) {
 	m := newAgingMap()
 	m.SetOptions(Options{Deletes: FateOwn, OneHost: true, Refresh: 10 * time.Second, Expire: time.Minute, Kept: 20 * time.Second})
@@ -80,8 +81,8 @@ func TestOwnExpiry(t *testing.T) {
 	}
 }
 
-// TestDropEvictedConnection: an LRU map has evicted too many connections of this host, and it deletes the earliest
-// one. Another host has used that since, and this agent did not know. It stays.
+// TestDropEvictedConnection lets an LRU map evict so many connections of this host that the member drops the earliest one.
+// Another host has used that connection since, without this agent's knowledge, so it must stay.
 func TestDropEvictedConnection(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	for _, kind := range []mapwatch.Kind{mapwatch.Updated, mapwatch.Evicted} {
@@ -103,8 +104,8 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 }
 
-// TestLateRecordOfUse: a program changes an element, and another CPU deletes it a moment later. The records come in
-// the other order. The element stays deleted, although the end of a connection has the time of the entry before.
+// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The records arrive in the
+// reverse order. The element must stay deleted, although a connection's tombstone is backdated to the entry before.
 func TestLateRecordOfUse(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)

@@ -8,53 +8,59 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// An element that was in the kernel map before the first agent ran has no known age. It gets a found version, which
-// loses to every write and every use. Among found versions the earlier start is greater, but that order decides nothing:
+// A pre-existing element was in the kernel map before the first agent ran, and has no known age. It gets a pre-existing
+// version, which loses to every write and every use. Among such versions, that of the earlier agent start is greater, but that
+// order decides nothing:
 //
-//   - A member does not merge a found entry over another value that its host holds. It opens a dispute, watches its map,
-//     and compares the evidence (see weigh). If its element wins, it publishes the element with the next found version, and the
-//     other member has the dispute. Only versions decide in the stores, so members of earlier releases converge, too.
-//   - With FateOwn, the delete of a found element makes a tombstone with a found version. A member whose host has found
-//     the same key refuses that tombstone and publishes the element again. So the element ends when each host that found
-//     it has deleted it.
+//   - A member does not merge a pre-existing entry over another value that its host holds. It opens a dispute, observes its
+//     map, and compares the evidence (see weigh). If its element wins, it publishes the element with the next pre-existing
+//     version, and the other member has the dispute. Only versions decide in the stores, so members of earlier releases
+//     converge, too.
+//   - With FateOwn, the delete of a pre-existing element makes a tombstone with a pre-existing version. A member on whose host
+//     the same key pre-existed refuses that tombstone, and publishes the element again. So the element is deleted once each of
+//     those hosts has deleted it.
 //
-// HAZARD: a member of an earlier release neither disputes nor refuses. Its host loses a found element to a greater version.
+// Disputes occur in every kind of map, not only among connections.
+//
+// HAZARD: a member of an earlier release neither disputes nor refuses. Its host loses a pre-existing element to a greater
+// version.
 
-// observation is how long a member watches a kernel map before it gives up an element that it found. A host that carries
-// traffic shows a change in that time.
+// observation is how long a member observes a kernel map before it gives up a pre-existing element. A host that carries traffic
+// shows a change in that time.
 const observation = int64(3 * time.Second)
 
-// A tombstone needs a wall time, or it would be forgotten at once; so does the version that answers it. These found
-// versions have a logical time that is a multiple of preexistingStep, from preexistingFrom and below twice that. Timestamp.Next
-// leads out of them.
+// Most pre-existing versions have the wall time 0. But a tombstone needs a wall time, or it would be collected at once, and so
+// does the version that answers it. Those pre-existing versions are marked by their logical time: a multiple of
+// preexistingStep, from preexistingFrom up to twice that. Timestamp.Next turns such a version into an ordinary one.
 const preexistingFrom, preexistingStep = 1 << 28, 1 << 8
 
-// isPreexisting reports whether v is a found version: no write and no use has shown whose the element is.
+// isPreexisting reports whether v is a pre-existing version: no write and no use has shown which host owns the element.
 func isPreexisting(v crdt.Version) bool {
 	return v.Time.Wall == 0 || v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0
 }
 
-// ShowsUse reports whether a write or a use made a version.
+// ShowsUse reports whether a version stems from a write or a use, and not from a pre-existing element.
 func ShowsUse(v crdt.Version) bool { return !isPreexisting(v) }
 
-// Found decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
+// Preexisting decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
 type Preexisting struct {
 	m           *Map
-	watched     int64 // boot: when the first scan read its last element
-	imported    bool  // the first scan gave an element a found version
+	watched     int64 // boot time: when the first scan read its last element
+	imported    bool  // the first scan has found a pre-existing element
 	disputes    map[crdt.Slot]dispute
-	tied        int // of these, after the last Resolve
+	tied        int // how many disputes were tied after the latest Resolve
 	changes     Overrides
-	copies      bool                // an element with a stopped timer was the copy of another member's write
+	copies      bool                // an element with a stopped timer has turned out to be the copy of another member's write
 	othersWrite bool                // another member has written or used an element
-	recalled    map[string]recalled // by key, until the first scan is over
+	recalled    map[string]recalled // the entries from before a change of the fields, by key, until the first scan is over
 }
 
-// dispute is a greater found entry of another member, which waits for Resolve. It is not saved: anti-entropy offers it again.
+// dispute holds another member's pre-existing entry that has a greater version than this host's, until Resolve decides. It is
+// not saved, because anti-entropy offers the entry again.
 type dispute struct {
 	rival  crdt.Entry
-	from   string // the member that sent it
-	opened int64  // boot
+	from   string // the member that sent the rival
+	opened int64  // boot time: when the dispute began
 	phase  phase
 }
 
@@ -62,23 +68,23 @@ type dispute struct {
 type phase uint8
 
 const (
-	watching phase = iota // no Resolve has weighed it
-	tied                  // nothing tells two connections apart yet
+	watching phase = iota // Resolve has not weighed the dispute yet
+	tied                  // no evidence tells the two connections apart yet
 	lost                  // Resolve is merging the rival
 )
 
-// Overrides count the elements that a loader or a program put into the kernel map or left out, and that the agent changes.
+// Overrides count how the agent has changed the contents that a loader or a program gave the kernel map.
 type Overrides struct {
-	Preexisting Override // at the first start
-	Replaced    Override // in a kernel map that took the place of another one
-	Guessed     int      // of Found.Overwritten: no evidence decided, only the names of the members
-	Shared      int      // deleted here and added again, because another host has found them, too
+	Preexisting Override // changes at the first start
+	Replaced    Override // changes in a kernel map that took the place of another one
+	Guessed     int      // of Preexisting.Overwritten: those that only the names of the members decided
+	Shared      int      // elements that were deleted here and added again, because they pre-existed on another host, too
 }
 
 // Override counts elements by what the agent does to them.
 type Override struct{ Overwritten, Deleted, Added int }
 
-// count counts an element that gives way to e.
+// count counts an element that the entry e overwrites or deletes.
 func (o *Override) count(e crdt.Entry) {
 	if e.Deleted {
 		o.Deleted++
@@ -96,28 +102,29 @@ func (f *Preexisting) Reported() { f.changes = Overrides{} }
 // Disputes returns how many entries wait for Resolve.
 func (f *Preexisting) Disputes() int { return len(f.disputes) }
 
-// Watching returns how many of the Disputes no Resolve has weighed yet.
+// Watching returns how many disputes Resolve has not weighed yet.
 func (f *Preexisting) Watching() int { return len(f.disputes) - f.tied }
 
-// holdsAgainst reports whether this host has found or written the element of a key, and the entry is not that of a member.
+// holdsAgainst reports whether a key's element pre-existed or was written on this host, and its entry does not belong to
+// member.
 func (f *Preexisting) holdsAgainst(key []byte, member string) bool {
 	slot, known := f.m.Store.Find(key)
 	e, _ := f.m.Store.At(slot)
 	return known && !e.Deleted && e.Version.Member != member && (f.defends(slot, e) || f.m.Conns.Owners.owns(e))
 }
 
-// startedWith reports whether this host has found the element of cur, the entry in slot.
+// startedWith reports whether the element of cur, the entry in slot, pre-existed on this host.
 func (f *Preexisting) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	m := f.m
 	return isPreexisting(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) && m.options.Updates == FateSpread
 }
 
-// here is startedWith for an element that the host still has, and defends.
+// defends reports whether an element pre-existed on this host, is still in its kernel map, and is not a mere copy.
 func (f *Preexisting) defends(slot crdt.Slot, cur crdt.Entry) bool {
 	return f.startedWith(slot, cur) && f.m.keys.prior(slot) != absence && !f.isCopy(slot)
 }
 
-// changed notes that the key in slot has a new entry.
+// changed clears a key's alsoPreexisting bit if its new entry is a tombstone, or stems from a write or a use.
 func (f *Preexisting) changed(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		e, _ := f.m.Store.At(slot)
@@ -134,20 +141,20 @@ func (f *Preexisting) deleted(slot crdt.Slot) {
 	}
 }
 
-// predates reports whether an entry is from before this member watched its kernel map.
+// predates reports whether an entry is older than the start of this agent, which first read the kernel map then.
 func (f *Preexisting) predates(e crdt.Entry) bool {
 	start, found := f.m.Stamps.importTime.FoundAt()
-	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down
+	return found && e.Version.Time.Wall < start+int64(time.Second) // The agent's start time is rounded down to a second.
 }
 
-// adding notes an entry of a key that the store does not know.
+// adding counts an entry with a new key in Overrides, if it is older than this agent and the kernel map had other elements.
 func (f *Preexisting) adding(e crdt.Entry) {
 	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
 		f.changes.Preexisting.Added++
 	}
 }
 
-// restoring notes that the entry in slot is written over what the first scan read.
+// restoring counts in Overrides that the entry in a slot is written over what the first scan of a replaced kernel map has read.
 func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
 	switch e, _ := m.Store.At(slot); {
@@ -159,8 +166,8 @@ func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	}
 }
 
-// contests reports whether e must not be merged over cur, the entry in slot, at least not yet. Its other arguments are those of
-// Map.Receive.
+// contests reports whether e must not be merged over cur, the entry in slot, at least not yet, because one of the two is
+// pre-existing. It may open a dispute, or publish cur again. The other arguments are those of Map.Receive.
 func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
 	if !isPreexisting(cur.Version) && !isPreexisting(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
@@ -172,7 +179,7 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	}
 	switch {
-	case !isPreexisting(cur.Version): // e was made without knowing that a use has decided
+	case !isPreexisting(cur.Version): // The member that made e did not know that a use has decided the matter.
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
 		if owner {
 			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
@@ -193,7 +200,7 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
-		if taken { // the standby may have flushed, see Remnants
+		if taken { // The standby may have flushed its map, see ImpliedExpiry.
 			m.Conns.ImpliedExpiry.strand(slot, now)
 		}
 		return taken && f.refuseDelete(slot, cur, e, from, now)
@@ -202,19 +209,19 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
 		f.claimDependents(cur, now)
-		f.publish(cur, f.next(e.Version), now) // once: e may be a copy with a stopped timer, which then gives way
+		f.publish(cur, f.next(e.Version), now) // This host insists only once: e may be a copy with a stopped timer, which then yields.
 		return true
-	case m.Numbers.isRepublished(cur, e): // this host's number leads nowhere
+	case m.Numbers.isRepublished(cur, e): // The other host has a table row for a number that has none here.
 		m.keys.setAlsoPreexisting(slot, false)
 		return false
-	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
+	case !here && (!f.Changing() || m.keys.waits(slot)): // This host has only a copy, on which no traffic can depend.
 		return false
-	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // as most elements of an array: nothing to lose
+	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // The value is all zeros, as in most elements of an array, so nothing is lost.
 		if m.keys.setAlsoPreexisting(slot, false); here {
 			f.count(cur, e)
 		}
 		return false
-	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0: // no observation can change that
+	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0: // The rival is a blank of cur, and no observation can change that.
 		f.publish(cur, f.next(e.Version), now)
 		return true
 	}
@@ -233,8 +240,9 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	return true
 }
 
-// mayBeOutdated reports whether e, a write or a use, may be older than an element that this host has found. That happens if the agent
-// restarts without state while connections come and go, or if its fields change. For tombstones, see Map.refuses and Map.classifyDelete.
+// mayBeOutdated reports whether e, a write or a use, may be older than an element that pre-existed on this host. That happens
+// if the agent restarts without state while connections come and go, or if its fields change. For tombstones, see Conns.refuses
+// and Conns.classifyDelete.
 func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
 	return !e.Deleted && (f.m.options.OneHost && f.predates(e) || isRecalled(e.Version))
 }
@@ -242,7 +250,7 @@ func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
 // Changing reports whether programs of this host have changed the map since the agent started.
 func (f *Preexisting) Changing() bool { return f.m.Counters.Local+f.m.Counters.Refreshed > 0 }
 
-// count counts a found element that gives way to e, and reports whether that changes the element.
+// count counts a pre-existing element that e replaces, and reports whether that changes the element.
 func (f *Preexisting) count(cur, e crdt.Entry) bool {
 	if f.m.options.SendOnly || f.m.Values.holds(contentOf(cur), contentOf(e)) {
 		return false
@@ -251,12 +259,12 @@ func (f *Preexisting) count(cur, e crdt.Entry) bool {
 	return true
 }
 
-// refuseDelete answers e, a tombstone with a found version, by publishing the element that this host has found. It returns false if
-// e counts: the entry has expired, the map has no owners, or another host carries the traffic.
+// refuseDelete answers e, a tombstone with a pre-existing version, by publishing this host's pre-existing element again. It
+// returns false if the delete counts: the entry has expired, the map has no owners, or another host carries the traffic.
 func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := f.m
 	switch {
-	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // this member ends it
+	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // This member itself deletes the entry.
 		return false
 	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.Conns.booted+now) >= m.options.Expire:
 		return false
@@ -276,7 +284,8 @@ func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
 }
 
-// next returns this member's version just after v. That is a found version if v is one, and loses to the writes since v.
+// next returns this member's version just after v. If v is pre-existing, so is the result, which then loses to the writes since
+// v.
 func (f *Preexisting) next(v crdt.Version) crdt.Version {
 	switch {
 	case !isPreexisting(v):
@@ -287,26 +296,27 @@ func (f *Preexisting) next(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: v.Time.Next(), Member: f.m.member}
 }
 
-// publish gives cur another version, and sends it to all members.
+// publish gives cur the version v, and sends it to all members.
 func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
-	if slot, won, _ := m.mergeChange(cur, now); won { // the store had cur, so it fits
-		if m.changed(slot, ""); adopted && m.options.movesTimers() { // its timer was stopped
+	if slot, won, _ := m.mergeChange(cur, now); won { // The store had cur, so there is no error about its size.
+		if m.changed(slot, ""); adopted && m.options.movesTimers() { // The element was a copy, whose timer is stopped.
 			m.out.used(slot, true)
 		}
 	}
 }
 
-// Observed reports whether a scan that begins at some time (boot) comes after the observation.
+// Observed reports whether the observation period is over for a scan that begins at the boot time at.
 func (f *Preexisting) Observed(at int64) bool { return at-f.watched >= observation }
 
-// Undecided reports whether disputes or withheld entries wait for such a scan.
+// Undecided reports whether disputes or withheld entries wait for a scan after the observation period.
 func (f *Preexisting) Undecided() bool { return f.Watching() > 0 || f.m.Conns.Stale.Undecided() }
 
-// Resolve decides the disputes that were open when a scan began (boot). Observed was true then. Call it when that scan is over, and the changes
-// that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
-// Resolve calls won for each entry of another member that it merges.
+// Resolve decides the disputes that were open at the boot time began, when a scan started for which Observed was true. Call it
+// when that scan is over, and the changes that it found have their versions. busy means that Changing is true for any map.
+// anywhere has the Writers of the maps that all members have. Resolve calls won for each entry of another member that it
+// merges.
 func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
 	m, writers := f.m, Writers{}
 	writers.Add(m.Store)
@@ -354,8 +364,8 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 	}
 }
 
-// breakTie orders two connections of a pair by the roles: it is positive if cur wins, and 0 if the roles say nothing. An active
-// member insists only once, because the other one may be active, too.
+// breakTie decides a dispute in a pair by the roles of the hosts. The result is positive if cur wins, negative if it loses, and
+// 0 if the roles say nothing. An active member insists only once, because the other one may be active, too.
 func (f *Preexisting) breakTie(cur crdt.Entry) int {
 	switch m := f.m; {
 	case !m.options.Pair || m.options.IdleTimeout == 0:
@@ -368,7 +378,7 @@ func (f *Preexisting) breakTie(cur crdt.Entry) int {
 }
 
 // awaitsTraffic reports whether a dispute between two connections stays open, because its evidence may be chance or a wrong field.
-// Each of the two gets a packet or ends within Options.IdleTimeout.
+// Each of the two connections gets a packet or times out within Options.IdleTimeout.
 func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
 	m, timeout := f.m, f.m.options.IdleTimeout
 	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
@@ -383,12 +393,12 @@ func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writ
 	return tied, time.Duration(now-d.opened) < timeout
 }
 
-// decide ends a dispute between two found entries. order and by are as weigh returns them.
+// decide ends a dispute between two pre-existing entries. order and by are the results of weigh.
 func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
 	m := f.m
 	here := f.defends(slot, cur)
 	if by > byTraffic && f.costsTimer(cur, d.rival) && m.Values.holds(contentOf(cur), contentOf(d.rival)) {
-		order = -1 // one of the two timers must stop, and names would only cost another round
+		order = -1 // One of the two timers must stop, and deciding by names would only cost another round.
 	}
 	if order > 0 && (here || by <= byTraffic) {
 		f.claimDependents(cur, now)
@@ -406,7 +416,8 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	f.merge(slot, d, now, won)
 }
 
-// claimDependents publishes the elements that e keeps, if another member has found them, too. A connection has one owner.
+// claimDependents publishes those dependents of e that have another member's version although they pre-existed here, too. A
+// connection must have one owner.
 func (f *Preexisting) claimDependents(e crdt.Entry, now int64) {
 	for to, key := range f.m.Conns.links.dependents(e) {
 		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.alsoPreexisting(slot) {
@@ -416,15 +427,15 @@ func (f *Preexisting) claimDependents(e crdt.Entry, now int64) {
 	}
 }
 
-// merge merges the rival of a dispute.
+// merge ends a lost dispute by merging the rival entry.
 func (f *Preexisting) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
 	f.disputes[slot] = dispute{phase: lost}
-	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // anti-entropy repeats an error
+	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // After an error, anti-entropy offers the entry again.
 		won(slot, d.from)
 	}
 }
 
-// take makes an entry of an element whose age is unknown.
+// importElement makes an entry with a pre-existing version for an element whose age is unknown.
 func (f *Preexisting) importElement(key []byte, kernel Content) {
 	m := f.m
 	// The only error is a wrong size, which cannot happen here.
@@ -440,12 +451,13 @@ func (f *Preexisting) importElement(key []byte, kernel Content) {
 	}
 }
 
-// version returns the version that the first scan gave the elements.
+// version returns the version that the first scan gave to this host's pre-existing elements.
 func (f *Preexisting) version() crdt.Version {
 	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
 }
 
-// reconsider schedules a lookup of each found entry of this run that waits. Whatever differs then is a program's change.
+// reconsider schedules a lookup of each waiting entry that pre-existed on this host. A difference then counts as a program's
+// change.
 func (f *Preexisting) reconsider(now int64) {
 	m := f.m
 	found := f.version()

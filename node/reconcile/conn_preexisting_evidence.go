@@ -20,16 +20,16 @@ func (w Writers) Add(store *crdt.Store) {
 	}
 }
 
-// evidence is what decides between two found elements, the strongest first.
+// evidence is the kind of observation that decides between two pre-existing elements. The strongest kind comes first.
 type evidence uint8
 
 const (
-	byContent evidence = iota // the other element is a blank
+	byContent evidence = iota // one element is a blank: it has zeros where the other one has data, see fuller
 	byWrites                  // programs change this map on one of the two hosts only
-	byTraffic                 // likewise, for all maps
+	byTraffic                 // programs change any map on one of the two hosts only
 	byBytes                   // as byContent, for fields that are smaller than a word
-	byTime                    // a later time. A loader may stamp its blanks, so this is weak
-	byName                    // none: the name of the member that sorts first
+	byTime                    // one element has a later time; that is weak, because a loader may stamp its blanks
+	byName                    // there is no evidence, and the member whose name sorts first wins
 )
 
 // weigh compares the value a of one member with the value b of another one. The order is positive if a wins. Both members
@@ -54,7 +54,8 @@ func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhe
 // fuller returns 1 if b is a blank of a: a has set all words of 4 bytes that b has set, and more. Words that both have set may
 // differ, as an ID or the time of loading does. It returns -1 if a is a blank of b, and else 0.
 //
-// With inWords, a word also counts as unset if it is the other word with some bytes zeroed. Two numbers can look like that by chance.
+// With inWords, a word also counts as unset if it is the other word with some bytes zeroed. Two numbers can look like that by
+// chance.
 func fuller(a, b []byte, inWords bool) int {
 	var moreA, moreB bool
 	for at := 0; at < min(len(a), len(b)); at += 4 {

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestPreexistingTombstoneAfterUse: another host deletes what it has found, before it has merged this host's use of the key.
+// TestPreexistingTombstoneAfterUse lets another host delete its pre-existing element before it has merged this host's use of
+// the key.
 func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	m, now := newMap(Options{Deletes: FateOwn, OneHost: true}), agingStart
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
@@ -19,7 +20,7 @@ func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	}
 }
 
-// TestKeepOfPreexisting: only a use on a host that has the value makes a found element a member's own.
+// TestKeepOfPreexisting checks that a pre-existing dependent gets an owner only through a use on a host that has its value.
 func TestKeepOfPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	used := crdt.Timestamp{Wall: now}
@@ -40,7 +41,8 @@ func TestKeepOfPreexisting(t *testing.T) {
 	}
 }
 
-// TestPartnerOfPreexistingIsPreexisting: a found version can have a wall time. It still shows no use, so it gives no stamp.
+// TestPartnerOfPreexistingIsPreexisting checks that Map.Reveal gives no stamp for a pre-existing version that has a wall time.
+// Such a version still shows no use.
 func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, found := range map[crdt.Timestamp]bool{
@@ -58,8 +60,8 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingParentSparesNothing: another member refuses the delete of a connection that its host has found, and the first
-// element arrives before the one that it keeps. That must not make this member the owner of the kept element.
+// TestPreexistingParentSparesNothing lets another member refuse the delete of a connection that pre-existed on its host, and
+// the parent arrives before its dependent. That must not make this member the owner of the dependent.
 func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
@@ -81,7 +83,8 @@ func TestPreexistingParentSparesNothing(t *testing.T) {
 	}
 }
 
-// TestOverwrittenTimeIsCounted: a found element that differs from the winner only in a time is overwritten, so the log counts it.
+// TestOverwrittenTimeIsCounted checks that Overrides counts a pre-existing element that differs from the winning entry only in
+// a time, because the element is overwritten.
 func TestOverwrittenTimeIsCounted(t *testing.T) {
 	m, now := newMap(Options{Refresh: time.Second}), agingStart
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -95,7 +98,8 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 	}
 }
 
-// TestPartnerOfRecalledIsPreexisting: with a stamp, an old partner would win over what other hosts have written since.
+// TestPartnerOfRecalledIsPreexisting checks that Map.Reveal gives no stamp for a recalled version. With a stamp, an old element
+// would win over what other hosts have written since.
 func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	m := newMap(Options{})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
@@ -107,8 +111,9 @@ func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingBeforeTheRole: an agent without state offers a found element, and another member answers that the key was deleted. Only
-// a recent packet keeps the element, and with a found version, which overwrites no other host's write.
+// TestPreexistingBeforeTheRole lets an agent without state offer a pre-existing element, and another member answer that the key
+// was deleted. Only a recent packet saves the element, and only with a pre-existing version, which overwrites no other host's
+// write.
 func TestPreexistingBeforeTheRole(t *testing.T) {
 	for at, stays := range map[time.Duration]bool{-30 * time.Second: true, -30 * time.Minute: false, time.Hour: false} {
 		m, now := newMap(Options{OneHost: true, Pair: true, Refresh: 5 * time.Second, Expire: time.Minute}), agingStart

@@ -7,14 +7,15 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Where timers follow the owner, the timer of a found element is evidence, too. The agent stops the timer of each copy that it writes, so
-// an element with a stopped timer is the copy of an earlier run without state, and no packet has come here since. The host defends neither
-// that element nor what it keeps.
+// Where timers follow the owner, the timer of a pre-existing element is evidence, too. The agent stops the timer of each copy
+// that it writes. So an element with a stopped timer is a copy that an earlier run without state has written, and no packet has
+// come here since. The host defends neither that element nor its dependents.
 //
-// A program can stop a timer, too. So implied expiry ends such elements only if one of them has turned out to be another member's write,
-// or if only other hosts carry traffic.
+// A program can stop a timer, too. So implied expiry deletes such elements only if one of them has turned out to be another
+// member's write, or if only other hosts carry traffic.
 
-// NoteStopped notes an element whose timer the first scan found stopped. It returns false if that does not matter.
+// NoteStopped notes that the first scan has found an element's timer stopped. It returns false if that does not matter, because
+// the element is not pre-existing.
 func (f *Preexisting) NoteStopped(key []byte, now int64) bool {
 	slot, known := f.m.Store.Find(key)
 	if known = known && isPreexisting(f.m.Store.VersionAt(slot)); known {
@@ -23,24 +24,25 @@ func (f *Preexisting) NoteStopped(key []byte, now int64) bool {
 	return known
 }
 
-// NoteRunning takes back a NoteStopped.
+// NoteRunning cancels an earlier NoteStopped, because the element's timer is running after all.
 func (f *Preexisting) NoteRunning(key []byte) {
 	if slot, known := f.m.Store.Find(key); known {
 		f.m.keys.reset(stoppedCopyAt, slot)
 	}
 }
 
-// isCopy reports whether NoteStopped has noted the element in a slot, and no program of this host has used it.
+// isCopy reports whether the element in a slot is only a copy of another host's: its timer was stopped at the first scan, and
+// no program of this host has used it.
 func (f *Preexisting) isCopy(slot crdt.Slot) bool {
 	return f.m.keys.last(stoppedCopyAt, slot) != 0 && f.m.keys.last(usedHere, slot) == 0
 }
 
-// isOwnCopy is isCopy for a live entry that no other member has claimed.
+// isOwnCopy reports whether isCopy is true of a live entry that still has this member's pre-existing version.
 func (f *Preexisting) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
 	return f.isCopy(slot) && !e.Deleted && isPreexisting(e.Version) && e.Version.Member == f.m.member
 }
 
-// yieldCopy notes that e is about to replace cur, of which isOwnCopy is true.
+// yieldCopy notes that e is about to replace cur, which is only a copy. The dependents of cur then count as copies, too.
 func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 	f.copies = f.copies || !isPreexisting(e.Version) && e.Version.Member != f.m.member
 	for to, key := range f.m.Conns.links.dependents(cur) {
@@ -48,21 +50,22 @@ func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 	}
 }
 
-// outlived reports whether implied expiry ends an entry of which isOwnCopy is true at now (boot).
+// copyTimedOut reports whether implied expiry deletes a pre-existing element that is only a copy, because it has been idle for
+// Options.IdleTimeout.
 func (f *Preexisting) copyTimedOut(slot crdt.Slot, now int64) bool {
 	m := f.m
 	return (f.copies || f.othersWrite && m.Conns.Uses.Latest() == 0) && time.Duration(now-m.keys.last(stoppedCopyAt, slot)) >= m.options.IdleTimeout
 }
 
-// costsTimer reports whether the found entry e would make the agent replace the timer that a program has given to cur's element. The
-// program's callback would then never run, so even an equal value is disputed.
+// costsTimer reports whether the pre-existing entry e would make the agent replace the timer that a program has given to cur's
+// element. The program's callback would then never run, so even an equal value is disputed.
 func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 	m := f.m
 	return m.options.movesTimers() && m.options.impliesExpiry() && isPreexisting(e.Version) && cur.Version.Member == m.member && e.Version.Member != m.member
 }
 
-// setLapse notes until when the host defends an element whose timer the agent is about to stop: while the program's timer may still
-// have run, unless only the other host shows traffic.
+// setLapse notes until when this host defends an element whose timer the agent is about to stop. That is as long as the
+// program's timer could still have run, or not at all if only the other host shows traffic.
 func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 	if by > byTraffic {
 		now += int64(f.m.options.Timer)
@@ -70,7 +73,8 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 	f.m.keys.advance(lapsesAt, slot, now)
 }
 
-// lapsed reports whether that time has passed at now (boot). After a restart, it counts from the first scan.
+// lapsed reports whether this host has stopped defending an element, see setLapse. After a restart, the time counts from the
+// first scan.
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
 	o, keys := &f.m.options, &f.m.keys
 	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))

@@ -6,8 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// afterPreexisting returns a found version that is greater than v. No member has forgotten the deletes of its time
-// yet, and it loses to each write that this member may not have.
+// afterPreexisting returns a pre-existing version that is greater than v. Its time is recent enough that no member has
+// collected the tombstones of that time, and it loses to each write that this member may not have yet.
 func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: preexistingFrom}
 	if t.Wall == v.Time.Wall {
@@ -16,19 +16,19 @@ func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: t, Member: s.member}
 }
 
-// ofRestore returns the version of an element that the agent restores after the tombstone ended. Another host may have
-// given the key to a new connection since, so the version loses to each write that this member may not have.
+// ofRestore returns the version of a dependent that the agent restores after its tombstone, which has the version ended.
+// Another host may have given the key to a new connection since, so the version loses to each write that this member may not
+// have yet.
 func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
 	return crdt.Version{Time: crdt.Timestamp{Wall: max(ended.Time.Wall, s.progress.Complete(s.member), s.progress.Floor()) + 1}, Member: s.member}
 }
 
-// ofUse returns the version that says that this host has used an element. If the element has the time of
-// its last packet, the version has that, too. So of two hosts, the one that used it last becomes the owner,
-// whoever finds it first.
+// ofUse returns the version that says that this host has used an element. If the element has the time of its last packet, the
+// version has that time, too. So the host that used the element last becomes its owner, whichever host scans first.
 func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 	if s.options.OneHost && !s.values.untimed() {
 		at, by := s.values.later(kernel.Value, e.Value)
-		if at >= wall { // it is when the element ends: each packet moves that on
+		if at >= wall { // The field is a deadline, which each packet moves on.
 			at = madeAt(e.Version) + int64(by)
 		}
 		if at > e.Version.Time.Wall && at < wall {
@@ -38,13 +38,13 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 	return s.version(wall, e.Version.Time)
 }
 
-// TombstoneFor returns the tombstone that answers e, which Map.Receive refused with crdt.ErrDeleted. wall is the
-// present.
+// TombstoneFor returns the tombstone with which this member answers e, after Map.Receive has refused e with crdt.ErrDeleted.
+// wall is the present.
 //
-// The end of a connection that was idle for long is forgotten at once, because its time is that of the last use. So
-// a member that missed it learns of it by this answer only. A tombstone of the same version would say that e has
-// expired, and a member where the element was kept refuses that. If e is too young to expire, a program ended it.
-// That may have been without the owner, so the answer is by proxy, see owners.go.
+// The tombstone of a long-idle connection is collected at once, because its time is that of the last use. So a member that has
+// missed the delete learns of it only by this answer. A tombstone with the version of e would say that e has expired, and a
+// member on which its parent is in use would refuse that. If e is too recent to expire, a program deleted it. That may have
+// happened without the owner, so the answer is a delete by proxy, see conn_owners.go.
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {

@@ -10,9 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestMissedEnd: an element has not been used for longer than members remember deletes. One of them ends it, and
-// the other one misses that and offers the element again. They agree at once: if a program ended it, it is gone, and
-// if it expired where its last use was not known, it is back.
+// TestMissedEnd covers an element that has been idle for longer than members remember deletes. One member deletes it, and the
+// other one misses that and offers the element again. They must agree at once: the element is gone if a program deleted it, and
+// is back if it expired on a member that did not know its last use.
 func TestMissedEnd(t *testing.T) {
 	const remembered, idle, expire = time.Hour, 90 * time.Minute, 3 * time.Hour
 	for _, expired := range []bool{false, true} {

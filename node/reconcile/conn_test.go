@@ -14,22 +14,22 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// A connection has two or three elements: a session, whose last byte is the time of its last packet, an answer
-// and a binding that no packet changes. Two hosts have all. The packets come to one host, and move to the other.
-// Each host has an agent, and a daemon or timers that end what looks idle there. Any of these may stand still or
-// not reach the other host for any time, but for the packets. The host without packets may die and come back empty.
+// A connection has two or three elements: a session, whose last byte is the time of its last packet, an answer and a binding
+// that no packet changes. Two hosts have all. The packets come to one host, and move to the other. Each host has an agent, and
+// a cleanup daemon or timers that delete what looks idle there. Any of these may stall, and the hosts may be cut off from each
+// other for any time, but packets always arrive. The host without packets may die and come back empty.
 //
-// The law: where packets come, all elements stay. Once they have ended, no host has any.
+// The law: on the host that gets the packets, all elements stay. Once the packets have ended, no host has any element.
 
 const (
 	connectionRefresh = 5 * time.Second
-	connectionIdle    = 4 * connectionRefresh               // for the daemons
-	connectionUnit    = int64(connectionIdle + time.Second) // between two packets
+	connectionIdle    = 4 * connectionRefresh               // after this idle time, a cleanup daemon deletes a connection
+	connectionUnit    = int64(connectionIdle + time.Second) // the time between two packets
 	connectionExpire  = 2 * connectionIdle
-	connectionUnits   = 4 // until the packets end
+	connectionUnits   = 4 // how many such intervals pass until the packets end
 )
 
-// natKind is a program and its configuration.
+// natKind describes a simulated NAT program and its configuration.
 type natKind struct {
 	name   string
 	tables int
@@ -48,22 +48,22 @@ type timerOf uint8
 
 const (
 	noTimer       timerOf = iota
-	stoppedTimer          // a packet makes it the agent's
-	programsTimer         // it ends all elements
-	agentsTimer           // it ends the session
+	stoppedTimer          // the timer is not running; the next packet starts it as the agent's
+	programsTimer         // the timer deletes all elements of the connection
+	agentsTimer           // the timer deletes only the session
 )
 
 // endpoint is one of the two hosts.
 type endpoint struct {
 	name    string
-	maps    []*Map    // of the session, the answer and the binding
-	kernel  []Content // what they hold
+	maps    []*Map    // the maps of the session, the answer and the binding
+	kernel  []Content // what each kernel map holds for the connection
 	records [][]mapwatch.Change
 	used    int64 // when the daemon last saw a packet, or first saw the session
 	timer   timerOf
 }
 
-// connection is the state that some steps lead to.
+// connection is the state of both hosts after some steps of a story.
 type connection struct {
 	natKind
 	now     int64
@@ -104,7 +104,7 @@ func (c *connection) boot(name string) *endpoint {
 }
 
 func newConnection(kind natKind) *connection {
-	c := &connection{natKind: kind, now: 200 * connectionUnit} // so the first step of time is a whole one
+	c := &connection{natKind: kind, now: 200 * connectionUnit} // The start is a multiple of the unit, so that the first step of time is a whole one.
 	c.hosts = [2]*endpoint{c.boot("a"), c.boot("b")}
 	a := c.hosts[0]
 	for i := range a.maps {
@@ -119,7 +119,7 @@ func newConnection(kind natKind) *connection {
 	return c
 }
 
-// write is a program's.
+// write changes the element in map i as a program does, and queues its record.
 func (h *endpoint) write(i int, content Content, now int64) {
 	kind := mapwatch.Updated
 	if !content.Present {
@@ -141,7 +141,7 @@ func (c *connection) packet() {
 	}
 }
 
-// askTimer does what Node does in a scan, and before a lookup.
+// askTimer checks the session's timer as the caller does in a scan, and before a lookup.
 func (c *connection) askTimer(h *endpoint) {
 	if h.kernel[0].Present && h.maps[0].Conns.AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
@@ -153,7 +153,7 @@ func (h *endpoint) isWhole() bool {
 	return !slices.ContainsFunc(h.kernel, func(c Content) bool { return !c.Present })
 }
 
-// carryOut does what Node does with Ready.
+// carryOut carries out each Ready of a host's maps, as the event loop does.
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
@@ -199,10 +199,10 @@ func (c *connection) carryOut(h *endpoint) {
 	}
 }
 
-// keep follows the references of the session.
+// keep passes the session's dependents to Conns.Keep, for each version that shows a use.
 func (c *connection) keep(h *endpoint, used ...crdt.Version) {
 	for _, by := range used {
-		for _, m := range h.maps[1:] { // each leads to the next
+		for _, m := range h.maps[1:] { // Each element has a link to the next one.
 			if _, there := m.Conns.Keep(connectionKey, by, c.now, c.now); !there {
 				break
 			}
@@ -211,10 +211,10 @@ func (c *connection) keep(h *endpoint, used ...crdt.Version) {
 	c.carryOut(h)
 }
 
-// turn lets an agent take all records, and do the lookups that are due.
+// turn runs one iteration of an agent: it takes all records, and does the lookups that are due.
 func (c *connection) turn(host int) {
 	h := c.hosts[host]
-	for range 2 { // what it finds can ask for another lookup
+	for range 2 { // The result of a lookup can make another lookup due.
 		c.now += 2 * lookupDelay
 		for i, m := range h.maps {
 			for _, change := range h.records[i] {
@@ -257,7 +257,7 @@ func (c *connection) scan(host int) {
 		m.Conns.AgeUnseen(s, c.now, c.now)
 		c.carryOut(h)
 	}
-	for range 2 { // Node does each second what it could not do before
+	for range 2 { // The event loop repeats each second what it could not do before.
 		if !slices.ContainsFunc(h.maps, func(m *Map) bool { return m.Unsettled.Reviving() }) {
 			for _, m := range h.maps {
 				m.Conns.Uses.SetWatermark(began - int64(connectionRefresh))
@@ -267,7 +267,7 @@ func (c *connection) scan(host int) {
 	}
 }
 
-// tell passes all that one agent knows to the other.
+// tell sends all entries of one agent to the other.
 func (c *connection) tell(from int) {
 	h, to := c.hosts[from], c.hosts[1-from]
 	for i, m := range h.maps {
@@ -300,7 +300,7 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
-		// Without keeps, nothing brings back an element that has expired here and is about to go.
+		// Without links, nothing revives an element that has expired here and is about to be deleted.
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}
@@ -310,7 +310,7 @@ var connectionSteps = []struct {
 	{"the other dies", func(c *connection) bool {
 		c.hosts[1-c.carrier] = c.boot(c.hosts[1-c.carrier].name)
 		c.died = !c.died
-		return c.died && !c.gone // see the HAZARD in remnants.go
+		return c.died && !c.gone // see the HAZARD in conn_implied_expiry.go
 	}},
 	{"clean a", func(c *connection) bool { return c.clean(0) }},
 	{"clean b", func(c *connection) bool { return c.clean(1) }},
@@ -322,7 +322,7 @@ var connectionSteps = []struct {
 	{"b tells a", func(c *connection) bool { c.tell(1); return true }},
 }
 
-// clean lets a daemon or a timer run where the connection is idle.
+// clean runs a host's cleanup daemon or fires its timer, if the connection is idle there.
 func (c *connection) clean(host int) bool {
 	h := c.hosts[host]
 	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) || c.apart || c.timers && h.timer <= stoppedTimer {
@@ -336,7 +336,7 @@ func (c *connection) clean(host int) bool {
 	return true
 }
 
-// tellConnection takes steps from the beginning. It returns nil if the last one cannot happen.
+// tellConnection replays the given steps from the beginning. It returns nil if the last step cannot happen.
 func tellConnection(kind natKind, steps []byte) (*connection, error) {
 	c := newConnection(kind)
 	for i, step := range steps {
@@ -358,7 +358,7 @@ func traceConnection(steps []byte) string {
 	return strings.Join(names, ", ")
 }
 
-// finish ends the packets, and wants all elements gone.
+// finish ends the packets, and fails unless all elements are then deleted.
 func (c *connection) finish() error {
 	for range 7 {
 		c.now += connectionUnit
@@ -377,7 +377,7 @@ func (c *connection) finish() error {
 	return nil
 }
 
-// fingerprint is the same for states that go on alike.
+// fingerprint returns a string that is equal for two states that will behave alike.
 func (c *connection) fingerprint() string {
 	var b strings.Builder
 	age := func(t int64) int64 {
@@ -408,8 +408,8 @@ func (c *connection) fingerprint() string {
 	return b.String()
 }
 
-// TestMovedConnection: packets have moved from a to b, and both hosts refresh the connection. Whichever
-// version is newer, b stays the owner, and the clean-up on a ends nothing.
+// TestMovedConnection moves the packets from host a to host b, and lets both hosts refresh the connection. Whichever version is
+// newer, b must stay the owner, and the cleanup on a must delete nothing.
 func TestMovedConnection(t *testing.T) {
 	for _, story := range []string{
 		"packet, move, packet, scan b, scan a, a tells b, clean a, turn a, a tells b",
@@ -422,7 +422,8 @@ func TestMovedConnection(t *testing.T) {
 	}
 }
 
-// TestConnectionWithoutOwner has the stories that are too long for the gate's exploration.
+// TestConnectionWithoutOwner replays stories with an absent owner that are too long for TestExploreConnection to reach by
+// default.
 func TestConnectionWithoutOwner(t *testing.T) {
 	for _, story := range []string{
 		"packet, scan a, packet, a tells b, scan b, packet, turn b", // b must not renew what a's cleanup is about to delete
@@ -431,7 +432,7 @@ func TestConnectionWithoutOwner(t *testing.T) {
 	}
 }
 
-// holdLaw takes the named steps, and ends the packets.
+// holdLaw replays the named steps, ends the packets, and fails if the law at the top of this file is broken.
 func holdLaw(t *testing.T, kind natKind, story string) {
 	t.Helper()
 	var steps []byte
@@ -453,7 +454,7 @@ func holdLaw(t *testing.T, kind natKind, story string) {
 	}
 }
 
-// TestExploreConnection takes all steps in every order.
+// TestExploreConnection checks the law of a connection for all orders of the steps.
 func TestExploreConnection(t *testing.T) {
 	need.Long(t)
 	for _, kind := range natKinds {

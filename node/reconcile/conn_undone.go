@@ -6,26 +6,28 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Cleanups race, so the agent undoes a delete or two of many elements. Undoing counts from this many deletes of one element.
+// The cleanups of two hosts race, so the agent undoes one or two deletes of many elements. It reports the undoing only from
+// undoneDeletes deletes of one element on.
 const undoneDeletes = 3
 
 const (
-	// Undone counts the deletes of at most so many elements, and takes others when it has watched these for long enough.
+	// Undone counts the deletes of at most undoneElements elements. It starts over with others once it has watched these for
+	// long enough.
 	undoneElements = 4096
-	// Undoing is reported for so long after the last delete. Some cleanups run only every few minutes.
+	// The undoing is reported for undoingLasts after the latest delete, because some cleanups run only every few minutes.
 	undoingLasts = 10 * time.Minute
 )
 
-// Undone knows whether the agent keeps undoing the deletes of the same elements.
+// Undone detects that the agent keeps restoring the same elements, which a cleanup on this host keeps deleting.
 type Undone struct {
 	options *Options
 	owners  *Owners
 
 	deletes map[crdt.Slot]changes
-	began   int64 // boot: when deletes was empty
+	began   int64 // boot time: when deletes was last emptied
 	latest  struct {
 		slot crdt.Slot
-		at   int64 // boot; 0: the agent keeps undoing no delete
+		at   int64 // boot time: when the element's delete was last undone; 0: there is nothing to report
 	}
 }
 
@@ -53,7 +55,7 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	}
 }
 
-// ended notes that the entry in a slot was deleted.
+// ended stops counting for the entry in a slot, which has been deleted.
 func (u *Undone) ended(slot crdt.Slot) {
 	if len(u.deletes) == 0 {
 		return
@@ -63,14 +65,14 @@ func (u *Undone) ended(slot crdt.Slot) {
 	}
 }
 
-// Owner returns the owner of an element whose deletes the agent keeps undoing at some time (boot), or "".
+// Owner returns the owner of an element whose deletes the agent keeps undoing, or "" if there is no such element.
 func (u *Undone) Owner(now int64) string {
 	if u.latest.at == 0 || time.Duration(now-u.latest.at) > undoingLasts || u.options.Deletes != FateOwn {
 		return ""
 	}
 	member := u.owners.store.VersionAt(u.latest.slot).Member
 	if member == u.owners.member || u.owners.Presence(member).Gone {
-		return "" // the next delete counts
+		return "" // The next delete will count, so the undoing is over.
 	}
 	return member
 }

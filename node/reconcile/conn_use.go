@@ -9,65 +9,65 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A program ends what has been idle for at least four times Options.Refresh. So if this member knows of all
-// uses until lateRefreshes ago, an idle element that another one deletes is not in use here.
+// A program deletes an element only after it has been idle for at least four times Options.Refresh. So if this member knows of
+// all uses until lateRefreshes refreshes ago, an idle element that another member deletes is not in use here.
 const lateRefreshes = 3
 
-// Uses knows which elements programs of this host use, and which of the others are kept by one that is in
-// use. It answers, and Map refreshes and deletes.
+// Uses knows which elements the programs of this host use, and which dependents have a parent in use. It only answers
+// questions: Conns refreshes and deletes the entries.
 //
-// A use is a change of an element between two sights of it, other than by this member. The times in the
-// element cannot prove one: they may have come from a host whose clock is wrong, or from before this host's was
-// set. So what Uses knows depends on no wall clock, and each use counts once.
+// A use is a change of an element between two snapshots that the agent did not make itself. The times in the element cannot
+// prove a use: they may come from a host whose clock is wrong, or from before this host's clock was set. So Uses depends on no
+// wall clock, and each use counts once.
 type Uses struct {
 	options  *Options
 	values   *Values
 	keys     *keyTable
 	activity *Activity
 
-	firstWatermark, watermark int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
-	misled                    bool  // see SetMisled
-	written                   int64 // boot: when a program last wrote an element
-	changed                   int64 // boot: when a scan last saw a use
+	firstWatermark, watermark int64 // boot time: Conns.Keep was called for all uses between these two times; 0: not yet
+	misled                    bool  // a link may be wrong, see SetMisled
+	written                   int64 // boot time: when a program last wrote an element
+	changed                   int64 // boot time: when a scan last saw a use
 }
 
-// A sight stands for what an element held when this member last read or wrote it; 0: that is not known.
+// A snapshot is a hash of what an element held when the agent last read or wrote it, with two flag bits. 0 means unknown.
 type snapshot uint32
 
 const (
-	snapshotKnown       snapshot = 1 << iota // set in each sight of an element
-	snapshotUnpublished                      // a program has used the element, and no version says so
+	snapshotKnown       snapshot = 1 << iota // set in each snapshot, so that none is 0
+	snapshotUnpublished                      // a program has used the element, and no version says so yet
 )
 
-// useTime names one of the times that are remembered of an element.
+// useTime selects one of the boot times that keyTable remembers for an element.
 type useTime uint8
 
 const (
-	usedHere        useTime = iota // a program of this host used it, or one that refers to it
-	parentUsedAt                   // a program of any host used one that refers to it
-	sameSince                      // if Values.untimed: the first of its equal sights
-	rankedAt                       // not boot but wall: see Cache.recency
-	adoptedAt                      // not 0: the agent gave it its timer, see Remnants
-	strandedAt                     // the agent restored it after its owner's program had deleted it; see Remnants
-	releasedAt                     // an element with such a timer that referred to it was deleted
-	rewrittenAt                    // a program gave it another value during a handover, see reuse.go
-	hadAt                          // the agent noted that the kernel map has had it, see Leftovers
-	stoppedCopyAt                  // it turned out to be the copy of an earlier run, see found_timers.go
-	lapsesAt                       // the host stops defending it, see found_timers.go
-	discardedAt                    // a standby first lacked it, see Remnants
-	undoneAt                       // the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
-	parentDeletedAt                // the agent deleted an unused element that referred to it, see Endings
-	neededAt                       // A connection whose deadline had not passed referred to the entry, see Deadlines.
-	expiredAt                      // A sweep has found the entry in a connection whose deadline has passed.
-	graceAt                        // As for expiredAt, but the owner may still publish a later deadline.
-	orphanedAt                     // The entry has lost its connection, see orphans.go.
-	takenAt                        // a program gave it another value, see Restorer
+	usedHere        useTime = iota // when a program of this host last used the element or a parent of it
+	parentUsedAt                   // when a program of any host last used a parent of the element
+	sameSince                      // with Values.untimed: since when the element's snapshots have been equal
+	rankedAt                       // the wall time, not boot time, by which the entry is ranked, see Cache.recency
+	adoptedAt                      // not 0: the element has the agent's timer, see ImpliedExpiry
+	strandedAt                     // when the agent restored the element after its owner's program had deleted it, see ImpliedExpiry
+	releasedAt                     // when a parent with the agent's timer was deleted, see ImpliedExpiry
+	rewrittenAt                    // when a program gave the element another value during a handover, see standby_reuse.go
+	hadAt                          // when the agent learned that this kernel map has had the element, see Stale
+	stoppedCopyAt                  // when the element turned out to be an earlier run's copy, see conn_preexisting_timers.go
+	lapsesAt                       // when this host stops defending the pre-existing element, see conn_preexisting_timers.go
+	discardedAt                    // when the kernel map of a standby first lacked the element, see ImpliedExpiry
+	undoneAt                       // when the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
+	parentDeletedAt                // when the agent deleted an unused parent of the element, see LastLookups
+	neededAt                       // when a connection whose deadline had not passed last referred to the entry, see Deadlines
+	expiredAt                      // when a sweep found the entry in a connection whose deadline had passed
+	graceAt                        // as expiredAt, but the owner may still publish a later deadline
+	orphanedAt                     // when the entry lost its connection, see conn_deadlines_orphans.go
+	takenAt                        // when a program gave the dependent another value, see Restorer
 	useTimes
 )
 
 func snapshotOf(f fingerprint) snapshot { return snapshot(f>>32)&^snapshotUnpublished | snapshotKnown }
 
-// shows returns the sight of an element.
+// shows returns the snapshot of an element with the given content.
 func (u *Uses) shows(kernel Content) snapshot {
 	if u.values.untimed() {
 		return snapshotOf(u.values.whole(kernel))
@@ -75,8 +75,8 @@ func (u *Uses) shows(kernel Content) snapshot {
 	return snapshotOf(u.values.heldFingerprint(kernel))
 }
 
-// saw notes what an element held at some time (boot), and reports whether a use of it is untold. If there
-// is no earlier sight, unused counts as that.
+// saw stores the snapshot is, which was taken at the boot time at, and reports whether the element has a use that no version
+// has published. If there is no earlier snapshot to compare with, it compares with unused.
 func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	was := u.keys.seen(slot)
 	if u.values.untimed() && was&^snapshotUnpublished != is {
@@ -91,8 +91,8 @@ func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	return was&snapshotUnpublished != 0
 }
 
-// inserted notes that a program has written an element at some time (boot). If others keep such elements, nothing
-// else may ever show that it is this host's.
+// inserted notes that a program has written an element at the boot time at. For a dependent, the write counts as a use, because
+// nothing else may ever show that the element belongs to this host.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	u.keys.reset(stoppedCopyAt, slot)
 	if u.keys.reset(strandedAt, slot); c.Present {
@@ -103,20 +103,22 @@ func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// Latest returns when (boot) a program of this host last wrote or used an element; 0: not since the agent started. A delete is no use.
+// Latest returns the boot time at which a program of this host last wrote or used an element, or 0 if none has since the agent
+// started. A delete is not a use.
 func (u *Uses) Latest() int64 { return max(u.written, u.changed) }
 
-// isOrphan reports whether a program of this host has written an element that nothing has ever kept, nor shown in use.
+// isOrphan reports whether a program of this host has written a dependent that no parent has ever referred to, and whose own
+// use cannot show.
 func (u *Uses) isOrphan(slot crdt.Slot) bool {
 	return u.options.Kept > 0 && u.options.Refresh == 0 && u.keys.last(usedHere, slot) != 0 && u.keys.last(parentUsedAt, slot) == 0
 }
 
-// told notes that a version says all that is known of the use of an element.
+// published notes that an element's version includes all its known uses.
 func (u *Uses) published(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^snapshotUnpublished) }
 
-// wrote notes that this member has written an entry of the store to the kernel map, which then held kernel.
+// wrote stores the snapshot of an element that the agent has just written, and that now holds kernel.
 func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
-	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present { // the element has local fields of its own
+	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present { // No snapshot is needed, or the element has local fields that the agent has not read.
 		u.keys.see(slot, 0)
 	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
 		u.keys.see(slot, u.shows(kernel))
@@ -125,7 +127,8 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
-// reread notes that an element reads differently now, which the next sight must not take for a use.
+// reread corrects the snapshot of an unchanged element that used to read as was and now reads as is, so that the next scan does
+// not take the difference for a use.
 func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	if seen := u.keys.seen(slot); seen&^snapshotUnpublished == u.shows(was) {
 		u.keys.see(slot, u.shows(is)|seen&snapshotUnpublished)
@@ -139,14 +142,14 @@ func (u *Uses) Altered(slot crdt.Slot) {
 	}
 }
 
-// used reports whether a program of this host has used an element since its entry came
-// about. kernel was read at some time (boot, and as wall time) and is the same as e.
+// used reports whether a program of this host has used an element since its entry e was made. kernel is the element, which
+// Values.Same cannot tell from e. It was read at the boot time at, which is wall as wall time.
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
 	is := u.shows(kernel)
 	if u.values.untimed() {
 		return u.saw(slot, is, is, at)
 	}
-	if is == u.keys.seen(slot) { // as most idle elements
+	if is == u.keys.seen(slot) { // This is the common case for an idle element.
 		return false
 	}
 	if u.values.holds(kernel, contentOf(e)) {
@@ -157,14 +160,14 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	if !u.saw(slot, is, snapshotOf(u.keys.moved(slot)), at) {
 		return false
 	}
-	// Another host may have used it later. Only clocks can tell, and not if the version lies in the future.
+	// Another host may have used the element later. Only clocks can tell, and they cannot if the version lies in the future.
 	packet, _ := u.values.later(kernel.Value, e.Value)
 	return packet == 0 || packet > madeAt(e.Version) || madeAt(e.Version) > wall
 }
 
-// mayBeInUse reports whether programs of this host have used an element lately, or one that refers to
-// it. It is also true if that is not known: the agent stalled, has just started, or has not scanned since tookOver (boot). found
-// means that it has found elements at its start: only the second scan shows which of these are kept.
+// mayBeInUse reports whether programs of this host have lately used an element or a parent of it. It is also true if that is
+// unknown: the agent has stalled, has just started, or has not scanned since the boot time tookOver. found means that the map
+// had pre-existing elements: only the second scan shows which of them have a parent in use.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
 	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
 		return true
@@ -173,7 +176,7 @@ func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool 
 	return lately > 0 && (now-u.watermark > lately || last != 0 && now-last < lately)
 }
 
-// idle returns for how long an element without times has certainly been idle at a time (boot).
+// idle returns for how long an element without time fields has certainly been idle, as of the boot time at.
 func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	if u.keys.seen(slot) == 0 {
 		return 0
@@ -181,8 +184,8 @@ func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	return time.Duration(at - u.keys.last(sameSince, slot))
 }
 
-// revives reports whether an element stays although its entry has ended, because a program
-// uses it. held is as for deleteUnused; kernel was read at some time (boot).
+// revives reports whether a program uses an element whose entry is deleted, so that the element must stay. held is the result
+// of Conns.classifyDelete. kernel was read at the boot time at.
 func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
 	switch seen := u.keys.seen(slot); {
 	case held == spared:
@@ -198,19 +201,20 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	}
 }
 
-// Heard notes that Keep was called for all uses before at (boot) that this host can know of.
+// SetWatermark notes that Conns.Keep has been called for all uses before the boot time at, as far as this host can know of
+// them.
 func (u *Uses) SetWatermark(at int64) {
 	if u.firstWatermark == 0 {
-		u.firstWatermark = max(at, 1) // the host may have just booted
+		u.firstWatermark = max(at, 1) // 0 means none, but the boot time can be 0 just after a boot.
 	}
 	u.watermark = at
 }
 
-// SetMisled notes whether Keep may be called with wrong keys. Any element may be in use then.
+// SetMisled says whether a link may be wrong, so that Conns.Keep gets wrong keys. Any element may then be in use.
 func (u *Uses) SetMisled(misled bool) { u.misled = misled }
 
-// mayExpire reports whether an element may expire that is old enough: nothing that refers to it, or may refer to it,
-// has been in use for that time. What was before the first Heard is not known.
+// mayExpire reports whether an element that is old enough may expire: no parent, and nothing that may be a parent, has been in
+// use within Options.Expire. The uses before the first SetWatermark are unknown.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
 	if u.options.Kept == 0 {
 		return !u.hidden()
@@ -218,10 +222,10 @@ func (u *Uses) mayExpire(slot crdt.Slot) bool {
 	return !u.misled && u.firstWatermark != 0 && u.watermark-max(u.keys.last(parentUsedAt, slot), u.firstWatermark) >= int64(u.options.Expire)
 }
 
-// hidden reports whether any element may be in use without showing it.
+// hidden reports whether any element of the map may be in use although no scan would show that.
 func (u *Uses) hidden() bool { return u.misled || u.activity.hides(u.firstWatermark, u.watermark) }
 
-// parentsKnownUntil returns until when (boot) it is known what is kept.
+// parentsKnownUntil returns the boot time up to which all uses of parents are known.
 func (u *Uses) parentsKnownUntil() int64 {
 	if u.options.Kept == 0 {
 		return math.MaxInt64

@@ -7,17 +7,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Some programs have a map for each CPU, and look flows of other hosts up in yet another one.
+// Some programs have a map for each CPU, and look up the flows of other hosts in a fallback map.
 // For a Map these are one kernel map, in which a key can have several copies (Options.Copies).
-// An older copy must never count as a change. One rule sees to that:
+// An older copy must never count as a change. One rule ensures that:
 //
-//	A program wrote a copy that differs from the entry, unless the copy is of before the entry.
+//	A program wrote a copy that differs from the entry, unless the copy is older than the entry.
 //
-// What was before is known without a clock. Each change that the Map learns of, also one that a
+// Which copy is older is known without a clock. Each change that the Map learns of, also one that a
 // program made to one copy, becomes the entry and is written to all others. Until the kernel has
 // taken that write, the key waits, and keyTable.prior is what the copies held before. After it,
-// all copies are equal, and nothing older is left. So a scan or a lookup can take whatever
-// differs for new:
+// all copies are equal, and nothing older is left. So a scan or a lookup can treat any difference as a new change:
 //
 //   - Records are in the order of their times. No lookup decides between them, because each
 //     copy holds what was written there last.
@@ -28,9 +27,9 @@ import (
 //   - The first scan of another kernel map cannot tell the age of copies. The first one that it
 //     reads becomes the entry if the store does not know the key, and is written over the others.
 //
-// With Options.Apart, entries of other members are written to another map, and to copies of the
-// key that are there already. Nothing ever reads the other map, so it cannot bring back a value.
-// That the watched map does not have such an entry is as if it had been evicted.
+// With Options.Apart, entries of other members are written to the fallback map, and to copies of the
+// key that are there already. The agent never reads the fallback map, so it cannot bring back a value.
+// Such an entry counts as evicted from the watched map.
 //
 // HAZARD: the record of a delete is lost, and another copy is left. The key stays.
 //
@@ -38,7 +37,7 @@ import (
 // two wins, not always the later one. Likewise, a copy that no scan has read yet can win over an entry
 // that arrives meanwhile.
 
-// Newest returns which of the copies of a key counts. copies must not be empty.
+// Newest returns the copy that counts as the key's content, out of those that a lookup has read. copies must not be empty.
 func (m *Map) Newest(key []byte, copies []Content) Content {
 	if len(copies) == 1 {
 		return copies[0]
@@ -57,22 +56,22 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 	rank := func(c Content) int {
 		switch {
 		case u != nil && u.held != 0 && m.Values.heldFingerprint(c) != u.held:
-			return 4 // a program uses it
+			return 4 // A program uses this copy, although its entry is deleted.
 		case m.Values.Same(c, entry):
 			if m.Values.holds(c, entry) {
 				return 0
 			}
 			return 1
 		case slices.Contains(older, m.Values.fingerprint(c)):
-			return 2 // the entry must be written over it
+			return 2 // The copy is older, and the entry must be written over it.
 		}
 		return 3
 	}
 	return slices.MaxFunc(copies, func(a, b Content) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// writeCopies queues the entry of a key, to be written over its copies. before is what they
-// held until it came.
+// writeCopies queues a key's entry to be written over all its copies. before is the fingerprint of what the copies held until
+// then.
 func (b *Backlog) writeCopies(slot crdt.Slot, before fingerprint) {
 	if !b.keys.pending(slot) {
 		b.keys.wait(slot, before)
@@ -81,7 +80,7 @@ func (b *Backlog) writeCopies(slot crdt.Slot, before fingerprint) {
 	b.write(slot)
 }
 
-// has notes that the kernel map has the entry of a key, because a program wrote it there.
+// has notes that a program has written a key's entry to the kernel map. If the key has further copies, it queues their write.
 func (b *Backlog) has(slot crdt.Slot, before fingerprint) {
 	if b.options.Copies {
 		b.writeCopies(slot, before)

@@ -12,27 +12,27 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// cpuHost is a host with one key in a per-CPU map, and the part of a Node that a Map needs. A value
-// is a rule, which counts, and a number of packets, which does not.
+// cpuHost simulates a host with one key in a per-CPU map, and the part of the event loop that a Map needs. A value has a rule,
+// which is replicated, and a packet count, which is not.
 type cpuHost struct {
 	*rapid.T
 	m        *Map
 	now      int64
-	cpus     [][2]byte // nil: there is no element
-	elements int       // how many were made so far
+	cpus     [][2]byte // the value of each CPU; nil: there is no element
+	elements int       // how many times the element was created so far
 	records  []mapwatch.Change
-	recorded bool // there are hooks
+	recorded bool // hooks report the writes
 	array    bool
 
 	counting struct { // a program that has read a value and will store it again
 		cpu, element int
 		read         [2]byte
 		on           bool
-		overwritten  bool // in between
+		overwritten  bool // the value was overwritten between the read and the store
 	}
 	writing byte // the rule that somebody writes for one CPU after another; 0: none
-	rules   byte // that were given out
-	last    byte // the rule that was written last, by whom ever; 0: deleted
+	rules   byte // how many different rules were written so far
+	last    byte // the rule that was written last, by any writer; 0: deleted
 }
 
 func newCPUHost(t *rapid.T) *cpuHost {
@@ -48,9 +48,9 @@ func newCPUHost(t *rapid.T) *cpuHost {
 
 const cpusOfHost = 3
 
-// write lets somebody write a rule for some CPUs; 0 deletes.
+// write stores a rule in the values of some CPUs, as a program does. The rule 0 deletes the element.
 func (h *cpuHost) write(rule byte, cpus ...int) {
-	if h.counting.overwritten && h.m.options.AnyCPU { // see the hazard of newest
+	if h.counting.overwritten && h.m.options.AnyCPU { // See the HAZARD of Map.newest.
 		h.endCount()
 	}
 	h.counting.overwritten = h.counting.on
@@ -67,7 +67,7 @@ func (h *cpuHost) write(rule byte, cpus ...int) {
 	}
 }
 
-// record is what hooks report of a write.
+// record queues the record that the hooks make of a write.
 func (h *cpuHost) record(rule byte, cpu int) {
 	c := mapwatch.Change{Kind: mapwatch.Updated, Key: []byte{7}, Value: []byte{rule, 0}, Captured: h.now, CPU: uint32(cpu), Context: mapwatch.Context(cpu + 1)}
 	if rule == 0 {
@@ -79,7 +79,7 @@ func (h *cpuHost) record(rule byte, cpu int) {
 	h.now++
 }
 
-// contents are what lookups and scans find, see Unsettled.LookedUp.
+// contents returns what a lookup or a scan reads, in the form of Unsettled.LookedUp.
 func (h *cpuHost) contents() (cpus []Content) {
 	for _, v := range h.cpus {
 		c := Content{}
@@ -97,7 +97,7 @@ func (h *cpuHost) contents() (cpus []Content) {
 	return cpus
 }
 
-// turn carries out what the Map asks for.
+// turn carries out each Ready of the Map.
 func (h *cpuHost) turn() {
 	for r, more := h.m.Ready(1); more; r, more = h.m.Ready(1) {
 		for _, slot := range r.Lookup {
@@ -147,7 +147,7 @@ func (h *cpuHost) scan() {
 	s := h.m.BeginScan(h.now, nil, false)
 	found := h.contents()
 	for _, c := range found {
-		if len(found) > 1 || c.Present { // each value, see the node's translated.scan
+		if len(found) > 1 || c.Present { // A scan reports each value that a CPU has.
 			h.m.Scanned(s, []byte{7}, append(slices.Clone(c.Value), 0, 0)[:2], 1, false, h.now, h.now)
 		}
 	}
@@ -157,7 +157,7 @@ func (h *cpuHost) scan() {
 	h.turn()
 }
 
-// rest lets the agent do all that it has to.
+// rest runs the agent until it has nothing left to do.
 func (h *cpuHost) rest() {
 	for range 5 {
 		h.takeRecords()
@@ -167,13 +167,13 @@ func (h *cpuHost) rest() {
 	}
 }
 
-// TestPerCPU: whatever programs, other members and scans do, all CPUs end with the rule that was
-// written last, though a program stores an old value again now and then because it counts packets.
+// TestPerCPU checks that all CPUs end with the rule that was written last, whatever programs, other members and scans do. Now
+// and then a program that counts packets stores an old value again.
 func TestPerCPU(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newCPUHost(t)
 		remote := func(rule byte) {
-			if len(h.records) > 0 || h.m.Unsettled.Len() > 0 { // else it is concurrent with the local write
+			if len(h.records) > 0 || h.m.Unsettled.Len() > 0 { // Otherwise the entry would be concurrent with the local write.
 				h.rest()
 			}
 			h.now++
@@ -194,7 +194,7 @@ func TestPerCPU(t *testing.T) {
 			if !h.recorded { // between two scans, the order of writes is not known
 				h.rest()
 			}
-			if h.m.options.AnyCPU { // see the hazard of newest
+			if h.m.options.AnyCPU { // See the HAZARD of Map.newest.
 				h.endCount()
 			}
 			h.now++
@@ -223,7 +223,7 @@ func TestPerCPU(t *testing.T) {
 				h.rest()
 				rule := next()
 				if h.recorded && rule > 2 && h.last != rule-2 && rapid.Bool().Draw(t, "again") {
-					rule -= 2 // one of before
+					rule -= 2 // an earlier rule
 				}
 				h.last, h.writing = rule, rule
 				scanned := false
@@ -237,7 +237,7 @@ func TestPerCPU(t *testing.T) {
 						h.lookUp()
 						h.takeRecords()
 					case "scan":
-						if !scanned { // see the hazard of newest
+						if !scanned { // See the HAZARD of Map.newest.
 							h.scan()
 							h.lookUp()
 							h.takeRecords()
@@ -256,7 +256,7 @@ func TestPerCPU(t *testing.T) {
 			case "remote delete":
 				remote(0)
 			case "count":
-				if h.cpus != nil && !h.counting.on && (len(h.contents()) == 1 || !h.m.options.AnyCPU) { // likewise
+				if h.cpus != nil && !h.counting.on && (len(h.contents()) == 1 || !h.m.options.AnyCPU) { // See the HAZARD of Map.newest.
 					c := &h.counting
 					c.on, c.overwritten, c.cpu, c.element = true, false, rapid.IntRange(0, 2).Draw(t, "cpu"), h.elements
 					c.read = h.cpus[c.cpu]

@@ -9,9 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestExploreCopies is TestExplore for a key with two copies, with and without another map for
-// entries of other members. It takes one story in 20; in an exhaustive run all, and some with three
-// writes.
+// TestExploreCopies is TestExplore for a key with two copies, with and without a fallback map. It takes one story in 20. An
+// exhaustive run takes all, and some with three writes.
 func TestExploreCopies(t *testing.T) {
 	need.Long(t)
 	gone := Content{}
@@ -25,7 +24,7 @@ func TestExploreCopies(t *testing.T) {
 							writes:  []Content{value("w0"), value("w1"), value("w2")},
 							remotes: []remoteWrite{{value("r0"), remote}}}
 						if kind == "local delete" && lost == 1 {
-							continue // without a record, a copy that is left hides it
+							continue // Without a record, the remaining copy hides the delete.
 						}
 						switch kind {
 						case "local delete":
@@ -37,7 +36,7 @@ func TestExploreCopies(t *testing.T) {
 						case "fields":
 							s.writes = []Content{value("ax"), value("ay"), value("bx")}
 							s.remotes[0].Content, s.fields = value("rx"), true
-						case "repeat": // what the remote entry says as well
+						case "repeat": // A program writes the same value as the remote entry.
 							s.writes[2] = value("r0")
 						}
 						s.name = fmt.Sprintf("apart %t base %t lost %d remote %s %s", apart, base, lost, remote, kind)

@@ -14,10 +14,9 @@ import (
 // add at the same time, so the sum cannot be an entry that the last writer wins. But what one host
 // has added can: no other host writes that.
 //
-// So a map with counters has a second store, Counts. It has an entry for each element and author:
-// the total that this author has added to the element's counters. An author is one kernel map on
-// one host (mapwatch.Tally.Author), and what it has added is the kernel's number less what others
-// have. So an author needs no memory of its own:
+// So a map with counters has a second store, in a Counts. It has an entry for each element and author: the total that this
+// author has added to the element's counters. An author is one kernel map on one host (mapwatch.Tally.Author), and its total is
+// the kernel's number minus the totals of the others. So an author needs no memory of its own:
 //
 //   - A process that was killed, or lost its entries, reads its total again.
 //   - After a reboot, or in a new kernel map, a new author begins with 0. The total of the author
@@ -31,7 +30,7 @@ import (
 //
 // The entry of the element itself, in the Map of the other fields, says whether there is an
 // element. When it is deleted, each member deletes its counts (End), and a new element begins with
-// 0. What other hosts add while the delete is on its way goes with it, as it does on one host when
+// 0. What other hosts add while the delete is on its way is lost with it, as it does on one host when
 // another CPU adds.
 //
 // HAZARD: programs on two hosts set a counter to 0 at the same moment. Each takes away what it saw,
@@ -51,33 +50,33 @@ func AuthorOf(id uint64) (a Author) {
 	return a
 }
 
-const countBytes = 8 // of a total in an entry, big endian
+const countBytes = 8 // the size of one total in an entry, which is big endian
 
 // Counts has what each author has added to the counters in the elements of one map. Its entries
 // are spread and saved like those of any Map, and no kernel map has them.
 type Counts struct {
 	Map      *Map
 	counters int
-	author   Author              // of this host's kernel map; zero: there is none
-	authors  map[Author]struct{} // of entries, as far as known; some may have no entries left
-	sums     map[string]*sum     // by element
-	below    bool                // a sum was below 0
-	reported bool                // FellBelowZero has said so
-	counting bool                // programs have counted in this run, see Exchanged
-	due      []string            // elements whose kernel map may need, or have, something new
+	author   Author              // the author of this host's kernel map; zero: there is no kernel map
+	authors  map[Author]struct{} // all authors that have had entries; some may have none left
+	sums     map[string]*sum     // indexed by the element's key
+	below    bool                // a sum has been below 0
+	reported bool                // FellBelowZero has returned true
+	counting bool                // programs have counted since the agent started, see Exchanged
+	due      []string            // the elements whose counters must be exchanged with the kernel map
 }
 
-// sum is about one element.
+// sum is the state of one element's counters.
 type sum struct {
-	totals []uint64 // of all authors together
-	unsent []uint64 // this host's totals, while they may be those of a leftover
-	live   int      // entries that are no tombstones
+	totals []uint64 // the sum over all authors, for each counter
+	unsent []uint64 // this host's totals, held back while they may be those of a stale connection
+	live   int      // how many of the element's entries are not tombstones
 	due    bool     // the element is in Counts.due
-	read   bool     // what programs of this host have added shall become an entry
+	read   bool     // the next exchange publishes what programs of this host have added
 }
 
-// NewCounts returns the Counts of a map whose keys have so many bytes and whose values have so
-// many counters. The other arguments are those of New.
+// NewCounts returns the Counts for a map with keys of keyBytes bytes and the given number of counters in each value. The other
+// arguments are those of New.
 func NewCounts(keyBytes, counters int, member string, clock *crdt.Clock, seed maphash.Seed) *Counts {
 	c := &Counts{counters: counters, authors: make(map[Author]struct{}), sums: make(map[string]*sum)}
 	c.Map = New(CountsShape(keyBytes, counters), Options{}, member, clock, seed)
@@ -90,7 +89,7 @@ func CountsShape(keyBytes, counters int) mapwatch.Shape {
 	return mapwatch.Shape{Type: "counts", KeyBytes: keyBytes + len(Author{}), ValueBytes: countBytes * counters}
 }
 
-// SetAuthor says which kernel map this host has now. All elements are due.
+// SetAuthor names the kernel map that this host has now, and makes all elements due for an exchange.
 func (c *Counts) SetAuthor(a Author) {
 	c.author = a
 	for element := range c.sums {
@@ -98,7 +97,7 @@ func (c *Counts) SetAuthor(a Author) {
 	}
 }
 
-// totals returns what an author has added to an element; nil: nothing.
+// totals returns what an author has added to each counter of an element, or nil if the author has added nothing.
 func (c *Counts) totals(element []byte, a Author) []uint64 {
 	slot, known := c.Map.Store.Find(append(slices.Clip(element), a[:]...))
 	if !known {
@@ -124,7 +123,7 @@ func SplitCounts(e crdt.Entry) (element []byte, author Author, totals []uint64) 
 	return element, Author(e.Key[len(element):]), numbers(e.Value)
 }
 
-// merge merges an entry and keeps the sums.
+// merge merges an entry into the store, and updates the sums of its element.
 func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	var before []uint64
 	if slot, known := c.Map.Store.Find(e.Key); known {
@@ -158,7 +157,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	return slot, true, nil
 }
 
-// receive is Map.Receive.
+// receive implements Map.Receive for the Map of a Counts.
 func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	slot, won, err := c.merge(e)
 	if won {
@@ -169,7 +168,7 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	return slot, won, err
 }
 
-// restore is Map.Restore.
+// restore implements Map.Restore for the Map of a Counts.
 func (c *Counts) restore(e crdt.Entry) error {
 	_, won, err := c.merge(e)
 	if won {
@@ -178,8 +177,8 @@ func (c *Counts) restore(e crdt.Entry) error {
 	return err
 }
 
-// Sum returns what all authors together have added to an element; nil: nothing. It is valid until
-// the next event.
+// Sum returns what all authors together have added to each counter of an element, or nil if they have added nothing. The result
+// is valid until the next event.
 func (c *Counts) Sum(element []byte) []uint64 {
 	s := c.sums[string(element)]
 	if s == nil || s.live == 0 {
@@ -197,12 +196,12 @@ func (c *Counts) Sum(element []byte) []uint64 {
 	return shown
 }
 
-// belowZero reports whether more was taken away than was there. No counter of 8 bytes gets that far
-// by counting.
+// belowZero reports whether a total is negative, because more was subtracted than added. No counter of 8 bytes reaches the sign
+// bit by counting.
 func belowZero(total uint64) bool { return int64(total) < 0 }
 
-// FellBelowZero reports whether programs on several hosts have set a counter to 0 at the same moment.
-// It does so once.
+// FellBelowZero reports whether programs on several hosts have set a counter to 0 at the same moment. It returns true only
+// once.
 func (c *Counts) FellBelowZero() bool {
 	fell := c.below && !c.reported
 	c.reported = c.reported || fell
@@ -250,8 +249,7 @@ func (c *Counts) Touch(element []byte) {
 	}
 }
 
-// Due returns at most limit elements that are due, and what is known of them, for
-// mapwatch.Tally.Exchange. Then call Exchanged.
+// Due returns the operations for mapwatch.Tally.Exchange on at most limit elements that are due. Pass each result to Exchanged.
 func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	n := min(limit, len(c.due))
 	ops := make([]mapwatch.TallyOp, n)
@@ -277,16 +275,18 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	return ops
 }
 
-// NoneOwn reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its counters.
+// NoneOwn reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its
+// counters.
 func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
 	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
 }
 
-// Exchanged takes what Exchange read of the element of one op. wall is now as wall time.
+// Exchanged takes the result of one operation of Due, and publishes this host's totals if Read has asked for that. wall is the
+// present.
 //
-// idle means that the map holds connections, and this host has shown no traffic. The element may then be a leftover, whose
-// counts must not be added to a live connection with the same key. So first totals wait until any of them changes, and
-// Exchanged returns false.
+// idle means that the map holds connections, and that this host has shown no traffic. The element may then be a stale
+// connection, whose counts must not be added to a live connection with the same key. So an element's first totals are held back
+// until the totals of any such element change, and Exchanged returns false.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, idle bool, wall int64) (sent bool) {
 	s, sent := c.sums[string(op.Key)], true
 	if op.Err == nil && s.unsent != nil && !slices.Equal(s.unsent, op.Own) {
@@ -308,8 +308,8 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, idle bool, wall int64) (sent boo
 
 func isCounted(n uint64) bool { return n != 0 }
 
-// put makes an entry of what this host's programs have added to an element, if that is new. The
-// entry of 0 is a tombstone, so that it goes some day.
+// put publishes what this host's programs have added to an element, if that has changed. Totals of 0 become a tombstone, so
+// that the entry is collected eventually.
 func (c *Counts) put(element []byte, own []uint64, wall int64) {
 	zero := !slices.ContainsFunc(own, isCounted)
 	before := c.totals(element, c.author)
@@ -341,7 +341,7 @@ func (c *Counts) End(element []byte) {
 	s := c.sums[string(element)]
 	if s != nil && s.unsent != nil {
 		s.unsent = nil
-		c.Touch(element) // Exchanged then forgets it
+		c.Touch(element) // Exchanged then forgets the element.
 	}
 	if s == nil || s.live == 0 {
 		return

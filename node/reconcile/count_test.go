@@ -20,10 +20,10 @@ import (
 
 const countedElements = 3
 
-// countedPlaces: one counter of 8 bytes, and one of 4.
+// countedPlaces are the counters in a test value: one of 8 bytes, and one of 4.
 var countedPlaces = []mapwatch.Counter{{At: 0, Bytes: 8}, {At: 8, Bytes: 4}}
 
-// countingHost is a host whose kernel, disk and agent end at different times.
+// countingHost is a simulated host whose kernel, disk and agent can each be lost separately.
 type countingHost struct {
 	name   string
 	kernel *fake.Map
@@ -58,7 +58,7 @@ func (h *countingHost) start(t *rapid.T) {
 	h.SetAuthor(AuthorOf(h.tally.Author()))
 }
 
-// save writes what is new to disk and returns it.
+// save writes the new entries to the simulated disk, and returns them.
 func (h *countingHost) save() (entries []crdt.Entry) {
 	for r, more := h.Map.Ready(math.MaxInt); more; r, more = h.Map.Ready(math.MaxInt) {
 		for _, slot := range r.Save {
@@ -71,8 +71,8 @@ func (h *countingHost) save() (entries []crdt.Entry) {
 	return entries
 }
 
-// exchange brings the kernel up to date, and returns what is new to the other members. It may end
-// after some elements, as after kill -9.
+// exchange updates the kernel's counters, and returns the entries to send to other members. It stops after limit elements, as
+// if the agent were killed.
 func (h *countingHost) exchange(limit int, wall int64) []crdt.Entry {
 	h.save()
 	ops := h.Due(limit)
@@ -151,7 +151,7 @@ func TestCounts(t *testing.T) {
 				frames = append(frames, h.exchange(rapid.IntRange(0, countedElements).Draw(t, "limit"), wall))
 			},
 			"frame": func(t *rapid.T) {
-				if len(frames) > 0 { // it stays, and can come again
+				if len(frames) > 0 { // The frame stays in the list, so it can be delivered again.
 					host.Draw(t, "host").merge(t, rapid.SampledFrom(frames).Draw(t, "frame"))
 				}
 			},
@@ -160,7 +160,7 @@ func TestCounts(t *testing.T) {
 			"boot": func(t *rapid.T) {
 				h := host.Draw(t, "host")
 				read(h)
-				h.exchange(math.MaxInt, wall) // what the agent has not read is lost
+				h.exchange(math.MaxInt, wall) // A reboot would lose the counts that the agent has not read.
 				h.boot(t)
 				h.start(t)
 			},
@@ -172,7 +172,7 @@ func TestCounts(t *testing.T) {
 				syncWith(other, h)
 				h.disk = make(map[string]crdt.Entry)
 				h.start(t)
-				syncWith(h, other) // countsFeature.exchange of package node waits for that
+				syncWith(h, other) // The caller, too, completes a sync before it exchanges counters.
 			},
 		})
 		for range 2 {
@@ -200,11 +200,11 @@ func TestCounts(t *testing.T) {
 	})
 }
 
-// shown returns what kernel maps have of a sum. Programs on several hosts that set a counter to zero
-// at once take away more than there was.
+// shown returns the value that kernel maps have for a sum, which is never negative. Programs on several hosts that set a
+// counter to zero at once subtract more than there was.
 func shown(sum uint64) uint64 { return uint64(max(0, int64(sum))) }
 
-// checkSums compares the sums with those of all entries.
+// checkSums compares the sums that Counts maintains with a recount of all entries.
 func (h *countingHost) checkSums(t *rapid.T) {
 	sums := make(map[string][]uint64)
 	for e := range h.Map.Store.All() {

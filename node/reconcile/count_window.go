@@ -27,42 +27,42 @@ import (
 // the new offset. A window can then get counts that are older than the window by the smaller of the
 // step and the delay.
 
-// A host counts in an element if it has done so within activeSpan.
+// A host is considered to be counting in an element for activeSpan after its latest count.
 const activeSpan = int64(3 * time.Second)
 
-// Window decides what one element gets of other hosts' counts. Times are on the boot clock.
+// Window decides how much of other hosts' counts is added to one element. Its times are boot times.
 type Window struct {
-	cpus    []windowCPU // one, if the map is not per-CPU
-	reports []report    // the latest of each other host
-	own     []uint64    // what programs of this host have counted in all; nil: not known yet
-	fresh   []uint64    // what they have counted since the last Exchange
-	rate    []float64   // what they have counted in about the last second
+	cpus    []windowCPU // one for each CPU, or a single one if the map is not per-CPU
+	reports []report    // the latest report of each other host
+	own     []uint64    // the totals that programs of this host have counted; nil: not known yet
+	fresh   []uint64    // what programs of this host have counted since the last Exchange
+	rate    []float64   // what programs of this host have counted in about the last second
 
-	readAt     int64 // 0: never
-	countedAt  int64 // of the last read that found new counts
-	reportedAt int64 // of the latest report
-	polledAt   int64 // see Polled
+	readAt     int64 // when the element was last read; 0: never
+	countedAt  int64 // when a read last found new counts
+	reportedAt int64 // the time of the latest report
+	polledAt   int64 // when Polled was last called
 }
 
 // windowCPU is the window in the value of one CPU.
 type windowCPU struct {
-	since   uint64    // as the program writes it; 0: no window is running
-	foundAt int64     // of the first read with this since
+	since   uint64    // the start or end of the window, as the program writes it; 0: no window is running
+	foundAt int64     // when a read first found this value of since
 	counts  []uint64  // the counters after the last read
 	weight  float64   // how much programs have counted lately, relative to the other CPUs
 	arrived []float64 // counts of other hosts that arrived after the last read
-	waiting []float64 // those that arrived before it, and wait for a packet
-	due     []uint64  // those that a packet has followed
+	waiting []float64 // counts of other hosts that arrived before the last read, and wait for a packet
+	due     []uint64  // counts of other hosts that a packet has followed, so that they may be added
 }
 
-// report is what one author had counted in all.
+// report holds the totals that one author had counted at some moment.
 type report struct {
 	author Author
-	at     int64 // whatever the author adds to totals is counted later
+	at     int64 // the author counted any further growth of totals after this time
 	totals []uint64
 }
 
-// NewWindow returns the Window of an element with so many counters in the value of each of so many CPUs.
+// NewWindow returns the Window of an element that has a value for each of cpus CPUs, with the given number of counters in each.
 func NewWindow(counters, cpus int) *Window {
 	w := &Window{cpus: make([]windowCPU, cpus), fresh: make([]uint64, counters), rate: make([]float64, counters)}
 	for i := range w.cpus {
@@ -73,9 +73,9 @@ func NewWindow(counters, cpus int) *Window {
 }
 
 // Report takes the totals of another host. at must not be later than the moment at which that host read
-// them. The Window keeps totals.
+// them. The Window retains the slice totals.
 //
-// The CPUs get shares as programs have counted there, because all packets of a client may come to one CPU.
+// Each CPU gets a share in proportion to its own counts, because all packets of a client may come to one CPU.
 func (w *Window) Report(author Author, at int64, totals []uint64) {
 	w.reportedAt = max(w.reportedAt, at)
 	next := report{author, at, totals}
@@ -111,7 +111,7 @@ func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	}
 }
 
-// Read takes the results of these operations, which ended before now. It reports whether counts have become due.
+// Read takes the results of the operations of Prepare, which ended before now. It reports whether counts have become due.
 func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 	for i := range w.rate {
 		w.rate[i] *= max(0, 1-time.Duration(now-w.readAt).Seconds())
@@ -126,7 +126,7 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 				by = 0
 			case !same && count < c.counts[i]:
 				by = count
-			case !same: // since may be the time of the last packet. Or the last read found as much in its window
+			case !same: // since may be the time of the last packet, or the earlier window had counted as much.
 				by = max(by, min(count, 1))
 			}
 			if c.counts[i] = count; same {
@@ -163,7 +163,8 @@ func (w *Window) weigh(cpu int, by uint64) {
 	w.cpus[cpu].weight += float64(by)
 }
 
-// advance moves other hosts' counts on after a read that found the same window, and reports whether any are due.
+// advance moves other hosts' counts from arrived to waiting, and from waiting to due if a packet was counted. It follows a read
+// that found the same window, and reports whether any counts are due.
 func (c *windowCPU) advance(counted bool) (due bool) {
 	for i := range c.due {
 		if c.due[i] = 0; counted {
@@ -200,10 +201,11 @@ func (w *Window) Shared(now int64) bool {
 	return min(w.countedAt, w.reportedAt) > max(0, now-activeSpan)
 }
 
-// Urgency estimates what programs have counted since the last call of Polled.
+// Urgency estimates how much programs have counted since the last call of Polled. The caller reads the most urgent elements
+// first.
 func (w *Window) Urgency(now int64) float64 { return (w.rate[0] + 1) * float64(now-w.polledAt) }
 
-// Polled notes that the element is read and published next.
+// Polled notes that the caller is about to read and publish the element.
 func (w *Window) Polled(now int64) { w.polledAt = now }
 
 // Has reports whether the value of a CPU is as the last read left it, and its counts are published.

@@ -12,7 +12,7 @@ import (
 type windowRig struct {
 	*Window
 	now           int64
-	since, counts []uint64 // by CPU
+	since, counts []uint64 // each CPU's window start and counter
 	other         uint64   // the total of another host
 }
 
@@ -36,7 +36,7 @@ func (r *windowRig) read() bool {
 	return r.Read(ops, r.now)
 }
 
-// hear reports that another host has counted n more, in an entry of that age.
+// hear passes on a report of the given age, in which another host has counted n more.
 func (r *windowRig) hear(n int64, age time.Duration) {
 	r.other += uint64(n)
 	r.Report(Author{1}, r.now-int64(age), []uint64{r.other})
@@ -56,7 +56,7 @@ func (r *windowRig) want(t *testing.T, when string, counts ...uint64) {
 	}
 }
 
-// TestWindow: an element gets only the counts that were provably made during its window.
+// TestWindow checks that an element gets only those counts of other hosts that were provably made during its window.
 func TestWindow(t *testing.T) {
 	r := newWindowRig(1)
 	r.read()
@@ -75,13 +75,13 @@ func TestWindow(t *testing.T) {
 	r.hear(10, 0)
 	r.counts[0]++
 	r.read()
-	r.since[0], r.counts[0] = 2, 1 // between the read and the addition
+	r.since[0], r.counts[0] = 2, 1 // A new window starts between the read and the addition.
 	r.read()
 	r.packet(0)
 	r.want(t, "in the next window", 2)
 }
 
-// TestWindowOfCPUs: CPUs get other hosts' counts in the proportion of their own packets.
+// TestWindowOfCPUs checks that CPUs get other hosts' counts in proportion to their own packets.
 func TestWindowOfCPUs(t *testing.T) {
 	r := newWindowRig(3)
 	r.read()
@@ -95,7 +95,7 @@ func TestWindowOfCPUs(t *testing.T) {
 	r.want(t, "after 40 counts of another host", 31+30, 10+10, 1)
 }
 
-// TestWindowOwnCounts: a host publishes no more than its programs have counted.
+// TestWindowOwnCounts checks that a host publishes no more than its programs have counted.
 func TestWindowOwnCounts(t *testing.T) {
 	r := newWindowRig(1)
 	entry := []uint64{1000, 990}

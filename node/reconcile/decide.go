@@ -1,10 +1,9 @@
 package reconcile
 
-// An event tells something of a key: a record, an element that a scan read, another member's
-// entry, or the lookup that settles what these leave open. Whoever takes the event writes down
-// what is known as facts, asks judge, and carries the verdict out.
+// Each event shows something about a key: a record, an element that a scan has read, another member's entry, or a lookup. The
+// method that takes the event writes down what is known as facts, passes them to decide, and carries out the verdict.
 
-// facts are what is known of a key. The zero value: the kernel map has what the store says.
+// facts are what an event shows about a key. The zero value means that the kernel map has what the store says.
 type facts struct {
 	holds  holding
 	cause  cause
@@ -12,17 +11,17 @@ type facts struct {
 	waits  bool // the entry still waits to be written to the kernel map
 }
 
-// holding is what the kernel map holds for a key, compared with the entry.
+// holding is how the kernel map's content for a key compares with the store's entry.
 type holding uint8
 
 const (
-	holdsEntry   holding = iota // the same
-	holdsMoved                  // the same, but a write is due: for its times, or see rewrite.go
-	holdsDue                    // the same, but the entry is to get a new version
-	holdsKnown                  // something else, and that needs nothing
-	holdsUnknown                // only a lookup can tell
-	holdsOlder                  // something from before the entry
-	holdsChange                 // what came of a change on this host
+	holdsEntry   holding = iota // both are the same
+	holdsMoved                  // both are the same, but a write is due: the element's times are outdated, or see lru_rewrite.go
+	holdsDue                    // both are the same, but the entry is due for a new version
+	holdsKnown                  // they differ for a known reason, which needs no action
+	holdsUnknown                // only a lookup can show how they compare
+	holdsOlder                  // the kernel's content is older than the entry
+	holdsChange                 // the kernel's content results from a change on this host
 )
 
 // cause is who made a change on this host.
@@ -30,24 +29,24 @@ type cause uint8
 
 const (
 	byProgram cause = iota
-	byKernel        // it evicted the key
-	onStandby       // a program, but the entry outlives that: see takeover.go
+	byKernel        // the kernel evicted the key
+	onStandby       // a program removed or changed the element on standby, which does not count: see standby.go
 )
 
-// verdict is what a key needs.
+// verdict is the action that a key needs.
 type verdict uint8
 
 const (
-	verdictInSync   verdict = iota // nothing
-	verdictLookup                  // a lookup
+	verdictInSync   verdict = iota // do nothing
+	verdictLookup                  // look the key up in the kernel
 	verdictHoldBack                // write the entry, once this host is active
 	verdictWrite                   // write the entry
-	verdictUndo                    // likewise, over a change that must not stay
+	verdictUndo                    // write the entry over a local change that must not stay
 	verdictEvict                   // note that the kernel evicted the entry
-	verdictStamp                   // make a version of the change
+	verdictStamp                   // give the local change a version, and replicate it
 )
 
-// judge returns what a key needs: the first line that fits.
+// decide returns the action that a key needs. The first matching case wins.
 func decide(k facts) verdict {
 	switch {
 	case k.holds == holdsEntry, k.holds == holdsKnown:
@@ -58,7 +57,7 @@ func decide(k facts) verdict {
 		return verdictLookup
 	case k.cause == onStandby:
 		return verdictHoldBack
-	case k.holds == holdsOlder, k.cause == byKernel && k.waits: // evicted was what there was before the entry
+	case k.holds == holdsOlder, k.cause == byKernel && k.waits: // The kernel has only evicted what preceded the entry.
 		return verdictWrite
 	case k.cause == byKernel:
 		return verdictEvict
@@ -66,7 +65,7 @@ func decide(k facts) verdict {
 		return verdictStamp
 	case k.policy == FateUndo:
 		return verdictUndo
-	case k.waits: // the change would stay, but the entry is newer
+	case k.waits: // The local change could stay, but the waiting entry is newer.
 		return verdictWrite
 	}
 	return verdictInSync

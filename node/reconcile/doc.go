@@ -3,69 +3,93 @@
 // Programs outside this module can rely only on what docs/embedding.md offers. Everything else
 // here may change with any release.
 //
-// It is pure: it has no clock, socket, goroutine or system call. The owner of a Map passes
-// events to it and carries out what Map.Ready returns. Once events stop and a scan has read
-// the map, kernel and store are equal, but for keys that the kernel evicted or refuses. Of
+// The package is pure: it has no clock, socket, goroutine or system call. The caller passes
+// events to a Map, and carries out what Map.Ready returns. Once events stop and a scan has read
+// the map, kernel and store are equal, except for keys that the kernel evicts or refuses. Of
 // two writes that programs on this host make one after the other, the later one wins.
 //
-// The events are:
+// An element is in the kernel map, and an entry is in the store. A slot is the place of a key in
+// the store. A record is the kernel's report of one change. An entry waits while the kernel map
+// lacks it. A run is one process of the agent.
 //
-//	Record                the kernel reported a change
-//	Receive               another member sent an entry
-//	Operator.Write        an operator writes or deletes a key
-//	Scanned, Unseen       a scan compared the kernel map with the store
-//	Age, AgeUnseen        the same scan shows what is in use, and what is too old
-//	Keep, Heard           elements of other maps refer to some here, and are in use
-//	TimerRuns             a program has started the timer of another member's element
-//	LookedUp, Confirm     a lookup read one key in the kernel
-//	Overwrites            a write is about to replace an element
-//	Written               the kernel took or refused writes
-//	ClocksMoved           times in the kernel map mean others
-//	Renumbered            a number in an element means something else
-//	Maintain              the entries of an LRU map have other ranks
-//	Settle                Record has every change from before some moment
+// # The path of a plain change
 //
-// Start reading at Map.Record and Map.Receive in map.go.
+// Read these files in this order. They cover a map without options, once its first scan is over.
 //
-// # Parts
+//	map.go      the Map and its parts; options.go has its Options
+//	record.go   Map.Record: the kernel has reported a change
+//	receive.go  Map.Receive: another member has sent an entry
+//	scan.go     Map.Scanned, Map.Unseen: a scan compares the kernel map with the store
+//	settle.go   Map.Settle, Map.Confirm: a lookup shows what an unsettled key needs
+//	decide.go   the one function that turns the facts of all these events into an action
+//	ready.go    Map.Ready, Map.Written: what the caller must do, and how the writes went
 //
-// Map takes the events, makes versions and merges them. Each of its parts owns some of the state and
-// knows nothing of the Map:
-//
-//	Values      which values are the same
-//	Unsettled   the keys to look up in the kernel, and when
-//	Backlog     the entries that the kernel map lacks, and which to write next
-//	Room        whether an LRU map can have evicted a key
-//	Cache       which entries an LRU map should have, and which are dropped from the store
-//	Uses        what programs of this host use, and what that keeps
-//	Signs       whether elements may be connections that show no use
-//	Found       whose the elements are that hosts had before their agents ran; it merges through the Map
-//	Leftovers   which entries stay out of the kernel map, because their connections may have ended
-//	Deadlines   which entries are not restored, because their connections have expired; a Restorer decides for all maps
-//	Owners      which owners are absent, and which tombstones were made without the owner
-//	Remnants    which entries implied expiry ends
-//	Undone      whether the agent keeps undoing the same deletes
-//	Young       which keys are new, and what reads between two scans show of them
-//	Endings     which elements wait for a last lookup before the agent deletes them
-//	Removed     which kept elements come back, because a connection began just before the agent deleted them
-//	Standby     whether this host only waits to take over
-//	Stamps      the times of local changes
-//	Lags        how long programs of this host wait for the writes of others
-//	restored    what an earlier run left, for the first scan and for the records from before this run (replay.go)
+// Their state is in unsettled.go (keys to look up), backlog.go (entries to write), stamp.go
+// (versions of local changes), values.go (which values are the same), capacity.go (how full the
+// kernel map is) and keytable.go (the history of each key).
 //
 // # Unsettled keys
 //
-// Events do not always arrive in the order of the writes that caused them. A key is
-// unsettled while that order is in doubt. The owner looks the key up in the kernel. When
-// Record has every change from before the lookup, the Map settles the key: it compares what the
-// kernel holds with the entry, and judge, in judge.go, says what the key needs.
+// Events do not always arrive in the order of the writes that caused them. A key is unsettled
+// while that order is unknown. The caller looks the key up in the kernel. Once Record has every
+// change from before the lookup, the Map settles the key: it compares what the kernel holds with
+// the entry, and decide says what the key needs.
 //
-// The kernel may hold something older than the entry. Three kinds of content are known to
-// be older: applied, what this member last wrote there; prior, what was there before an
-// entry that still waits to be written; crossed, what programs wrote at the same time as
-// each other.
-//
-// In a per-CPU map, the CPUs may hold different contents for a moment: see percpu.go.
+// The kernel may hold something older than the entry. Three kinds of content are known to be
+// older: applied, what the agent last wrote there; prior, what was there before an entry that
+// still waits to be written; and crossed, what programs wrote concurrently.
 //
 // TestExplore tries every interleaving of a few writes, entries, lookups and scans.
+//
+// # The other subjects
+//
+// Each subject has a prefix. Start at the file without a suffix, where there is one.
+//
+//	conn*.go     Conns: who owns a connection, and when it is refreshed, expires or is deleted
+//	lru*.go      LRU: which entries an LRU map should hold, and which the store drops
+//	standby*.go  Standby: the roles of two hosts, takeovers and handovers
+//	restart*.go  the state of an earlier run, a replaced kernel map, and a reload
+//	scan_*.go    the pace of a scan, and reads of recently inserted keys between two scans
+//	copies*.go   a key with several copies, or with a value for each CPU
+//	host_*.go    times and numbers that are valid on one host only
+//	count*.go    Counts and Window: counters that all hosts add to
+//	operator.go  Map.Edit: an operator writes or deletes a key
+//	private.go   elements that are replicated only while an entry refers to them
+//	list.go      List: warnings for blocklists
+//	lag.go       Lags: how long a remote write takes to reach this kernel map
+//
+// The plain path reaches connections only through the methods in conn.go, and LRU maps only
+// through those in lru.go. Both files say which of their methods also act in a map without options.
+// The subjects share the state of a key: keyTable, unsettledKey and Ready have fields for both, and
+// Backlog reads some of their flags.
+//
+// # Connections
+//
+// A connection is one to three elements. Packets change one of them, the parent, and a link leads
+// from a parent to each of its dependents. The owner is the host that last wrote or used an element.
+//
+//	conn_age.go                 refreshes an element in use, and expires an old one
+//	conn_use.go                 which elements this host uses; conn_activity.go: whether any use shows
+//	conn_links.go               a parent in use keeps its dependents alive
+//	conn_owners.go              absent owners, and deletes by proxy
+//	conn_implied_expiry.go      deletes the entries that no program will delete
+//	conn_last_lookup.go         the lookup that precedes the delete of an element
+//	conn_deleted_dependents.go  restores a dependent that a new connection needs
+//	conn_timers.go              on which host a bpf_timer runs
+//	conn_deadlines*.go          expired connections are not restored
+//	conn_preexisting*.go        elements from before the agents ran, in any kind of map
+//	conn_stale.go               connections that may have ended stay out of the kernel map
+//	conn_undone.go              reports deletes that the agent keeps undoing
+//	conn_stamp.go               the versions of uses and tombstones; conn_options.go: what Options imply
+//
+// # Pointers back to the Map
+//
+// Most parts get only the other parts that they need. These hold the whole Map:
+//
+//   - Conns and LRU are the seams. They make versions, merge them and queue writes, as the Map does.
+//   - Preexisting, Deadlines and Numbers merge entries through the Map, too.
+//   - Stale weighs the state of most other parts, and schedules lookups and writes.
+//
+// Transfer, Restorer, Evidence and Counts are not parts of a Map. The caller creates them, and they
+// work on one Map or on several. A link, too, leads to the whole Map of the dependent.
 package reconcile

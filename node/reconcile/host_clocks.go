@@ -6,25 +6,22 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// When the clocks of a host move against each other, the times in its kernel map stay as they
-// are, and mean others. What follows from that depends on who wrote the entry:
+// When a host is suspended or its wall clock is set, its clocks move against each other. The times in its kernel map stay as
+// they are, but then stand for other wall times. What follows depends on who wrote the entry:
 //
-//   - This member: the kernel map is right, and the entry is not. It gets the new times, and keeps
-//     its version: of two values with one version, the one with later times wins. If the times are
-//     earlier, the version takes the smallest step. So it wins over nothing that another member has
-//     written since.
-//   - Another member: the entry is right, and the kernel map is not. The entry waits for
-//     WriteMoved. A host that stood still has missed what others wrote meanwhile: with their old
-//     times, elements in use would look idle to its programs.
+//   - This member: the kernel map is right, and the entry is not. The entry gets the new times, and keeps its version: of two
+//     values with one version, the one with later times wins. If the times are earlier, the version takes the smallest step. So
+//     the entry wins over nothing that another member has written since.
+//   - Another member: the entry is right, and the kernel map is not. The entry waits for WriteMoved. A host that was suspended
+//     has missed what others wrote meanwhile: with their old times, elements in use would look idle to its programs.
 //
 // Fingerprints stay valid, see schema.Part.Normal.
 //
-// HAZARD: this member's clock was ahead, and is set back before it hears of a newer write of a member
-// whose clock was not. Both versions are then the smallest step after the entry, and the greater
-// member ID wins.
+// HAZARD: this member's clock was ahead, and is set back before the member receives a newer write of a member whose clock was
+// right. Both versions are then the smallest step after the entry, and the greater member ID wins.
 
-// ClocksMoved notes that the times in the kernel map mean others from now on. reread appends what
-// has become of a value that the kernel map holds. now is boot. No scan that began before may go on.
+// ClocksMoved notes that the times in the kernel map stand for other wall times from now on. reread appends to dst how an
+// element that had the given value reads now. The caller must abandon any scan that began before.
 func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 	m.movedAt = now
 	var value []byte
@@ -62,9 +59,8 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 	}
 }
 
-// WriteMoved looks up at most limit of the keys whose entries have waited since ClocksMoved, and
-// returns how many. Settling such a key queues its entry, unless a program has written the key. Call it
-// again until it returns 0.
+// WriteMoved schedules lookups of at most limit keys whose entries have waited since ClocksMoved, and returns how many.
+// Settling such a key queues its entry, unless a program has written the key. Call WriteMoved until it returns 0.
 func (b *Backlog) WriteMoved(limit int, now int64) (left int) {
 	for slot := range b.keys.all() {
 		if left == limit {

@@ -9,16 +9,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// later is what a time in a value has become after the clocks moved.
+// later appends how a value reads after the clocks have moved. It is the argument reread of Map.ClocksMoved.
 func later(dst, value []byte) []byte {
 	value = append(dst, value...)
 	value[len(value)-1] += 100
 	return value
 }
 
-// TestClocksMoved: what this member wrote gets the times that it means by now, and loses to
-// whatever another member has written since. What others wrote is written again, but not at once,
-// and what the kernel map has until then is no change.
+// TestClocksMoved checks both kinds of entries after a clock change. This member's entries get the times that their elements
+// mean now, and lose to whatever another member has written since. Other members' entries are written again, but not at once,
+// and their outdated elements count as no change meanwhile.
 func TestClocksMoved(t *testing.T) {
 	// The kernel map stays as it is. Its value n is read as n+100 by now.
 	m, moved := newMap(Options{}), false
@@ -81,8 +81,8 @@ func TestClocksMoved(t *testing.T) {
 	}
 }
 
-// TestClocksMovedLate: before this host was suspended, it wrote a key. Another member deletes the key,
-// and its clock is behind. The times that this member's entry gets do not bring the key back.
+// TestClocksMovedLate lets this host write a key before it is suspended. Another member, whose clock is behind, deletes the
+// key. The corrected times of this member's entry must not bring the key back.
 func TestClocksMovedLate(t *testing.T) {
 	for _, other := range []string{"a", "z"} {
 		m := newMap(Options{})
@@ -96,8 +96,8 @@ func TestClocksMovedLate(t *testing.T) {
 	}
 }
 
-// TestClocksMovedExpired: while this host was suspended, an entry of another member has ended. No program
-// here used the element since, though its time means another one now.
+// TestClocksMovedExpired lets another member's entry expire while this host is suspended. The element's time reads differently
+// afterwards, which must not count as a use.
 func TestClocksMovedExpired(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m, moved := newAgingMap(), byte(0)

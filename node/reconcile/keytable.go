@@ -10,73 +10,72 @@ import (
 // pageKeys is how many neighbouring slots share a page of a keyTable.
 const pageKeys = 256
 
-// keyTable has what a Map remembers of keys beside their entries, by slot of the store. The
-// zero table is empty.
+// keyTable holds what a Map remembers about keys besides their entries, indexed by the slots of the store. The zero table is
+// empty.
 //
-// A page is made when one of its keys needs it, and is dropped as a whole. So a key costs
-// 24 to 48 bytes while it or a neighbour was written recently, 8 more while an entry of the page
-// waits or waited recently, and a fraction of a byte otherwise. Uses adds 4 bytes for a
-// sight, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a position.
-// Pages hold no pointers.
+// A page is allocated when one of its keys needs it, and is released as a whole. So a key costs 24 to 48 bytes while it or a
+// neighbour was written recently, 8 more while an entry of the page waits or waited recently, and a fraction of a byte
+// otherwise. Uses adds 4 bytes for a snapshot, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a
+// position. The arrays of a page hold no pointers.
 type keyTable struct {
 	pages     []keyPage
-	waiting   int // keys that wait: the kernel does not have their entry
-	failed    int // of these: the kernel refused the last write
-	evicted   int // of these: the kernel evicted the entry
-	withheld  int // of these: see Leftovers
-	excused   int // of failed: see flagExcused
-	ignorable int // of excused: see flagIgnorable
-	missed    int // of evicted: the entry is recent
-	lapsed    int // of evicted: see Deadlines
-	retained  int // of evicted: the entry is a drop, and the kernel has the element
+	waiting   int // how many keys wait, which means that the kernel map lacks their entry
+	failed    int // how many waiting keys have flagFailed
+	evicted   int // how many waiting keys have flagEvicted
+	withheld  int // how many waiting keys have flagWithheld
+	excused   int // how many failed keys have flagExcused
+	ignorable int // how many excused keys have flagIgnorable
+	missed    int // how many evicted keys have flagMissed
+	lapsed    int // how many evicted keys have flagLapsed
+	retained  int // how many evicted keys have flagRetained
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
 
-// keyPage has pageKeys slots. An array that is nil counts as all zeros.
+// keyPage holds the state of pageKeys neighbouring slots. An array that is nil counts as all zeros.
 type keyPage struct {
-	// The three parts of the type recent are allocated separately, because a host that only sends or only receives needs just two of them.
+	// The three parts of the type recent are allocated separately, because a host that only sends or only receives needs just
+	// two of them.
 	since    *[pageKeys]int64
 	applies  *[pageKeys]lastApply
 	captures *[pageKeys]lastCapture
 
-	older      *[pageKeys]fingerprint // in per-CPU maps: what the latest write of this member replaced
-	used       int64                  // boot: when a part of recent was last used
+	older      *[pageKeys]fingerprint // in per-CPU maps: what the agent's latest write replaced
+	used       int64                  // boot time: when since, applies or captures was last used
 	waits      *[pageKeys]waitCell
-	moved      *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
-	waiting    int                    // how many keys in waits do wait
+	moved      *[pageKeys]fingerprint // for an entry that waits since Map.ClocksMoved: the heldFingerprint of its outdated element
+	waiting    int                    // how many keys of this page wait
 	seen       *[pageKeys]snapshot
 	times      [useTimes]*[pageKeys]int64
 	order      *[pageKeys]position
-	preexisted [pageKeys / 64]uint64 // see alsoPreexisting
+	preexisted [pageKeys / 64]uint64 // one bit for each key, see alsoPreexisting
 }
 
-// recent is what is remembered of a key while a record of it may still arrive. Times are
-// boot.
+// recent is the history of a key that is needed to put a late record in order. All its times are boot times.
 type recent struct {
 	since int64 // when the kernel got the store's entry
 	lastApply
 	lastCapture
 }
 
-// lastApply is this member's latest write of a key.
+// lastApply is the agent's latest write of a key to the kernel map.
 type lastApply struct {
-	applied              fingerprint // what this member last wrote to the kernel map; 0 once a program overwrote it
-	applyStart, applyEnd int64       // when that write began and ended
+	applied              fingerprint // what the agent wrote; 0 once a program has overwritten it
+	applyStart, applyEnd int64       // when the agent's write began and ended
 }
 
 // lastCapture is a program's latest change of a key.
 type lastCapture struct {
 	captured int64            // when the latest recorded change was made
-	context  mapwatch.Context // in which that change was made
-	deleted  bool             // that change was a delete
+	context  mapwatch.Context // the execution context of that change, such as a thread or an interrupt
+	deleted  bool             // the latest recorded change was a delete
 }
 
-// active returns when something last happened to the key, or 0 if that is forgotten.
+// active returns the boot time of the latest write or record of the key, or 0 if that is forgotten.
 func (r *recent) active() int64 { return max(r.applyEnd, r.since, r.captured) }
 
-// waitCell describes a key that waits: the fingerprint of what the kernel held before the
-// entry came, with flags in the bits that fingerprints leave free.
+// waitCell describes a key whose entry the kernel map lacks. It has the fingerprint of what the kernel holds instead, and flags
+// in the bits that fingerprints leave free.
 type waitCell uint64
 
 const (
@@ -84,16 +83,16 @@ const (
 	flagRetry                                // the key is in Backlog.retries
 	flagFailed                               // the kernel refused the last write
 	flagEvicted                              // the kernel evicted the entry; do not write it again
-	flagMissed                               // with flagEvicted: the entry is recent
-	flagRetained                             // with flagEvicted: the entry is a drop, and the kernel has the element
-	flagFresh                                // another member's entry that the kernel never had
-	flagWithheld                             // see Leftovers
-	flagExcused                              // with flagFailed: see Numbers.excuses
+	flagMissed                               // with flagEvicted: the entry is so recent that a failover would miss it
+	flagRetained                             // with flagEvicted: the entry is a drop, and the kernel still has the element
+	flagFresh                                // the entry is another member's, and the kernel has never had it
+	flagWithheld                             // the entry stays out of the kernel map, see Stale
+	flagExcused                              // with flagFailed: the failure is no fault of this host, see Numbers.excuses
 	flagIgnorable                            // with flagExcused: no failover needs the entry
-	flagLapsed                               // with flagEvicted: see Deadlines
+	flagLapsed                               // with flagEvicted: the entry stays out because its deadline has passed, see Deadlines
 
 	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagRetained | flagFresh | flagWithheld | flagExcused | flagIgnorable | flagLapsed
-	// stayingFlags outlast the wait: they go when the key is taken from its queue.
+	// stayingFlags remain set when the kernel gets the entry. They are cleared when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
 
@@ -112,7 +111,7 @@ func (t *keyTable) makePage(slot crdt.Slot) *keyPage {
 	return &t.pages[i]
 }
 
-// prefetch loads the memory that a change of these keys needs, as crdt.Store.Prefetch does.
+// prefetch loads the state of these keys into the CPU's cache, as crdt.Store.Prefetch does for their entries.
 func (t *keyTable) prefetch(slots []crdt.Slot) {
 	var read uint64
 	for _, slot := range slots {
@@ -130,7 +129,7 @@ func (t *keyTable) prefetch(slots []crdt.Slot) {
 	t.prefetched = read
 }
 
-// recent returns what is remembered of a key; the zero value if nothing is.
+// recent returns the history of a key, or the zero value if it is forgotten.
 func (t *keyTable) recent(slot crdt.Slot) (r recent) {
 	if p := t.page(slot); p != nil && p.since != nil {
 		r.since = p.since[slot%pageKeys]
@@ -144,7 +143,7 @@ func (t *keyTable) recent(slot crdt.Slot) (r recent) {
 	return r
 }
 
-// remember renews the memory of a key, and returns the key's page.
+// remember returns a key's page, and protects the page's history from the next call of forget.
 func (t *keyTable) remember(slot crdt.Slot, now int64) *keyPage {
 	p := t.makePage(slot)
 	if p.since == nil {
@@ -159,7 +158,7 @@ func (t *keyTable) setSince(slot crdt.Slot, since, now int64) {
 	t.remember(slot, now).since[slot%pageKeys] = since
 }
 
-// setApply notes a write of this member.
+// setApply notes the agent's latest write of a key.
 func (t *keyTable) setApply(slot crdt.Slot, a lastApply, now int64) {
 	p := t.remember(slot, now)
 	if p.applies == nil {
@@ -175,7 +174,7 @@ func (t *keyTable) clearApplied(slot crdt.Slot, now int64) {
 	}
 }
 
-// capture returns a program's latest change of a key, to read and write.
+// capture returns a pointer to a program's latest change of a key, which the caller may modify.
 func (t *keyTable) capture(slot crdt.Slot, now int64) *lastCapture {
 	p := t.remember(slot, now)
 	if p.captures == nil {
@@ -184,7 +183,7 @@ func (t *keyTable) capture(slot crdt.Slot, now int64) *lastCapture {
 	return &p.captures[slot%pageKeys]
 }
 
-// replaced returns what this member's latest write replaced; 0 if that is forgotten.
+// replaced returns the fingerprint of what the agent's latest write of a per-CPU key replaced, or 0 if that is forgotten.
 func (t *keyTable) replaced(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.older != nil {
 		return p.older[slot%pageKeys]
@@ -192,7 +191,7 @@ func (t *keyTable) replaced(slot crdt.Slot) fingerprint {
 	return 0
 }
 
-// replace notes what a write of this member replaces.
+// replace sets the fingerprint that replaced returns.
 func (t *keyTable) replace(slot crdt.Slot, older fingerprint) {
 	p := t.makePage(slot)
 	if p.older == nil {
@@ -209,8 +208,7 @@ func (t *keyTable) cell(slot crdt.Slot) waitCell {
 	return 0
 }
 
-// prior returns what the kernel held before the entry came that waits; 0 if the key does
-// not wait.
+// prior returns the fingerprint of what the kernel holds in place of a key's entry, or 0 if the kernel has the entry.
 func (t *keyTable) prior(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.waiting > 0 {
 		return fingerprint(p.waits[slot%pageKeys] &^ allFlags)
@@ -221,16 +219,16 @@ func (t *keyTable) prior(slot crdt.Slot) fingerprint {
 // waits reports whether the kernel does not have the key's entry.
 func (t *keyTable) waits(slot crdt.Slot) bool { return t.prior(slot) != 0 }
 
-// pending reports whether the key waits and its entry was not evicted.
+// pending reports whether the kernel lacks a key's entry for another reason than an eviction.
 func (t *keyTable) pending(slot crdt.Slot) bool { return t.waits(slot) && !t.is(slot, flagEvicted) }
 
-// hadEntry reports whether the kernel has had the key's entry, if only with times that the clocks have outdated since.
+// hadEntry reports whether the kernel has had the key's entry, even if it has evicted it or a clock change has outdated its
+// times.
 func (t *keyTable) hadEntry(slot crdt.Slot) bool {
 	return !t.pending(slot) || t.moved(slot) != 0 && !t.is(slot, flagFresh)
 }
 
-// is reports whether the key has a flag. Only a key that waits has flags other than
-// stayingFlags.
+// is reports whether the key has any of the given flags. Only a waiting key has flags other than stayingFlags.
 func (t *keyTable) is(slot crdt.Slot, flag waitCell) bool { return t.cell(slot)&flag != 0 }
 
 // wait notes that the kernel holds prior and not the key's entry.
@@ -264,7 +262,7 @@ func (t *keyTable) synced(slot crdt.Slot) {
 	t.waiting--
 }
 
-// waitMoved is wait for an entry that the kernel has with other times.
+// waitMoved is wait for an entry whose element is in the kernel map, but has outdated times after a clock change.
 func (t *keyTable) waitMoved(slot crdt.Slot, prior, held fingerprint) {
 	t.wait(slot, prior)
 	p := t.page(slot)
@@ -274,7 +272,7 @@ func (t *keyTable) waitMoved(slot crdt.Slot, prior, held fingerprint) {
 	p.moved[slot%pageKeys] = held
 }
 
-// moved returns held as it was passed to waitMoved; 0 if the key does not wait since then.
+// moved returns the argument held of waitMoved, or 0 if the key does not wait because of a clock change.
 func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.moved != nil {
 		return p.moved[slot%pageKeys]
@@ -282,7 +280,7 @@ func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	return 0
 }
 
-// seen returns what this member last saw of an element; the zero value if nothing.
+// seen returns the snapshot of an element as the agent last read or wrote it, or 0 if there is none.
 func (t *keyTable) seen(slot crdt.Slot) snapshot {
 	if p := t.page(slot); p != nil && p.seen != nil {
 		return p.seen[slot%pageKeys]
@@ -290,7 +288,7 @@ func (t *keyTable) seen(slot crdt.Slot) snapshot {
 	return 0
 }
 
-// see sets what seen returns.
+// see stores the snapshot of an element.
 func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 	if s == t.seen(slot) {
 		return
@@ -302,7 +300,7 @@ func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 	p.seen[slot%pageKeys] = s
 }
 
-// last returns one of the times (boot) of an element; 0: never.
+// last returns one of the boot times that are remembered for an element, or 0 if it is not set.
 func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
 	if p := t.page(slot); p != nil && p.times[which] != nil {
 		return p.times[which][slot%pageKeys]
@@ -310,7 +308,7 @@ func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
 	return 0
 }
 
-// advance sets one of the times (boot) of an element, unless that is later already.
+// advance sets one of the remembered times of an element to at, unless that time is later already.
 func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	p := t.makePage(slot)
 	if p.times[which] == nil {
@@ -320,17 +318,17 @@ func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	*last = max(*last, at)
 }
 
-// reset forgets one of the times of an element.
+// reset clears one of the remembered times of an element.
 func (t *keyTable) reset(which useTime, slot crdt.Slot) {
 	if p := t.page(slot); p != nil && p.times[which] != nil {
 		p.times[which][slot%pageKeys] = 0
 	}
 }
 
-// unrank forgets the time rankedAt of an element.
+// unrank clears the time by which Cache ranks an entry that is in use.
 func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 
-// position returns where a key of an LRU map is in the order of insertion, to read and write.
+// position returns a pointer to a key's place in the insertion order of an LRU map, which the caller may modify.
 func (t *keyTable) position(slot crdt.Slot) *position {
 	p := t.makePage(slot)
 	if p.order == nil {
@@ -339,23 +337,24 @@ func (t *keyTable) position(slot crdt.Slot) *position {
 	return &p.order[slot%pageKeys]
 }
 
-// alsoPreexisting reports whether this host has found a key whose entry another member has found, see Found.
+// alsoPreexisting reports whether the key pre-existed on this host, too, although its entry is another member's pre-existing
+// element.
 func (t *keyTable) alsoPreexisting(slot crdt.Slot) bool {
 	p := t.page(slot)
 	return p != nil && p.preexisted[slot%pageKeys/64]&(1<<(slot%64)) != 0
 }
 
-// setAlsoPreexisting sets what alsoPreexisting returns.
+// setAlsoPreexisting sets the bit that alsoPreexisting returns.
 func (t *keyTable) setAlsoPreexisting(slot crdt.Slot, found bool) {
 	if found != t.alsoPreexisting(slot) {
 		t.makePage(slot).preexisted[slot%pageKeys/64] ^= 1 << (slot % 64)
 	}
 }
 
-// lost returns how many entries with a value the kernel evicted.
+// lost returns how many live entries the kernel has evicted.
 func (t *keyTable) lost() int { return t.evicted - t.retained }
 
-// clear forgets a key that does not wait. Its slot may become another key's.
+// clear forgets all about a key that does not wait, so that the store can reuse its slot.
 func (t *keyTable) clear(slot crdt.Slot) {
 	p := t.page(slot)
 	if p == nil {
@@ -441,8 +440,8 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 	return true
 }
 
-// forget drops the memory of pages that were not used since before (boot), and the cells of
-// pages in which no key waits.
+// forget releases the history of pages that were not used since the boot time before, and the waitCells of pages in which no
+// key waits.
 func (t *keyTable) forget(before int64) {
 	for i := range t.pages {
 		p := &t.pages[i]
@@ -455,7 +454,7 @@ func (t *keyTable) forget(before int64) {
 	}
 }
 
-// all returns the keys that wait.
+// all yields the slots of all entries that the kernel map lacks.
 func (t *keyTable) all() iter.Seq[crdt.Slot] {
 	return func(yield func(crdt.Slot) bool) {
 		for i := range t.pages {

@@ -58,11 +58,11 @@ func TestKeyTable(t *testing.T) {
 	}
 }
 
-// recount holds what a Map keeps up to date against a count of everything.
+// recount compares the counters and queues that a Map maintains with a full count.
 func (m *Map) recount() error {
 	waiting, failed := 0, 0
 	ready, stalled := map[crdt.Slot]int{}, map[crdt.Slot]int{}
-	for q := m.Backlog.writes; q.Len() > 0; { // a copy
+	for q := m.Backlog.writes; q.Len() > 0; { // q is a copy, so the loop leaves the queue as it is.
 		ready[q.Pop()]++
 	}
 	for q := m.Backlog.retries; q.Len() > 0; {
@@ -94,8 +94,8 @@ func (m *Map) recount() error {
 	return nil
 }
 
-// TestMapCounters: after random records, remote entries, applies that fail,
-// lookups and retries the counters and queues are what a recount finds.
+// TestMapCounters checks that the counters and queues match a full count after random records, remote entries, failed writes,
+// lookups and retries.
 func TestMapCounters(t *testing.T) {
 	for seed := range seed.Range(24) {
 		dice := rand.New(rand.NewPCG(seed, 2))

@@ -6,24 +6,22 @@ import (
 	"time"
 )
 
-// The lag of another member's entry is the time from its stamp to the moment when this
-// host's kernel map has it: how long a program here waits for a write made there. Two clocks
-// measure it. If this host's clock is ahead, the difference counts as lag; if it is behind,
-// the lag is 0.
+// The lag of another member's entry is the time from its stamp until this host's kernel map has it: how long a program here
+// waits for a write that was made there. Two clocks measure it. If this host's clock is ahead, the difference counts as lag. If
+// it is behind, the lag is 0.
 //
-// Entries stamped before the map was first filled do not count: this member gets them late
-// because it was not there. Entries that arrive late because this member was cut off do
-// count. Each entry counts once, even if it is written again.
+// Entries that were stamped before this member's initial sync do not count: they arrive late because the member was not there.
+// Entries that arrive late because of a partition do count. Each entry counts once, even if it is written again.
 
 const (
 	lagFirst   = 500 * time.Microsecond // upper bound of the first bucket; each next bound is twice as high
 	lagBuckets = 18                     // the last bound is 65.536 s
-	lagOff     = math.MaxInt64          // as Lags.from: measure no lag
+	lagOff     = math.MaxInt64          // the value of Lags.from while no lag is measured
 )
 
 // Lags is a histogram of lags.
 type Lags struct {
-	from    int64                  // wall: entries stamped earlier do not count
+	from    int64                  // wall time: entries stamped earlier do not count
 	counts  [lagBuckets + 1]uint64 // by bucket; the last one has the lags above all bounds
 	Seconds float64                // sum of all lags
 }
@@ -35,16 +33,15 @@ func (h *Lags) observe(lag time.Duration) {
 	h.Seconds += lag.Seconds()
 }
 
-// arrived counts the lag of an entry that was stamped at one time (wall) and is in the kernel map since
-// another.
+// arrived counts the lag of an entry that has the wall time stamped, and that reached the kernel map at wall.
 func (h *Lags) arrived(stamped, wall int64) {
 	if stamped > h.from {
 		h.observe(time.Duration(wall - stamped))
 	}
 }
 
-// Total returns the number of lags, and for each bound in seconds the number of lags up to
-// it.
+// Total returns the number of lags, and the cumulative buckets: for each upper bound in seconds, the number of lags up to that
+// bound.
 func (h *Lags) Total() (count uint64, upTo map[float64]uint64) {
 	upTo = make(map[float64]uint64, lagBuckets)
 	for i := range lagBuckets {
@@ -54,15 +51,15 @@ func (h *Lags) Total() (count uint64, upTo map[float64]uint64) {
 	return count + h.counts[lagBuckets], upTo
 }
 
-// Begin starts to measure, for entries stamped after wall (the present). The owner calls it
-// once the map has been read and filled. Later calls do nothing.
+// Begin starts to measure the lags of entries that are stamped after wall, the present. Call it once the kernel map has been
+// read and has had its initial sync. Later calls do nothing.
 func (h *Lags) Begin(wall int64) {
 	if h.from == lagOff {
 		h.from = wall
 	}
 }
 
-// restart leaves out entries stamped before wall, if it measures at all.
+// restart stops counting entries that were stamped before wall. It does nothing before Begin.
 func (h *Lags) restart(wall int64) {
 	if h.from != lagOff {
 		h.from = wall

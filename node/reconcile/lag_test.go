@@ -8,7 +8,7 @@ import (
 
 func TestLagBuckets(t *testing.T) {
 	var h Lags
-	for _, lag := range []time.Duration{-time.Second, 0, 1, lagFirst - 1, lagFirst} { // all in the first
+	for _, lag := range []time.Duration{-time.Second, 0, 1, lagFirst - 1, lagFirst} { // All of these lags fall into the first bucket.
 		h.observe(lag)
 	}
 	h.observe(lagFirst + 1)

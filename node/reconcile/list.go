@@ -26,8 +26,8 @@ type List struct {
 	member   string // this member's ID
 	fixed    bool   // the map is an array, or holds the totals of a Counts
 
-	deleted       int   // entries of other members that programs of this host have deleted in the current series
-	began, latest int64 // boot: the first and the latest delete of that series
+	deleted       int   // how many entries of other members the programs of this host have deleted in the current series
+	began, latest int64 // boot time: the first and the latest delete of that series
 }
 
 // NeedsTombstones reports whether only tombstones keep deleted elements from returning after a restart without state.
@@ -53,7 +53,7 @@ func (l *List) MissesRenewals(recorded bool) bool {
 	return !recorded || l.values.normal != nil
 }
 
-// noteDelete counts a delete for which countsDelete was true.
+// noteDelete adds a delete to the current series, which may turn out to be a purge.
 func (l *List) noteDelete(now int64) {
 	if l.deleted == 0 {
 		l.began = now
@@ -78,7 +78,7 @@ func (l *List) isRemote(slot crdt.Slot) bool {
 }
 
 // TakePurge returns how many entries of other members the programs of this host have deleted, if a series of deletes
-// has ended by now (boot) and has removed most of those entries. Otherwise it returns 0. It returns each series once,
+// has ended by now and has removed most of those entries. Otherwise it returns 0. It returns each series once,
 // and may then read the whole store.
 func (l *List) TakePurge(now int64) (deleted int) {
 	if time.Duration(now-l.latest) < purgePause && time.Duration(now-l.began) < purgeWindow {

@@ -6,14 +6,14 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// An LRU map evicts keys to make room for others. That does not make the entry invalid: the
-// host that inserted it may still need it. So it stays in the store and on the other
-// members. This member does not write it again, because that would evict another key, until
-// a newer entry of the key comes. cache.go has the exception, and drop.go the end of such entries.
+// An LRU map evicts keys to make space for others. That does not make the entry invalid: the host that inserted it may still
+// need it. So the entry stays in the store and on the other members. This member does not write it again until the key has a
+// newer entry, because that would evict another key. lru_cache.go has the exception, and lru_drop.go says how such entries
+// leave the store.
 //
-// This file is the seam between the merge and LRU maps. The merge uses LRU only through the methods here. It asks Capacity
-// whether the map evicts at all. In another kind of map, a method here acts only if its comment says "All maps", or if the
-// options are those of an LRU map.
+// This file is the seam between the merge and LRU maps. The merge uses LRU only through the methods here, and asks Capacity
+// whether the map evicts at all. In another kind of map, a method here matters only if its comment says so, or with the options
+// of an LRU map.
 
 // LRU decides which entries an LRU map should hold, and which old entries the store drops.
 type LRU struct {
@@ -40,7 +40,7 @@ func (l *LRU) changed(slot crdt.Slot) {
 // wrote notes that a program or the agent has written an element, which moves it to the front of the kernel's order.
 func (l *LRU) wrote(slot crdt.Slot, c Content) { l.Cache.wrote(slot, c) }
 
-// left notes that an element is gone from the kernel map of a standby, which cannot tell an eviction from a delete.
+// left notes that an element has left the kernel map of the outgoing host of a handover, probably by eviction.
 func (l *LRU) left(slot crdt.Slot) { l.Cache.left(slot) }
 
 // pushedOut reports whether the writes of the latest takeover explain that an element is missing.
@@ -64,13 +64,14 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	return true
 }
 
-// isBackdated reports whether a version only says that its entry is in use, and so has the time of an earlier write. All maps.
+// isBackdated reports whether a version only says that its entry is in use, and so has the time of an earlier write. It acts in
+// all maps.
 func (*LRU) isBackdated(t crdt.Timestamp) bool { return saysInUse(t) }
 
 // toleratesDeleted reports whether Map.Receive hides crdt.ErrDeleted for e, because an obsolete drop has won. See readmit.
 func (l *LRU) toleratesDeleted(e *crdt.Entry) bool { return l.Cache.peers.Earlier && l.readmits(*e) }
 
-// restored notes e, an entry of the earlier run. All maps, if e is a drop.
+// restored notes e, an entry of the earlier run. For a drop, it acts in all maps.
 func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 	m := l.m
 	if Dropped(*e) {
@@ -95,7 +96,7 @@ func (l *LRU) evict(slot crdt.Slot) {
 	m.Conns.evicted(slot)
 }
 
-// mergeDrop is Receive for a drop.
+// mergeDrop is Map.Receive for a drop. It leaves the key's element in the kernel map.
 func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
 	m := l.m
 	kernel := absence
@@ -121,8 +122,9 @@ func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 	return slot, true, nil
 }
 
-// readmits reports whether an entry of an unknown key may have been dropped, and goes to the store alone. A member
-// that returns brings many, and they would push the elements in use out of a full kernel map.
+// readmits reports whether an entry with an unknown key may have been dropped earlier, and so goes to the store but not to the
+// kernel map. A returning member brings many such entries, which would push the elements in use out of a full kernel map. It
+// acts in any map from which a member has dropped entries.
 func (l *LRU) readmits(e crdt.Entry) bool {
 	m := l.m
 	c, t := &l.Cache, e.Version.Time
@@ -133,8 +135,8 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 	return c.peers.Earlier || entries >= m.Capacity.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
 }
 
-// readmit takes such an entry back. Beside a member of an earlier release it never returns crdt.ErrDeleted: at the
-// answer, that member would delete its element.
+// readmit takes an entry for which readmits is true back into the store, as an evicted one. While a member of an earlier
+// release is present, it never returns crdt.ErrDeleted: that member would delete its element on getting the answer.
 func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
 	m := l.m
 	merge := m.Store.Merge
@@ -149,8 +151,8 @@ func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 	return slot, won, err
 }
 
-// answersForDrop reports whether the tombstone e may be what a member of an earlier release answers to cur
-// after it has forgotten a drop.
+// answersForDrop reports whether the tombstone e may really be a drop: a member of an earlier release answers cur in that way
+// after it has collected the drop. It acts in any map from which a member has dropped entries.
 func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
 	return e.Deleted && !cur.Deleted && e.Version == cur.Version && l.Cache.peers.Earlier && l.Cache.Horizon() > 0 && l.m.options.Expire == 0
 }

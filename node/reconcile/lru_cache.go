@@ -9,39 +9,40 @@ import (
 )
 
 // An LRU map is a cache of the most recent entries. The rank of an entry is the number of entries that
-// are newer. Map.Maintain decides by rank, in parts of max_entries:
+// are newer. LRU.Maintain decides by rank, as a fraction of max_entries:
 //
 //	below 1/4   the entry is recent: if the kernel evicted it, the host is unfit
 //	below 9/10  if the kernel evicted it out of order, it is written again
 //	from 1/2    if a program of this host uses the element, it gets a new version
-//	from 3/2    if the kernel map lacks it, it is dropped: see drop.go
+//	from 3/2    if the kernel map lacks it, it is dropped: see lru_drop.go
 //
 // The kernel evicts in the order of insertion, and that is not the order of the versions: anti-entropy
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, the lookup that sets an element's timer marks it as used, and a cascade of rewrites would displace
-// all live connections. So on a host with entries of its own, a rewrite does not count as an insertion, and causes no further ones.
+// With Options.Timer, the lookup that sets an element's timer marks it as used, and a cascade of rewrites would displace all
+// live connections. So on a host with entries of its own, a rewrite does not count as an insertion, and causes no further ones.
 // HAZARD: a connection that has moved here is no entry of this host until a scan has seen its use.
 //
-// A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
+// A program's lookup leaves only one trace: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
-// A version with a new time wins over the writes that this member lacks. So while a member is missed, the new version
+// A version with a new time wins over the writes that this member lacks. So while a member is unreachable, the new version
 // keeps its wall time, and only says that the entry is in use: see inUseStep.
 //
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
 // versions, too. These win over a write that another host makes before a partition is noticed.
 
 const (
-	rankSamples = 4096 // entries whose times stand for all
-	// A survey reads each slot. It is due at once after one new value for so many entries, but for so many slots at
-	// least. Once a second, one change for so many slots is enough.
+	rankSamples = 4096 // how many entries are sampled to estimate the ranks of all
+	// A ranking pass reads each slot, so its cost must be spread over many changes. It is due at once after one new value for
+	// each entriesPerValue entries, and at least one for each slotsPerValue slots. Once a second, one change for each
+	// slotsPerChange slots is enough.
 	entriesPerValue, slotsPerValue, slotsPerChange = 12, 256, 1024
-	// How often one version is written again. The map may hold fewer entries than are written, so recent ones
-	// get the last word.
+	// One version is written again at most rewrites times after an eviction, or recentRewrites times if it is recent. The map
+	// may hold fewer entries than are written, so recent ones are written last.
 	rewrites, recentRewrites = 1, 3
-	// From here on, the logical time of a version says that the entry is in use. No clock counts so far.
+	// A logical time from inUseFrom on marks a version that only says that its entry is in use. No clock counts that far.
 	inUseFrom = 1 << 31
 	// A map may be smaller than that of another member by 1/sizeTolerance of its size.
 	sizeTolerance = 20
@@ -49,18 +50,18 @@ const (
 
 // Peers is what a Cache must know of the members that have the map, this one included.
 type Peers struct {
-	Filled  bool // this member has their entries, and knows the sizes of their maps
+	Filled  bool // this member has completed its initial sync, and knows the sizes of the others' maps
 	Living  int
 	Largest int  // max_entries of the largest map of a living member
-	Awaited int  // likewise of members that are expected back
-	Earlier bool // a member of a release that takes a drop for a delete is living, or expected back
-	Unheard bool // a member may have made writes that this one lacks for longer than they travel
+	Awaited int  // max_entries of the largest map of a member that is expected back
+	Earlier bool // a member of an earlier release, which takes a drop for a delete, is alive or expected back
+	Unheard bool // a member is unreachable, so this member may lack writes that are not merely on their way
 }
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
 type Cache struct {
-	// Owns reports whether the entries that another member wrote are left to that member, which alone knows whether its
-	// kernel map still has the elements. nil: none are.
+	// Owns reports whether only the given member may drop its entries, because it alone knows whether its kernel map still has
+	// the elements. If Owns is nil, any member may drop any entry.
 	Owns func(member string) bool
 
 	options  *Options
@@ -70,62 +71,65 @@ type Cache struct {
 
 	peers Peers
 
-	insertions uint32      // into the kernel map, less deletes; it wraps around
-	evictedAt  uint32      // the latest position of an element that the kernel evicted
-	evictions  []crdt.Slot // since the last Maintain
+	insertions uint32      // insertions into the kernel map minus deletes; it wraps around
+	evictedAt  uint32      // the latest position.at of an element that the kernel has evicted
+	evictions  []crdt.Slot // the entries that were evicted since the last LRU.Maintain
 	overfilled bool        // the latest takeover had more entries than the kernel map holds
-	credit     int         // new keys that have not paid for a new version of a used element yet
+	credit     int         // how many new keys have not yet paid for the renewal of a used element, see renewUsed
 
-	times    []int64 // a sample of the entries at the last survey, see recency; ascending
-	newest   int64   // wall: of the newest version with a value
-	entries  int     // at the last survey
-	foreign  int     // those of them that other members wrote
-	unranked int     // insertions of new keys since then
-	values   int     // versions with a value since then
-	changes  int     // all versions and evictions since then
-	stale    bool    // a survey is due, however few these are
+	times    []int64 // the recency of the sampled entries at the latest ranking pass, in ascending order
+	newest   int64   // wall time: the time of the newest live entry
+	entries  int     // how many live entries there were at the latest ranking pass
+	foreign  int     // how many of those entries other members wrote
+	unranked int     // how many new keys were inserted since the latest ranking pass
+	values   int     // how many live versions were merged since the latest ranking pass
+	changes  int     // how many versions and evictions there were since the latest ranking pass
+	stale    bool    // a ranking pass is due, however few the changes are
 
-	sweptMissed int // So many recent entries were still missing after the latest sweep, see Deadlines.
+	sweptMissed int // This many recent entries were still missing after the latest sweep, see Deadlines.
 
-	horizon int64 // see Horizon
-	dropped int64 // see DroppedUpTo
+	horizon int64 // wall time: members may have dropped entries up to this time, see Horizon
+	dropped int64 // wall time: the time of the newest entry that was dropped, see DroppedUpTo
 }
 
-// position is where a key is in the order of insertion. The zero position: it was there at the first scan, or never.
+// position is a key's place in the order of insertion. The zero value means that the element was there at the first scan, or
+// never.
 type position struct {
 	at       uint32 // Cache.insertions when the element was last written
 	state    residence
-	rewrites uint8 // of the entry's version
+	rewrites uint8 // how often the entry's version was written again after an eviction
 	own      bool  // this member made the last version with a value
 }
 
-// residence is how far an element has come in an LRU map.
+// residence is the stage of an element's life in an LRU map.
 type residence uint8
 
 const (
 	unwritten residence = iota
 	written
-	inUse    // it has outlasted later elements
-	evicted  // and whether it is written again is still open
-	staysOut // until the entry gets a new version
+	inUse    // the element has outlasted later ones, so programs look it up
+	evicted  // the kernel has evicted the element, and whether it is written again is still open
+	staysOut // the element is not written again until its entry gets a new version
 )
 
-// inUseStep returns the time that follows t for an entry that is in use. It loses to each write that was made since t.
+// inUseStep returns the timestamp that follows t and only says that the entry is in use. It loses to each write that was made
+// since t.
 func inUseStep(t crdt.Timestamp) crdt.Timestamp {
-	if t.Wall == 0 { // the logical time of a found entry is taken
+	if t.Wall == 0 { // A pre-existing version uses its logical time for another purpose.
 		t = crdt.Timestamp{Wall: 1}
 	}
 	t.Logical = max(t.Logical, inUseFrom)
 	return t.Next()
 }
 
-// saysInUse reports whether inUseStep made a time.
+// saysInUse reports whether a timestamp is a result of inUseStep.
 func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseFrom }
 
-// recency orders entries as their versions do. A version of inUseStep counts from when this member first ranks it.
+// recency returns a number that orders entries from old to new, as their versions do. A version of inUseStep counts from the
+// moment at which this member first ranks it.
 //
-// Entries that one agent found at its start have one version,
-// so their keys decide, in the same way on all members. Their recency is negative.
+// The pre-existing entries of one host share a version, so their keys decide, in the same way on all members. Their recency is
+// negative.
 func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
 	if saysInUse(e.Version.Time) {
 		if c.keys.last(rankedAt, slot) == 0 {
@@ -151,7 +155,7 @@ func (c *Cache) restart() {
 	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
 }
 
-// changed notes a new version.
+// changed updates the counts and the key's position for the new entry e. own means that this member made it.
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.changes++
 	switch {
@@ -165,16 +169,16 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	}
 }
 
-// vacated notes that an element is deleted, and is not written again.
+// vacated removes a deleted element from the order of insertion.
 func (c *Cache) vacated(slot crdt.Slot) {
 	p := c.keys.position(slot)
-	if p.state == written || p.state == inUse { // what came and went has pushed nothing out
+	if p.state == written || p.state == inUse { // An element that came and went has pushed nothing out.
 		c.insertions--
 	}
 	*p = position{}
 }
 
-// noteValue notes a version with a value that the store has.
+// noteValue resets a key's rank and rewrites, because the store has the new live entry e.
 func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	p := c.keys.position(slot)
 	p.rewrites, p.own = 0, own
@@ -182,7 +186,7 @@ func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.keys.unrank(slot)
 }
 
-// wrote notes that a program or this member wrote an element.
+// wrote moves an element to the front of the order of insertion, because a program or the agent has written it.
 func (c *Cache) wrote(slot crdt.Slot, content Content) {
 	if !c.capacity.lru || !content.Present {
 		return
@@ -208,7 +212,7 @@ func (c *Cache) evicted(slot crdt.Slot) {
 	}
 }
 
-// left notes that an element has left an LRU map, and the kernel may have evicted it. On standby nothing else is known.
+// left notes that an element is gone from an LRU map, probably by eviction. A standby cannot tell an eviction from a delete.
 func (c *Cache) left(slot crdt.Slot) {
 	if !c.capacity.lru {
 		return
@@ -220,7 +224,7 @@ func (c *Cache) left(slot crdt.Slot) {
 	p.state = evicted
 }
 
-// since returns how many elements the kernel map has gained since one was written, at least.
+// since returns a lower bound of how many elements the kernel map has gained since the element at p was written.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
 // pushedOut reports whether the writes of the latest takeover explain that an element is missing.
@@ -232,7 +236,7 @@ func (c *Cache) pushedOut(slot crdt.Slot) bool {
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
 	later := c.capacity.limit / 8
-	if c.capacity.evictsFrom > 0 { // the latest elements of a CPU join the order only when it inserts more
+	if c.capacity.evictsFrom > 0 { // A CPU's latest elements join the kernel's order only when that CPU inserts more.
 		later = max(later, min(3*(c.capacity.limit-c.capacity.evictsFrom), c.capacity.limit))
 	}
 	if c.since(p) >= c.capacity.limit && int(int32(c.evictedAt-p.at)) > later {
@@ -241,11 +245,11 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 	return p.state == inUse
 }
 
-// sample notes the times of some entries, of all in a small store.
+// sample records the recency of about rankSamples entries, or of all entries in a small store.
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
 	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
-	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
+	step := crdt.Slot(c.entries/rankSamples) | 1 // The step is odd, because the two elements of a connection often alternate.
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
 			c.times = append(c.times, c.recency(slot, e))
@@ -254,7 +258,8 @@ func (c *Cache) sample() {
 	slices.Sort(c.times)
 }
 
-// cut returns the recency of the entry that had some rank at the last survey, math.MinInt64 if none had.
+// cut returns the recency of the entry that had the given rank at the latest ranking pass, or math.MinInt64 if there were fewer
+// entries.
 func (c *Cache) cut(rank int) int64 {
 	if rank >= c.entries || len(c.times) == 0 {
 		return math.MinInt64
@@ -262,14 +267,14 @@ func (c *Cache) cut(rank int) int64 {
 	return c.times[len(c.times)-1-rank*len(c.times)/c.entries]
 }
 
-// line divides the entries at a rank. The entries that one scan finds have one recency, so a line can pass through
-// them: their keys then decide, in the same way on all members.
+// line divides the entries into newer and older ones at some rank. The entries that one scan finds share a recency, so a line
+// can pass through them. Their keys then decide, in the same way on all members.
 type line struct {
 	recency int64
-	buckets int // of the entries with that recency, those in so many buckets are behind the line
+	buckets int // an entry with exactly this recency is on the older side if its key's bucket is below this number
 }
 
-// lineAt returns the line behind which the entries from some rank on were at the last survey.
+// lineAt returns the line that had the entries from the given rank on on its older side, at the latest ranking pass.
 func (c *Cache) lineAt(rank int) line {
 	cut := c.cut(rank)
 	if cut == math.MinInt64 {
@@ -281,13 +286,13 @@ func (c *Cache) lineAt(rank int) line {
 	return line{cut, crdt.Buckets * behind / (end - first)}
 }
 
-// passed reports whether e, the entry in a slot, is behind a line.
+// passed reports whether e, the entry in a slot, is on the older side of a line.
 func (c *Cache) passed(l line, slot crdt.Slot, e crdt.Entry) bool {
 	at := c.recency(slot, e)
 	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
 }
 
-// rank returns about how many other entries are no older than one with some recency.
+// rank estimates how many other entries are at least as new as an entry with the given recency.
 func (c *Cache) rank(recency int64) int {
 	older, _ := slices.BinarySearch(c.times, recency)
 	if older == len(c.times) {
@@ -296,26 +301,26 @@ func (c *Cache) rank(recency int64) int {
 	return (len(c.times)-older-1)*c.entries/len(c.times) + c.unranked
 }
 
-// outOfOrder reports whether the kernel evicted an entry of some rank only because it got older ones later. Without
-// records, a delete can look like an eviction, and must not be undone. So the element must have been there for
-// some time, and the map must still be well filled.
+// outOfOrder reports whether the kernel has evicted an entry of the given rank only because older entries were inserted after
+// it. Without records, a delete can look like an eviction, and must not be undone. So the element must have been there for some
+// time, and the map must still be well filled.
 func (c *Cache) outOfOrder(p *position, rank int) bool {
 	since := c.since(p)
 	return since > rank+c.capacity.limit/16 && since >= c.capacity.limit/4 && c.capacity.elements() >= c.capacity.evictsFrom/2
 }
 
-// isRecent reports whether the kernel map must have an entry with some recency. The kernel gives elements that no
-// program has used yet only half of the map, less what the CPUs keep in reserve.
+// isRecent reports whether an entry with the given recency is so new that the kernel map must have it. The kernel gives
+// elements that no program has used yet only half of the map, minus what the CPUs keep in reserve.
 func (c *Cache) isRecent(recency int64) bool {
 	recent := c.capacity.limit / 4
 	if c.capacity.evictsFrom > 0 {
 		recent = min(recent, c.capacity.evictsFrom/2)
 	}
 	cut := c.cut(max(recent, 1))
-	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
+	return cut == math.MinInt64 || recency > max(cut, 0) // Pre-existing entries are never recent, because nobody knows when they were used.
 }
 
-// Demand returns how many entries the kernel map must hold beside another member's map of some size. Programs size their
+// Demand returns how many entries the kernel map must hold if another member's map has the given size. Programs size their
 // maps by the host's memory, which differs a little between equal hosts. The kernel's order of eviction is less exact than that.
 func (c *Cache) Demand(size int) int {
 	if size-size/sizeTolerance <= c.capacity.limit {
@@ -324,16 +329,16 @@ func (c *Cache) Demand(size int) int {
 	return size
 }
 
-// Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
-// map of another member holds than this one can, or than this member can insert.
+// Missing returns how many recent entries the kernel has evicted. excess is by how many entries the largest map of another
+// member exceeds what this kernel map can hold, or what the agent can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.capacity.lru || c.options.Apart {
 		return 0, c.FallbackExcess()
 	}
 	entries, _ := c.store.Len()
 	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.capacity.limit)
-	if c.capacity.writable < c.capacity.limit { // this host's programs insert on all CPUs, so only the other entries count
-		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // as on standby
+	if c.capacity.writable < c.capacity.limit { // This host's programs insert on all CPUs, so only other members' entries count.
+		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // entries that were not even tried, as on standby
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.capacity.writable,
 			min(min(c.foreign, c.peers.Largest)-c.capacity.writable, c.keys.lost()))
 	}
@@ -355,29 +360,30 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
-// MayEvict reports whether the kernel map is full, and IsOld will hold once an eviction of the entry is noticed.
+// MayEvict reports whether the kernel map is full and e is so old that IsOld will be true once its eviction is noticed.
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
 	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))
 }
 
-// Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
+// Due reports whether LRU.Maintain has work that cannot wait for its next thorough call.
 func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.RankingDue() }
 
-// RankingDue reports whether many entries have changed since the last survey. The next Map.Maintain then surveys the store.
+// RankingDue reports whether so many entries have changed that the next LRU.Maintain ranks the whole store again.
 func (c *Cache) RankingDue() bool {
 	entries, _ := c.store.Len()
 	return (c.stale || c.values > max(entries/entriesPerValue, int(c.store.Slots())/slotsPerValue)) && c.hasOverflowed()
 }
 
-// hasOverflowed reports whether the kernel map has no room for all entries. Until then, ranks do not matter.
+// hasOverflowed reports whether the kernel map is too small for all entries. Until then, ranks do not matter.
 func (c *Cache) hasOverflowed() bool {
 	entries, _ := c.store.Len()
 	return c.capacity.evicts() && (c.keys.evicted > 0 || entries > c.capacity.limit)
 }
 
-// Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it
-// if Cache.Due says so, and once a second with thorough. Only then, or after many changes, does it read the whole store.
+// Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it whenever
+// Cache.Due is true, and once a second with thorough set. It reads the whole store only in a thorough call, or after many
+// changes.
 func (l *LRU) Maintain(thorough bool, now int64) {
 	m := l.m
 	c := &l.Cache
@@ -396,7 +402,7 @@ func (l *LRU) Maintain(thorough bool, now int64) {
 	c.evictions = c.evictions[:0]
 }
 
-// survey ranks the entries, and does for each what its rank asks for.
+// rankAll is the ranking pass: it ranks all entries, and renews, drops or rewrites each as its rank demands.
 func (l *LRU) rankAll(now int64) {
 	m := l.m
 	c := &l.Cache
@@ -431,17 +437,17 @@ func (l *LRU) rankAll(now int64) {
 	l.renewUsed(used, now)
 }
 
-// reviewEvicted decides whether an evicted entry is written again, is missed, or is old.
+// reviewEvicted decides whether an evicted entry is written again, counts as missing, or is too old to matter.
 func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
 	c := &l.Cache
 	p := m.keys.position(slot)
 	if p.state == staysOut && !m.keys.is(slot, flagMissed) || m.keys.is(slot, flagLapsed) {
-		return // deletes of newer entries do not make it recent again
+		return // Deletes of newer entries do not make this entry recent again.
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
-	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
+	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // Before the initial sync is done, ranks are too low.
 		rank, limit := c.rank(recency), m.Capacity.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
@@ -460,16 +466,15 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 }
 
-// mayRenew reports whether an element that is in use here may get a new version for that reason alone. Where
-// a version names the owner, it must not make another one. Where versions say when an element was last used,
-// only a drop is undone.
+// mayRenew reports whether an element may get a new version only because it is in use here. If versions name the owner, the
+// renewal must not change the owner. If versions say when an element was last used, only a drop is undone.
 func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
-	case e.Deleted && l.Cache.peers.Unheard: // the lookup would give it a new time
+	case e.Deleted && l.Cache.peers.Unheard: // The lookup would give the entry a new time, which could win over a write that this member lacks.
 		return false
 	case m.options.ages():
 		return own && e.Deleted
@@ -477,14 +482,13 @@ func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	return own || m.options.Deletes != FateOwn
 }
 
-// renewUsed makes entries recent again whose elements are in use here, the oldest first. Other members then write
-// them again, which evicts others. So that this dies down, all members together renew at most one entry for each
-// new key.
+// renewUsed gives new versions to old entries whose elements are in use here, the oldest first. Other members then write them
+// again, which evicts further entries. So that this dies down, all members together renew at most one entry for each new key.
 func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 	m := l.m
 	c := &l.Cache
 	price := max(c.peers.Living, 1)
-	wall := c.cut(m.Capacity.limit / 16) // not the present: a write that is on its way must win
+	wall := c.cut(m.Capacity.limit / 16) // The time is not the present, because a write that is on its way must win.
 	if wall <= 0 || c.credit < price {
 		return
 	}

@@ -36,7 +36,8 @@ func overflow(maxEntries, keys int) (m *Map, most int) {
 	return m, most
 }
 
-// TestSampledRanks: in a store of more entries than the sample has, the newest stay, and none is missed or renewed.
+// TestSampledRanks uses a store with more entries than the sample has. The newest entries must stay, and none may count as
+// missing or be renewed.
 func TestSampledRanks(t *testing.T) {
 	const maxEntries, keys = 3 * rankSamples, 12 * rankSamples
 	m, most := overflow(maxEntries, keys)
@@ -50,8 +51,9 @@ func TestSampledRanks(t *testing.T) {
 	}
 }
 
-// TestRewritesWithTimers: some entries arrive before older ones, and are written again after their eviction. That evicts
-// a newer entry, which came in order. With timers, it stays out if the host has a connection of its own to protect.
+// TestRewritesWithTimers lets some entries arrive before older ones, so that they are written again after their eviction. That
+// evicts a newer entry, which came in order. With timers, the newer entry must stay out if the host has a connection of its own
+// to protect.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries, newer, early, older = 1000, 300, 100, 200
 	for _, c := range []struct {
@@ -101,8 +103,8 @@ func TestRewritesWithTimers(t *testing.T) {
 	}
 }
 
-// TestForgottenDrop: a member offers an entry whose drop is forgotten. The answer is a drop. Beside a member of an earlier
-// release there is none: the store takes the entry back, and the kernel map does not get it.
+// TestForgottenDrop lets a member offer an entry whose drop has been collected. The answer must be a drop. While a member of an
+// earlier release is present, there is no answer: the store takes the entry back, and the kernel map does not get it.
 func TestForgottenDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -115,7 +117,7 @@ func TestForgottenDrop(t *testing.T) {
 	if _, won, err := m.Receive(old, "other", false, now); !won || err != nil {
 		t.Errorf("not taken back: %v", err)
 	}
-	// Such a member answers likewise for a drop that it has forgotten.
+	// A member of an earlier release answers with an ordinary tombstone for a drop that it has collected.
 	held, _ := m.Store.Get(number(399))
 	if _, won, err := m.Receive(crdt.Entry{Key: number(399), Version: held.Version, Deleted: true}, "other", false, now); !won {
 		t.Errorf("the answer loses: %v", err)
@@ -138,7 +140,7 @@ func BenchmarkOverflow(b *testing.B) {
 	}
 }
 
-// TestUseUndoesDrop: with Options.Refresh, the entry of a kept element comes back once packets change the element.
+// TestUseUndoesDrop checks that with Options.Refresh, a dropped entry comes back once packets change its retained element.
 func TestUseUndoesDrop(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Refresh: 10 * time.Second, OneHost: true})
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -160,7 +162,7 @@ func TestUseUndoesDrop(t *testing.T) {
 	}
 }
 
-// TestDropLeftToOwner: the old entries of another member stay for as long as it owns them.
+// TestDropLeftToOwner checks that another member's old entries are not dropped while Cache.Owns leaves them to that member.
 func TestDropLeftToOwner(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -180,8 +182,8 @@ func TestDropLeftToOwner(t *testing.T) {
 	}
 }
 
-// TestDroppedEntriesComeBack: a member returns with entries that were dropped meanwhile, and nothing proves that this
-// store had them. They push no element out of the full kernel map.
+// TestDroppedEntriesComeBack lets a member return with entries that were dropped meanwhile, and nothing proves that this store
+// had them. They must push no element out of the full kernel map.
 func TestDroppedEntriesComeBack(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -197,7 +199,8 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 	}
 }
 
-// TestUncollectedDrop: a kept element holds its obsolete drop in the store. The answers are those to a forgotten drop.
+// TestUncollectedDrop covers an obsolete drop that stays in the store because its element is retained. The answers must be the
+// same as for a collected drop.
 func TestUncollectedDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)

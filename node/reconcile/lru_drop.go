@@ -10,27 +10,27 @@ import (
 // stores, whoever wrote them. A drop is a tombstone with the time of the entry and the member dropMember: all
 // members make the same one, and every later write wins over it.
 //
-// A drop is never written to a kernel map. If the element is there, it is kept: its key waits until the kernel
-// evicts it, a program changes it, or it turns out to be in use (cache.go, age.go). So no scan takes it for new.
+// A drop is never written to a kernel map. If the element is there, it is retained: its key waits until the kernel
+// evicts it, a program changes it, or it turns out to be in use (lru_cache.go, conn_age.go). So no scan takes it for new.
 //
-// Members of earlier releases take a drop for a delete. With Peers.Earlier, Maintain drops nothing. The caller asks
-// these members about Surplus, and passes to Drop what their kernel maps lack.
+// Members of earlier releases take a drop for a delete. With Peers.Earlier, Maintain drops nothing. The caller queries these
+// members for the entries of Surplus, and passes to Drop what their kernel maps lack.
 
-// dropMember is no node ID, and greater than each.
+// dropMember is the member name in the version of a drop. It is not a valid member ID, and sorts after all valid ones.
 const dropMember = "~dropped"
 
-// dropLimit is how many entries one survey drops, and how many it renews: some 20 ms.
+// dropLimit is how many entries one ranking pass drops at most, and how many it renews. That takes some 20 ms.
 const dropLimit = 64 << 10
 
-// Dropped reports whether e is a tombstone that leaves the key's elements in the kernel maps.
+// Dropped reports whether e is a drop: a tombstone that leaves the key's elements in the kernel maps.
 func Dropped(e crdt.Entry) bool { return e.Deleted && e.Version.Member == dropMember }
 
-// dropOf returns the drop of an entry. It shares the key.
+// dropOf returns the drop for an entry. The result shares the memory of the key.
 func dropOf(e crdt.Entry) crdt.Entry {
 	return crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time, Member: dropMember}}
 }
 
-// Capacity returns max_entries of the largest map. The store has less than twice as many entries.
+// Capacity returns max_entries of the largest map of any member. The store stays below twice as many entries.
 func (c *Cache) Capacity() int { return max(c.capacity.limit, c.peers.Largest, c.peers.Awaited) }
 
 // surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
@@ -53,10 +53,10 @@ func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 	}
 }
 
-// leftTo is Cache.Owns, which may be nil.
+// leftTo reports whether only the given member may drop its entries, see Cache.Owns.
 func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(member) }
 
-// Surplus returns the entries that Maintain would drop without Peers.Earlier. They have no values.
+// Surplus returns the entries that Maintain would drop if Peers.Earlier were false. It leaves out their values.
 func (l *LRU) Surplus() (entries []crdt.Entry) {
 	m := l.m
 	surplus := l.surplus()
@@ -76,7 +76,7 @@ func (l *LRU) Drop(e crdt.Entry, now int64) {
 	}
 }
 
-// keep takes the place of the write of a drop. The key waits.
+// retain takes the place of the write of a drop. If the kernel map has the element, it marks the key as retained.
 func (b *Backlog) retain(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
 	if b.keys.synced(slot); kernel != absence {
@@ -86,7 +86,7 @@ func (b *Backlog) retain(slot crdt.Slot) {
 	}
 }
 
-// undoDrop publishes a kept element again: a lookup finds it as a change.
+// undoDrop publishes the retained element of a drop again, by scheduling a lookup that takes the element for a change.
 func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m := l.m
 	m.keys.synced(slot)
@@ -94,27 +94,27 @@ func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m.Unsettled.add(key, now)
 }
 
-// noteDrop notes a drop that the store has.
+// noteDrop advances the horizon for a drop that the store has merged.
 func (c *Cache) noteDrop(e crdt.Entry) {
 	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
 	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
 }
 
-// DroppedUpTo returns the time (wall) of the newest entry that was dropped, 0 if none was. Tombstones up to that
-// time have no least age: they would take the room that the entries took.
+// DroppedUpTo returns the wall time of the newest entry that was dropped, or 0 if none was. Tombstones up to that time may be
+// collected regardless of their age: otherwise they would take the memory that the drops were to free.
 func (c *Cache) DroppedUpTo() int64 { return c.dropped }
 
-// Crowded reports whether drops keep the store above its bound.
+// Crowded reports whether uncollected drops keep the store above its bound.
 func (c *Cache) Crowded() bool {
 	entries, tombstones := c.store.Len()
 	return c.dropped > c.store.Progress().Floor() && entries+tombstones > 2*c.Capacity()
 }
 
-// Horizon returns the time (wall) up to which members may have dropped entries; 0: the map never overflowed.
-// A member that came later knows that only from the others.
+// Horizon returns the wall time up to which members may have dropped entries, or 0 if the map has never overflowed. A member
+// that joined later learns the horizon from the others.
 func (c *Cache) Horizon() int64 { return max(c.horizon, c.store.Progress().DroppedUpTo()) }
 
-// ResumeHorizon takes the Horizon of an earlier run.
+// ResumeHorizon restores the Horizon of the agent's earlier run.
 func (c *Cache) ResumeHorizon(wall int64) { c.horizon = max(c.horizon, wall) }
 
 // mayHaveDropped reports whether an entry whose key the store has forgotten may have been dropped, not deleted.
@@ -123,7 +123,7 @@ func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
 	return horizon > 0 && e.Version.Time.Wall <= horizon
 }
 
-// TombstoneFor is Stamps.TombstoneFor, but answers with a drop where the key may not have been deleted.
+// TombstoneFor is Stamps.TombstoneFor, but answers with a drop if the key may have been dropped instead of deleted.
 func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	tombstone := l.m.Stamps.TombstoneFor(e, wall)
 	if l.Cache.mayHaveDropped(e) {

@@ -1,7 +1,7 @@
 package reconcile
 
-// With Options.Apart, nothing reports what the fallback map evicts, so sizes decide what is missing. Room.writable is the
-// size of the fallback map. Room.limit, which the other members get as Peers.Largest, adds the watched maps to it.
+// With Options.Apart, nothing reports what the fallback map evicts, so sizes decide what is missing. Capacity.writable is the
+// size of the fallback map. Capacity.limit, which the other members get as Peers.Largest, adds the watched maps to it.
 
 // watchedCapacity returns how many elements the watched maps of one member can hold.
 //
@@ -21,8 +21,9 @@ func (c *Cache) FallbackExcess() int {
 	return max(0, min(needed-c.capacity.writable, c.foreign, c.keys.lost()))
 }
 
-// fallbackNeeds returns the rank from which entries are old: the watched maps of all members together hold no more, and
-// the fallback map may have evicted them. At least two members count, because the last one still needs the entries of its dead partner.
+// fallbackNeeds returns the rank from which entries are too old to be missed: the watched maps of all members together hold no
+// more, and the fallback map may have evicted them. At least two members count, because the last one still needs the entries of
+// its dead partner.
 func (c *Cache) fallbackNeeds() int {
 	return max(max(c.peers.Living, 2)*c.watchedCapacity(), c.capacity.writable-c.capacity.writable/10)
 }

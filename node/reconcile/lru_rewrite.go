@@ -6,13 +6,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Packets look a kept element up and do not change it. So the owner's LRU map spares the element, while the maps of other hosts
+// Packets look a dependent up without changing it. So the owner's LRU map spares the element, while the maps of other hosts
 // evict their copies by age. The agent therefore writes the copy of a used element again before the kernel can evict it.
 //
-// HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its keeper's next version.
+// HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its parent's next version.
 
-// rewriteCopy schedules the write of a kept entry whose copy an LRU map has evicted, or soon will. by is as for Map.Keep. A lookup comes
-// first, because a program may have given the key to a new connection.
+// rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will. by is as for Conns.Keep. A
+// lookup comes first, because a program may have given the key to a new connection.
 func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
 	m := l.m
 	c, o := &l.Cache, &m.options

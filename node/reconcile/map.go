@@ -7,56 +7,54 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Map compares one kernel map with its store. Each method takes one event; Ready returns
-// what must be done about it.
+// Map compares one kernel map with its store. Each method takes one event, and Ready returns what the caller must do about it.
 //
-// No method blocks, reads a clock or makes a system call. Times named boot are
-// mapwatch.Kernel.Now, times named wall are nanoseconds since 1970. A Map is not safe for
-// concurrent use.
+// No method blocks, reads a clock or makes a system call. A boot time is a value of mapwatch.Kernel.Now, and a wall time counts
+// nanoseconds since 1970. A parameter named now is the present boot time. A Map is not safe for concurrent use.
 type Map struct {
-	Store     *crdt.Store // only the Map merges into it
-	Values    Values      // what counts of the values in the kernel map
-	Unsettled Unsettled   // keys to look up
-	Backlog   Backlog     // entries that the kernel map lacks
-	Capacity  Capacity    // for elements
+	Store     *crdt.Store // the replicated entries; only the Map merges into it
+	Values    Values      // which bytes of a value count as a change
+	Unsettled Unsettled   // the keys that must be looked up in the kernel
+	Backlog   Backlog     // the entries that the kernel map lacks
+	Capacity  Capacity    // how many elements the kernel map has, and can hold
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
-	Numbers   Numbers     // of this host
-	List      List        // what can empty a list, or undo its deletes
+	Numbers   Numbers     // fields that are valid on one host only, such as interface indexes
+	List      List        // detects how a blocklist can lose entries or deletes
 	Standby   Standby
-	Stamps    Stamps // of local changes
+	Stamps    Stamps // makes the versions of local changes
 	Counters  Counters
 	Lags      Lags
-	NoValues  bool // records of updates lack the value, so deletes are looked up, too
+	NoValues  bool // records of updates lack the value, so a recorded delete needs a lookup, too
 
-	restored *restored // what an earlier run left, until the first scan is over; else nil
+	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string
 	options  Options
-	totals   *Counts // whose entries these are; nil: those of a kernel map
+	totals   *Counts // the Counts whose entries this Map stores; nil for a kernel map
 
-	array   bool  // elements are zero instead of deleted
-	unbound bool  // there is no kernel map
-	movedAt int64 // boot: when ClocksMoved was last called
+	array   bool  // the kernel map is an array, whose elements are zeroed instead of deleted
+	unbound bool  // no kernel map is open at present
+	movedAt int64 // boot time: when ClocksMoved was last called
 
 	keys keyTable
 
 	out  Ready       // what the next Ready returns
-	next [][]byte    // memory for Prefetch
-	read []crdt.Slot // where the last call of Scanned found its keys: a hint for Age
+	next [][]byte    // a buffer that Prefetch reuses
+	read []crdt.Slot // the slots of the keys in the latest call of Scanned, which save Conns.Age a search
 }
 
-// Counters of a Map never decrease. The JSON names are a contract.
+// Counters count the events of a Map, and never decrease. The JSON names are a contract.
 type Counters struct {
 	Local        uint64 `json:"local"`         // local changes that became versions
-	Remote       uint64 `json:"remote"`        // entries of other members that won
+	Remote       uint64 `json:"remote"`        // entries of other members that won the merge
 	Applied      uint64 `json:"applied"`       // writes that the kernel took
 	ApplyErrors  uint64 `json:"apply_errors"`  // writes that the kernel refused
 	Echoes       uint64 `json:"echoes"`        // records of this member's own writes, recognised by their content
 	Settled      uint64 `json:"settled"`       // unsettled keys that were looked up and settled
-	SettleWrites uint64 `json:"settle_writes"` // of these: the kernel held something older, and the entry was written over it
-	SettleStamps uint64 `json:"settle_stamps"` // of these: local changes without a record
+	SettleWrites uint64 `json:"settle_writes"` // settled keys whose entry was written over an older element
+	SettleStamps uint64 `json:"settle_stamps"` // settled keys that had a local change without a record
 	Undeleted    uint64 `json:"undeleted"`     // local deletes that did not count and were undone
-	Refreshed    uint64 `json:"refreshed"`     // new versions only because a program uses the element
+	Refreshed    uint64 `json:"refreshed"`     // new versions that were made only because a program uses the element
 	Expired      uint64 `json:"expired"`       // entries deleted because no member had written or refreshed them
 	Scans        uint64 `json:"scans"`         // scans of the whole map
 	ScanFound    uint64 `json:"scan_found"`    // keys that differed in a scan and in the lookup that followed
@@ -64,8 +62,7 @@ type Counters struct {
 	FutureTimes  uint64 `json:"future_times"`  // entries of other members refused because their time is too far ahead
 }
 
-// New returns the Map of a kernel map of that shape, with an empty store. member is this
-// member's ID.
+// New returns the Map for a kernel map of the given shape, with an empty store. member is this member's ID.
 func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
 	store := crdt.NewStore(shape.KeyBytes, shape.ValueBytes)
 	store.Expect(shape.MaxEntries)
@@ -91,7 +88,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	return m
 }
 
-// mergeChange merges a version that a program may have caused, here or on another host.
+// mergeChange merges an entry into the store. Use it for each version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
 	m.Conns.merging(&e, now)
 	if slot, won, err = m.Store.Merge(e); won {
@@ -109,7 +106,8 @@ func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err
 	return slot, won, err
 }
 
-// changed notes an entry that won. from is empty for a local change.
+// changed queues the new entry in a slot to be saved and sent. from is the member that sent the entry, or empty for a local
+// change.
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
 	m.Conns.changed(slot)
@@ -121,11 +119,11 @@ func (m *Map) changed(slot crdt.Slot, from string) {
 // PrefetchKeys is how many keys Prefetch loads at most.
 const PrefetchKeys = 128
 
-// Prefetch loads the memory that the Map needs for the next keys, key(0) to key(n-1), at
-// most PrefetchKeys. The CPU then waits once for all of them, not once a key.
+// Prefetch loads the memory of the next keys, key(0) to key(n-1), into the CPU's cache, for at most PrefetchKeys keys. The CPU
+// then waits for memory once for all keys, instead of once for each.
 func (m *Map) Prefetch(n int, key func(i int) []byte) { m.keys.prefetch(m.prefetchEntries(n, key)) }
 
-// prefetchEntries is Prefetch for the store alone. It returns what crdt.Store.Prefetch does.
+// prefetchEntries is Prefetch for the store alone. It returns the result of crdt.Store.Prefetch.
 func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	m.next = m.next[:0]
 	for i := range min(n, PrefetchKeys) {
@@ -135,7 +133,7 @@ func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	return m.Store.Prefetch(m.next)
 }
 
-// renew gives an entry another version. It reports whether that is newer.
+// renew merges e with the version v, although no program has changed its value. It reports whether the new version has won.
 func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
 	e.Version = v
 	_, won, err := m.mergeChange(e, now)

@@ -12,8 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestExpireUndoesNothing: a write of another member that is on its way is not
-// undone by the delete of what nobody needs.
+// TestExpireUndoesNothing checks that the expiry of an entry does not undo another member's write that is still on its way.
 func TestExpireUndoesNothing(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{})
 	now := int64(time.Hour)
@@ -31,14 +30,14 @@ func TestExpireUndoesNothing(t *testing.T) {
 	}
 }
 
-// TestWriteDuringImport: a write to a new map after an apply there is newer than
-// what was applied, though the first scan comes by before its record.
+// TestWriteDuringImport checks that a program's write to a new kernel map wins over the entry that the agent had written there,
+// even if the first scan reads the element before its record arrives.
 func TestWriteDuringImport(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
 	m.Rebind(crdt.Timestamp{Wall: now})
 	s := m.BeginScan(now, nil, false)
-	// By a clock that is ahead of this one.
+	// The entry was stamped by a clock that is ahead of this host's.
 	if _, won, err := m.Receive(remoteEntry(1, now+int64(5*time.Second)), "other", false, now+1); err != nil || !won {
 		t.Fatal(err)
 	}
@@ -53,8 +52,8 @@ func TestWriteDuringImport(t *testing.T) {
 	}
 }
 
-// TestImportAfterWatermark: what is found in a new map is not stamped below what
-// was promised meanwhile.
+// TestImportAfterWatermark checks that the elements of a new kernel map are not stamped below a watermark that was set
+// meanwhile.
 func TestImportAfterWatermark(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -114,7 +113,7 @@ func (m *Map) merge(key, value []byte, wall, now int64) {
 	}
 }
 
-// write applies what is due to a kernel that takes all.
+// write carries out the due writes on a kernel that accepts them all.
 func (m *Map) write(start, end int64) {
 	for r, more := m.Ready(writeLimit); more; r, more = m.Ready(writeLimit) {
 		if len(r.Write) > 0 {
@@ -125,14 +124,14 @@ func (m *Map) write(start, end int64) {
 
 const benchEntries = 1 << 20
 
-// BenchmarkMerge is the yardstick of the others: the store alone.
+// BenchmarkMerge measures the store alone, as a yardstick for the other benchmarks.
 func BenchmarkMerge(b *testing.B) {
 	m, keys, values := filledMap(benchEntries)
 	now := int64(2 * time.Hour)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		at := i % benchEntries
-		if at%PrefetchKeys == 0 { // as Node does
+		if at%PrefetchKeys == 0 { // as the event loop does
 			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
 		}
 		now += int64(time.Microsecond)
@@ -144,14 +143,14 @@ func BenchmarkMerge(b *testing.B) {
 	}
 }
 
-// BenchmarkRecord updates a million keys in turn by local records.
+// BenchmarkRecord measures local records that update a million keys in turn.
 func BenchmarkRecord(b *testing.B) {
 	m, keys, values := filledMap(benchEntries)
 	now := int64(2 * time.Hour)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		at := i % benchEntries
-		if at%PrefetchKeys == 0 { // as Node does
+		if at%PrefetchKeys == 0 { // as the event loop does
 			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
 		}
 		now += int64(time.Microsecond)
@@ -163,15 +162,14 @@ func BenchmarkRecord(b *testing.B) {
 	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
 }
 
-// BenchmarkRemote updates a million keys in turn by remote entries, and takes
-// and reports their writes in batches. The value is another one each time.
+// BenchmarkRemote measures remote entries that give a million keys new values in turn, including their writes in batches.
 func BenchmarkRemote(b *testing.B) {
 	m, keys, values := filledMap(benchEntries)
 	now := int64(2 * time.Hour)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		at := i % benchEntries
-		if at%PrefetchKeys == 0 { // as Node does
+		if at%PrefetchKeys == 0 { // as the event loop does
 			m.Prefetch(PrefetchKeys, func(j int) []byte { return keys[(at+j)*benchKey:][:benchKey] })
 		}
 		now += int64(time.Microsecond)
@@ -185,7 +183,7 @@ func BenchmarkRemote(b *testing.B) {
 	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
 }
 
-// BenchmarkIdle is what a million quiet entries cost each second.
+// BenchmarkIdle measures what a million quiet entries cost each second.
 func BenchmarkIdle(b *testing.B) {
 	m, _, _ := filledMap(benchEntries)
 	b.Run("pendingApply", func(b *testing.B) {
@@ -205,9 +203,8 @@ func BenchmarkIdle(b *testing.B) {
 	})
 }
 
-// BenchmarkMemory measures bytes an entry beyond the store's, after a million
-// remote entries: right after they were applied, once they are quiet, and where
-// nothing is ever written (direction=send).
+// BenchmarkMemory measures how many bytes an entry costs beyond the store's, after a million remote entries: right after they
+// were written, once they are quiet, and in a map that is never written (direction=send).
 func BenchmarkMemory(b *testing.B) {
 	for _, options := range []Options{{}, {SendOnly: true}} {
 		b.Run(fmt.Sprintf("%+v", options), func(b *testing.B) {
@@ -244,8 +241,7 @@ func heapBytes() int64 {
 	return int64(s.HeapAlloc)
 }
 
-// TestNoAllocations: in the steady state a record, and a remote entry with its
-// write, allocate nothing.
+// TestNoAllocations checks that in the steady state, neither a record nor a remote entry with its write allocates memory.
 func TestNoAllocations(t *testing.T) {
 	const entries = 1024
 	m, keys, values := filledMap(entries)
@@ -270,7 +266,7 @@ func TestNoAllocations(t *testing.T) {
 	})
 	for what, run := range map[string]func(){"records": records, "remote entries": func() { remotes(); m.write(now, now) }} {
 		m, keys, values = filledMap(entries)
-		if n := testing.AllocsPerRun(5, run); n > 0 { // it runs once before it counts
+		if n := testing.AllocsPerRun(5, run); n > 0 { // AllocsPerRun calls run once before it counts.
 			t.Errorf("%s: %v allocations for %d entries", what, n, entries)
 		}
 	}

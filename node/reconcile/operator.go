@@ -2,12 +2,12 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Operator makes the writes that a person or a script requests of the agent.
+// An edit is a write that a person or a script requests of the agent.
 //
-// Such a write is a local change that the kernel map does not have yet. The rules that undo a program's changes do not
-// apply, and its version has the present time. Members of every release therefore accept it, whoever owns the entry.
+// It is a local change that the kernel map does not have yet. The rules that undo a program's changes do not apply, and its
+// version has the present time. Members of every release therefore accept it, whoever owns the entry.
 
-// Effect is what a write does to the entry of its key.
+// Effect is what an edit does to the entry of its key.
 type Effect uint8
 
 const (
@@ -18,7 +18,7 @@ const (
 	EffectRenewed               // The key had the same value, and only gets a new version.
 )
 
-// Preview returns the Effect that Write would have.
+// PreviewEdit returns the Effect that Edit would have, and changes nothing.
 func (m *Map) PreviewEdit(key []byte, c Content) Effect {
 	cur, known := m.Store.Get(key)
 	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
@@ -38,18 +38,20 @@ func (m *Map) effect(was, is Content) Effect {
 	return EffectChanged
 }
 
-// DeletesCount is false on a standby whose active host lets only its own timers end an element.
+// EditDeletesCount reports whether a delete by Edit would last. It would not on a standby whose active host lets only its own
+// timers delete elements.
 func (m *Map) EditDeletesCount() bool {
 	return !m.Standby.now || !m.Conns.startsTimers()
 }
 
-// Write gives a key a new version with the content c, and queues the entry for the kernel map. wall is now (boot) as
-// wall time. The first scan must be over. Write keeps no memory of its arguments, and fails only if a size is wrong.
+// Edit gives a key a new version with the content c, and queues the entry for the kernel map. wall is now as wall time. The
+// first scan must be over. Edit does not retain the memory of its arguments, and fails only if a size is wrong.
 func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
 	effect, prior := m.effect(was, c), m.Values.fingerprint(was)
-	// An owner refuses a tombstone that is one logical step after its entry, so the wall time advances even if this clock is behind.
+	// An owner refuses a tombstone that is one logical step after its entry, so the wall time advances even if this clock is
+	// behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
 	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
 	if err != nil {

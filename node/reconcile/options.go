@@ -6,59 +6,61 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Options say which changes count. With the zero value all do, in both directions.
+// Options say which changes are replicated, and how long entries live. With the zero value, all changes travel in both
+// directions.
 type Options struct {
-	Updates      Fate // of this host
-	Deletes      Fate // likewise; FateUndo for both makes this host only receive
-	OneHost      bool // only one host uses an element, and the others would take it for idle
-	EvictDeletes bool // an eviction is a delete
-	SendOnly     bool // never write to the kernel map
+	Updates      Fate // the policy for updates by programs of this host
+	Deletes      Fate // the policy for their deletes; with FateUndo for both, this host only receives
+	OneHost      bool // only one host at a time uses an element, which looks idle on all others
+	EvictDeletes bool // an eviction by the kernel is replicated as a delete
+	SendOnly     bool // the agent never writes to the kernel map
 	Copies       bool // the kernel map can have several copies of a key, see copies.go
-	Apart        bool // entries of other members are written to another kernel map; only with Copies, for an LRU map
+	Apart        bool // entries of other members go to a separate fallback map; only with Copies, for an LRU map
 
 	PerCPU bool // the kernel map has a value for each CPU
-	AnyCPU bool // likewise, and a CPU with zeros has no element yet
+	AnyCPU bool // with PerCPU: any CPU's value counts, and a CPU whose value is all zeros has no element yet
 
-	Refresh time.Duration // a new version at most this often if a program only uses an element; 0: none
-	Expire  time.Duration // delete entries that have had no new version for so long; 0: none
-	Kept    time.Duration // within this time, Keep is called for what something in use refers to here; 0: nothing refers to this map
-	Keeps   bool          // elements refer to those of other maps
-	Timer   time.Duration // a timer ends each element of this host that is idle for so long, see timers.go; 0: none
-	Pair    bool          // unless this host is on standby, all elements are in use here
-	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
+	Refresh time.Duration // an element that is only used, not changed, gets a new version at most this often; 0: never
+	Expire  time.Duration // entries are deleted once they have had no new version for this long; 0: never
+	Kept    time.Duration // the elements are dependents, and Conns.Keep reports a parent's use within this time; 0: they have no parents
+	Keeps   bool          // the elements are parents: links lead from them to other elements
+	Timer   time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
+	Pair    bool          // this host is one of an active and a standby, and the active one uses all elements
+	Beside  bool          // other maps may hold parts of the same connections, but no link says which: see Activity
 
-	IdleTimeout time.Duration // delete entries whose owner is not alive and that no host has used for so long; 0: none
+	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never
 
-	Deadlines   bool // the elements or their keepers have deadlines; not with SendOnly or Apart
-	Connections bool // options or types suggest that the elements are connections: see Signs
+	Deadlines   bool // the elements or their parents store a deadline; not with SendOnly or Apart
+	Connections bool // options or types suggest that the elements are connections: see Activity
 	HasTimer    bool // the values have a bpf_timer
-	Static      bool // the values have no field in which Refresh could see a use
+	Static      bool // the values have no field that packets change, so Refresh cannot see a use
 }
 
-// Fate is what becomes of a change that a program makes on this host.
+// Fate is the policy for a change that a program makes on this host.
 type Fate uint8
 
 const (
-	FateSpread Fate = iota // it becomes a version
-	FateStay               // it stays on this host
+	FateSpread Fate = iota // the change gets a version, and is replicated
+	FateStay               // the change stays on this host
 	FateUndo
-	FateOwn // only in Options: FateSpread if this member wrote the entry last, else FateUndo
+	FateOwn // only in Options: FateSpread if this member wrote the entry last, and otherwise FateUndo
 )
 
-// isLocal reports whether a change with this fate never becomes a version.
+// isLocal reports whether a change under this policy is never replicated.
 func (f Fate) isLocal() bool { return f == FateStay || f == FateUndo }
 
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }
 
-// SetOptions replaces the options. If Updates, EvictDeletes or SendOnly is another one, or Deletes
-// becomes FateStay or was that, call Found.Reconfigured next: the kernel map came about by that of before.
+// SetOptions replaces the options. Call Reconfigured next if Updates, EvictDeletes or SendOnly has changed, or if Deletes has
+// changed to or from FateStay: the contents of the kernel map still reflect the old options.
 func (m *Map) SetOptions(o Options) {
 	m.Conns.optionsChanging(&o)
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 }
 
-// fate returns what becomes of a local change to c. slot has the key's entry if that is known.
+// policy returns whether a local change to the content c is replicated, stays local or is undone. If known, slot has the key's
+// entry.
 func (m *Map) policy(c Content, slot crdt.Slot, known bool) Fate {
 	policy := m.Standby.deletes(m.options.Deletes)
 	if c.Present {

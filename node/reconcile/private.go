@@ -2,13 +2,14 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Reveal takes an element that was private (Room.Private) until an entry with the version by referred to it. The partner
-// of a found or recalled element is found, too: with a stamp, a standby's old copy would win over the owner's element.
+// Reveal starts to replicate an element that was private (see Capacity.Private) until an entry with the version by referred to
+// it. If that entry is pre-existing or recalled, the element counts as pre-existing, too. With a fresh stamp, a standby's old
+// copy would win over the owner's element.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
 	case !isPreexisting(by) && (known || !isRecalled(by)):
 		m.Unsettled.again(key, now)
-		m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
+		m.Unsettled.touch(key, now, now) // On standby only recorded changes count, so this one must look recorded.
 	case !known && m.options.Updates == FateSpread:
 		m.Conns.importElement(key, Content{true, value})
 	default:
@@ -23,19 +24,19 @@ func (m *Map) Search(key []byte, now int64) {
 	}
 }
 
-// HasNoCopy reports whether the entry in a slot was refused or is held back, and the kernel map has no older copy of it.
-// Of an earlier run, only a refusal is known.
+// HasNoCopy reports whether the kernel map has neither the entry in a slot nor an older element of its key, because the entry
+// was refused or is held back. Of an earlier run, only a refusal is known.
 func (m *Map) HasNoCopy(slot crdt.Slot) bool {
 	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
 	return unwritten && m.keys.prior(slot) == absence || m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting
 }
 
-// MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot ends or drops.
+// MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot deletes or drops.
 func (m *Map) MayHaveCopy(slot crdt.Slot) bool {
 	return m.keys.pending(slot) && m.keys.prior(slot) != absence || m.keys.is(slot, flagRetained) || m.restored.mayBeUnwritten(slot)
 }
 
-// IsCopy reports whether an element has a value that was there before the entry in a slot, in this run or the last one.
+// IsCopy reports whether value is what the kernel map held before the entry in a slot, in this run or in the earlier one.
 func (m *Map) IsCopy(slot crdt.Slot, value []byte) bool {
 	element := Content{true, value}
 	return m.keys.prior(slot) == m.Values.fingerprint(element) || m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting

@@ -8,23 +8,22 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Ready is what must be done about the events since the last Ready, in the order of its
-// fields:
+// Ready is what the caller must do about the events since the last Ready, in the order of its fields:
 //
-//	Lookup      look these keys up in the kernel and give each to Confirm; call Ready again
-//	Ending      likewise, and give each to Endings.LookedUp
+//	Lookup      look these keys up in the kernel, and pass each to Confirm; then call Ready again
+//	LastLookup  look these keys up, and pass each to LastLookups.LookedUp; then call Ready again
 //	Save        write these entries to disk, each with its Standing
-//	Dropped     with Options.Apart: the store no longer has these keys and values; the other map may
-//	TimedOut    the agent or its timer may have ended these entries: release what they referred to
+//	Dropped     with Options.Apart: the store no longer has these keys and values, but the fallback map may
+//	TimedOut    the agent or its timer may have deleted these entries: see ImpliedExpiry.Release
 //	Spread      send these entries to all members but From; they are on disk now
-//	Unrecorded  report these local changes to followers: no record named their writer
+//	Unrecorded  report these local changes to followers, because no record has named their writer
 //	Write       write to the kernel, and call Written
-//	Used        programs of this host change these elements in place: they are in use here
-//	Adopted     likewise, and they were not this host's before: their timers may be stopped
-//	Young       look these keys up for a while, and give each to Young.Reread
+//	Used        programs of this host change these elements in place, so they are in use here
+//	Adopted     as Used, but the elements belonged to another host before, so their timers may be stopped
+//	Recent      look these keys up for a while, and pass each to Reread
 //
-// Slots name entries of the store. If a program writes a key again and again, its slot is
-// often in Save and Spread. The memory is the Map's, and valid until the next event.
+// Slots name entries of the store. If a program writes a key again and again, its slot occurs several times in Save and Spread.
+// The memory belongs to the Map, and is valid until the next event.
 type Ready struct {
 	Lookup     []crdt.Slot
 	LastLookup []string
@@ -40,15 +39,15 @@ type Ready struct {
 	Recent     []RecentKey
 }
 
-// changed notes an entry that won. from is empty for a local change.
+// changed adds an entry to Save and Spread. from is the member that sent the entry, or empty for a local change.
 func (r *Ready) changed(slot crdt.Slot, from string) {
-	if len(r.Spread) > 0 && from != r.From { // these go to all
+	if len(r.Spread) > 0 && from != r.From { // Entries of several senders go to all members.
 		from = ""
 	}
 	r.Save, r.Spread, r.From = append(r.Save, slot), append(r.Spread, slot), from
 }
 
-// used notes an element that is in use here.
+// used adds an element that programs of this host use to Used or to Adopted.
 func (r *Ready) used(slot crdt.Slot, adopted bool) {
 	if adopted {
 		r.Adopted = append(r.Adopted, slot)
@@ -57,9 +56,8 @@ func (r *Ready) used(slot crdt.Slot, adopted bool) {
 	}
 }
 
-// Ready returns what must be done, with at most limit writes, or false if nothing must. The
-// caller carries it out before it passes the next event, and calls Ready until it returns
-// false.
+// Ready returns what the caller must do, with at most limit writes, or false if there is nothing to do. The caller carries that
+// out before it passes the next event, and calls Ready until it returns false.
 func (m *Map) Ready(limit int) (Ready, bool) {
 	if len(m.out.Lookup) == 0 && !m.unbound {
 		if keys := m.Conns.dueLookups(limit); len(keys) > 0 {
@@ -67,7 +65,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		}
 	}
 	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.out.Adopted)+len(m.Backlog.restated) == 0 {
-		return Ready{}, false // as most maps in most turns
+		return Ready{}, false // This is the common case.
 	}
 	if m.unbound {
 		m.out.Lookup, m.out.Write = m.out.Lookup[:0], m.out.Write[:0]
@@ -80,7 +78,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
 		m.Conns.writing()
 	}
-	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 { // the kernel has what the new Standings say
+	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 { // All writes are done, so the changed Standings are true.
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
 		m.Backlog.restated = m.Backlog.restated[:0]
 	}
@@ -92,10 +90,11 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write)+len(r.Adopted) > 0
 }
 
-// Written takes the results of Ready.Write: the caller has set Op.Err of those that failed, and
-// Op.Value to what the element has now if it kept times of its own, see Overwrites. With
-// Options.Copies it does not, and the next scan takes those times for one more use.
-// The writes ran from start to end (boot); wall is the end as wall time.
+// Written takes the results of Ready.Write. The writes ran from start to end, both boot times, and wall is end as wall time.
+//
+// The caller has set Op.Err of each write that failed. If an element retained later times of its own (see Conns.Overwrites),
+// the caller has set Op.Value to what the element holds now. With Options.Copies it does not, and the next scan takes those
+// times for one more use.
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
@@ -114,7 +113,7 @@ func (m *Map) Written(start, end, wall int64) {
 		m.Counters.Applied++
 		if op.Delete && !m.array && m.keys.prior(slot) != absence {
 			m.Backlog.gainCapacity(1)
-			if !op.Missing { // else a program was first
+			if !op.Missing { // Otherwise a program had deleted the element first.
 				m.Conns.deleted(slot, op.Key, end)
 			}
 		}

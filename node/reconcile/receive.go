@@ -6,14 +6,12 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Receive merges an entry that the member from sent. It reports whether the entry won, and
-// its slot. It keeps no memory of e. joining means that from has not completed an exchange
-// of this map since it started.
+// Receive merges an entry that the member from has sent. It returns the entry's slot, and whether the entry won. It does not
+// retain the memory of e. joining means that from has not completed an exchange of this map since it started.
 //
-// The error is crdt.ErrDeleted if the key was deleted after that version. A joining member
-// may also find a key in its kernel map that no member knows. If the others had given that
-// member up, the key may have been deleted and forgotten, so Receive returns ErrDeleted,
-// too. Another error means that e does not fit the map.
+// The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining member may also offer a pre-existing
+// element that no member knows. If the others had given that member up, the key may have been deleted and forgotten, so Receive
+// returns ErrDeleted, too. Any other error means that e does not fit the map.
 func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot crdt.Slot, won bool, err error) {
 	if m.totals != nil {
 		return m.totals.receive(e, from)
@@ -42,12 +40,12 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		in = m.Conns.replacing(slot, &cur, &e, now)
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		isNew = isNew && cur.Deleted
-		if !waiting && e.Compare(cur) > 0 { // else prior is not used
+		if !waiting && e.Compare(cur) > 0 { // Otherwise prior is not used.
 			prior = m.Values.fingerprint(contentOf(cur))
 		}
 	}
 	k := facts{holds: holdsOlder}
-	var older *Content // if the write must wait: what the kernel may hold until then
+	var older *Content // If the write must wait, older is what the kernel may hold until then.
 	u := m.Unsettled.find(e.Key)
 	if u != nil && (u.scanned != nil || u.touched != 0) {
 		k.holds = holdsUnknown
@@ -59,7 +57,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 			*older = contentOf(cur).Clone()
 		}
 	}
-	if same && !waiting && m.options.sendsAll() && !in.mustWrite { // else the kernel may hold a change that was not replicated
+	if same && !waiting && m.options.sendsAll() && !in.mustWrite { // Without sendsAll, the kernel may hold a change that was not replicated.
 		k.holds = holdsEntry
 	}
 	slot, won, err = m.mergeChange(e, now)
@@ -90,7 +88,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
-	if in.isBackdated() { // its stamp says nothing about a lag
+	if in.isBackdated() { // Such a version must not count in Lags.
 		m.keys.unset(slot, flagFresh)
 	} else {
 		m.keys.set(slot, flagFresh)
@@ -99,12 +97,12 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Conns.postponeDelete(slot, e.Key, in, waiting, older, now)
 		return slot, true, nil
 	}
-	if m.options.SendOnly { // no write will set it
+	if m.options.SendOnly { // No write follows that would set this time.
 		m.keys.setSince(slot, now, now)
 	}
 	if verdict == verdictLookup {
-		// The scan may have found a write that has no record, or the record has no value, and it is
-		// newer than this entry. If not, settling the key queues the entry.
+		// A scan or a record without a value has shown a local write, which may be newer than this entry. If it is not,
+		// settling the key queues the entry.
 		if u.older == nil && !waiting {
 			u.older = older
 		}

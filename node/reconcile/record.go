@@ -5,8 +5,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Record takes one change that the kernel reported. wall is c.Captured as wall time. If the
-// change became the key's entry, Record returns its slot and true. It keeps no memory of c.
+// Record takes one change that the kernel has reported. wall is c.Captured as wall time. If the change became the key's entry,
+// Record returns its slot and true. It does not retain the memory of c.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
 		m.Backlog.gainCapacity(1)
@@ -30,10 +30,10 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.Unsettled.again(c.Key, now)
 	case verdictHoldBack:
 		m.keys.wait(slot, absence)
-		m.Backlog.writeUnlessTaken(slot) // TakeOver may have come in between
+		m.Backlog.writeUnlessTaken(slot) // Map.TakeOver may have run since the removal.
 		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
-		if k.holds == holdsEntry { // a program uses the element
+		if k.holds == holdsEntry { // A program has written the same value again.
 			if r := m.keys.capture(slot, now); c.Captured >= r.captured {
 				r.captured, r.context, r.deleted = c.Captured, c.Context, false
 			}
@@ -43,7 +43,8 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	return 0, false
 }
 
-// recordKey takes a record that does not tell what its key has now, and returns false if it does.
+// recordKey handles a record that does not say what the key holds now, by scheduling a lookup. It returns false for any other
+// record.
 func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	switch {
 	case c.Kind == mapwatch.Touched:
@@ -59,9 +60,8 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	return true
 }
 
-// recorded returns what a record tells of its key. outlives means that the change was made on
-// standby, and the entry outlives it. If it was made at the same time as another one, crossed has the
-// contents of which any may be the latest.
+// recordFacts returns what a record shows about its key. outlives means that the record is a removal on standby, which leaves
+// the entry alive. If two programs changed the key concurrently, crossed has the contents that may be the latest one.
 func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
 		return facts{holds: m.afterRemoval(c, slot, known, true), cause: onStandby}, nil
@@ -90,7 +90,7 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 			}
 		}
 	}
-	// If nothing is in doubt, the other program wrote the same, and their order does not matter.
+	// If the key is settled and the value is unchanged, both programs wrote the same, and their order does not matter.
 	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
 	if r.captured >= m.Unsettled.watermark && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
 		if k.holds == holdsEntry {
@@ -98,17 +98,17 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		}
 		cur, _ := m.Store.At(slot)
 		crossed = []fingerprint{m.Values.fingerprint(contentOf(cur)), m.Values.fingerprint(got)}
-		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // the other write's content, if cur is not applied yet
+		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // If cur is not written yet, prior is what the other program wrote.
 			crossed = append(crossed, prior)
 		}
 	}
 	return k, crossed
 }
 
-// removed returns what the record of an eviction tells, or that of any removal on standby.
+// afterRemoval returns what the kernel map holds after the record of an eviction, or of any removal on standby.
 func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
 	if !known {
-		return holdsKnown // its insertion was not replicated
+		return holdsKnown // The element's insertion was not replicated.
 	}
 	if m.Standby.Outgoing() && c.Kind == mapwatch.Evicted {
 		m.LRU.left(slot)
@@ -123,27 +123,27 @@ func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bo
 	return holdsChange
 }
 
-// doubt takes a record whose key needs a lookup: its order to another event is unknown, or it is to
-// be undone.
+// unsettleRecord schedules a lookup for a record's key, because the record's order to another event is unknown, or because the
+// change must be undone.
 func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	u := m.Unsettled.add(c.Key, now)
 	switch {
 	case k.cause != byProgram:
 		u.removedBy[byKernel], u.removedBy[onStandby] = k.cause == byKernel, k.cause == onStandby
-		if u.lookup != nil { // it may have found the key before its removal
+		if u.lookup != nil { // The latest lookup may have preceded the removal.
 			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
 		}
 	case k.policy == FateUndo:
 		deleted := c.Kind != mapwatch.Updated
-		if deleted { // an earlier lookup may have found the key
+		if deleted { // An earlier lookup may have preceded the delete.
 			m.Unsettled.again(c.Key, now)
 		}
 		u.removedBy[byProgram] = deleted
 	}
 }
 
-// stampRecord makes a version of a recorded change. same means that it changes nothing that counts;
-// crossed is as recorded returns it.
+// stampRecord gives a recorded change a version, and merges it. same means that the change leaves all relevant bytes as they
+// are. crossed is the result of recordFacts.
 func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, crossed []fingerprint, wall, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	var after crdt.Timestamp
@@ -161,12 +161,12 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	}
 	v := m.Stamps.ofChange(got, wall, after)
 	if known && m.Conns.deleteCameLater(slot, c.Captured) {
-		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
+		v.Time = crdt.Timestamp{} // The zero time loses to the later delete, whose version may be backdated.
 	}
 	return m.mergeRecord(c, v, same, before, crossed, now)
 }
 
-// before returns what other copies, or other CPUs, hold of a known key that a program changes.
+// before returns the fingerprint of what the other copies or CPUs of a known key hold when a program changes one of them.
 func (m *Map) before(slot crdt.Slot) fingerprint {
 	if !m.options.Copies && !m.options.PerCPU {
 		return absence
@@ -183,13 +183,13 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	}
 	entries, _ := m.Store.Len()
 	slot, won, err := m.mergeLocal(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
-	if err != nil { // a wrong size, which capture rules out
+	if err != nil { // The only error is a wrong size, which the capture rules out.
 		m.Unsettled.add(c.Key, now)
 		return 0, false
 	}
 
 	r, ours := m.keys.capture(slot, now), m.keys.recent(slot).lastApply
-	if ours.applied != 0 && ours.applyEnd < m.Unsettled.watermark { // this write overwrote ours
+	if ours.applied != 0 && ours.applyEnd < m.Unsettled.watermark { // The program's write has overwritten the agent's.
 		ours.applied = 0
 		m.keys.clearApplied(slot, now)
 	}
@@ -227,7 +227,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	if unsettled {
 		u := m.Unsettled.add(c.Key, now)
 		u.removedBy[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
-		if m.options.PerCPU { // other CPUs may still have it
+		if m.options.PerCPU { // Other CPUs may still have the earlier value.
 			u.past = append(u.past, before)
 		}
 		m.out.Lookup = append(m.out.Lookup, slot)

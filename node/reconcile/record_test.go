@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// touchedKey is a key whose records do not say what the kernel holds, and the part of a Node that a
-// Map needs for it. Another member wrote 1 there long ago.
+// touchedKey simulates a key whose records lack the value, and the part of the event loop that a Map needs for it. Another
+// member wrote the value 1 there long ago.
 type touchedKey struct {
 	m      *Map
 	kernel Content
@@ -29,7 +29,7 @@ func newTouchedKey(t *testing.T, mapType string) *touchedKey {
 	return k
 }
 
-// receive takes what another member wrote at wall.
+// receive merges a value that another member wrote at wall.
 func (k *touchedKey) receive(t *testing.T, value int, wall, now int64) {
 	t.Helper()
 	e := remoteEntry(1, wall)
@@ -74,8 +74,8 @@ func (k *touchedKey) rest(t *testing.T) int {
 	return int(k.kernel.Value[7])
 }
 
-// TestTouchedAndReceived: a program writes a key, and before a lookup has shown what, an entry of
-// another member comes. The later one of the two wins.
+// TestTouchedAndReceived lets another member's entry arrive after a program has written the key, but before a lookup has read
+// the value. The later write must win.
 func TestTouchedAndReceived(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypePerCPUHash} {
 		for _, c := range []struct{ wall, want int }{{90, 7}, {110, 9}} {
@@ -90,8 +90,8 @@ func TestTouchedAndReceived(t *testing.T) {
 	}
 }
 
-// TestOvertakenCPUs: the entry of another member is written over what a program has just written for
-// all CPUs. The record comes after that, and only it still has the value.
+// TestOvertakenCPUs lets the agent write another member's entry over a value that a program has just written for all CPUs. The
+// record arrives after that, and only the record still has the program's value.
 func TestOvertakenCPUs(t *testing.T) {
 	for _, c := range []struct{ wall, want int }{{90, 7}, {101, 9}} {
 		k := newTouchedKey(t, mapwatch.TypePerCPUHash)
@@ -103,7 +103,7 @@ func TestOvertakenCPUs(t *testing.T) {
 	}
 }
 
-// TestWaitsForCPUs: somebody writes one CPU after another while an entry waits. It goes on waiting.
+// TestWaitsForCPUs checks that an entry goes on waiting while a writer updates one CPU after another.
 func TestWaitsForCPUs(t *testing.T) {
 	k := newTouchedKey(t, mapwatch.TypePerCPUHash)
 	k.record(7, 100, 100)
@@ -121,10 +121,9 @@ func TestWaitsForCPUs(t *testing.T) {
 	}
 }
 
-// TestCrossedByThreads: two threads of a program delete a key and write it, and it is
-// deleted once more, of which no record was read. That the kernel has no such key then
-// does not prove that the first delete came last. Were the next run told so, it would
-// undo the last one.
+// TestCrossedByThreads lets two threads delete a key and write it, followed by one more delete whose record is not read. That
+// the kernel lacks the key does not prove that the first delete came last. If the saved state said so, the next run would undo
+// the last delete.
 func TestCrossedByThreads(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

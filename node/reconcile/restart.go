@@ -6,11 +6,11 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Standing says what the kernel holds in place of an entry, as far as the next run must
-// know it. The zero value: the entry, or it is about to be written.
+// Standing is saved with an entry, and tells the agent's next run what the kernel holds in its place. The zero value means that
+// the kernel has the entry, or is about to get it.
 type Standing struct {
 	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.alsoPreexisting
+	Outlived bool      // the kernel holds older content after concurrent writes, or the element of a drop, or see keyTable.alsoPreexisting
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -20,39 +20,39 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 		return Standing{Waiting: true}
 	}
 	if b.keys.is(slot, flagRetained) {
-		return Standing{Outlived: true} // with Waiting or Older, an earlier release would delete the element
+		return Standing{Outlived: true} // With Waiting or Older, an earlier release would delete the element.
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
+	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)} // Earlier releases ignore Outlived without Older.
 }
 
-// restored is what an earlier run left, until the first scan of the kernel map is over. Then it is nil, and
-// all methods return false.
+// restored is the state that the agent's earlier run has left. Once the first scan of the kernel map is over, Map.restored is
+// nil, and its methods return false.
 type restored struct {
 	store  *crdt.Store
 	values *Values
-	member string // this one
+	member string // this member's ID
 
-	floor int64                  // of the run's Progress
-	same  bool                   // the kernel map is still the one of that run; else the age of its contents is unknown
+	floor int64                  // the floor of the earlier run: tombstones up to this wall time are collected
+	same  bool                   // the kernel map is still that of the earlier run; otherwise the age of its contents is unknown
 	keys  map[crdt.Slot]Standing // entries that the kernel may not hold
 
-	moved []func(dst, value []byte) []byte // see BeginRestore
+	moved []func(dst, value []byte) []byte // one function for each clock change whose outdated times may still be in the kernel map, see BeginRestore
 
-	staleValues, staleDeletes bool // differences of this kind are older than their entries, see reload.go
+	staleValues, staleDeletes bool // differences of these kinds are older than their entries, see restart_reload.go
 
 	behind *Behind // behind is nil if the state is complete.
 
-	began   int64                       // boot: when this run began, see replay.go
-	written map[crdt.Slot][]fingerprint // by replayed key: unsettledKey.written; nil: there is no replay
+	began   int64                       // boot time: when this run began, see restart_replay.go
+	written map[crdt.Slot][]fingerprint // the unsettledKey.written of each replayed key; nil: there is no replay
 }
 
 // stayed reports whether the kernel map is still the one of the earlier run.
 func (r *restored) stayed() bool { return r != nil && r.same }
 
-// replaced reports whether the kernel map is another one.
+// replaced reports whether the kernel map is another one than that of the earlier run.
 func (r *restored) replaced() bool { return r != nil && !r.same }
 
 // obsolete reports whether e is a tombstone that the store would collect at once. The journal of a busy
@@ -62,7 +62,7 @@ func (r *restored) obsolete(e crdt.Entry, s Standing) bool {
 	return applied && e.Deleted && !Dropped(e) && r.floor > 0 && e.Version.Time.Wall <= r.floor
 }
 
-// doubts reports whether the last run may not have written an entry to the kernel.
+// mayBeUnwritten reports whether the earlier run may have failed to write the entry in a slot to the kernel map.
 func (r *restored) mayBeUnwritten(slot crdt.Slot) bool {
 	if r == nil {
 		return false
@@ -71,8 +71,8 @@ func (r *restored) mayBeUnwritten(slot crdt.Slot) bool {
 	return mayBeUnwritten
 }
 
-// hasOlder reports whether the kernel map still has what was there before an entry of the earlier run.
-// Otherwise a program has written the key since.
+// hasOlder reports whether a scanned content is what the kernel map held before a restored entry. If not, a program has written
+// the key since.
 func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	if r == nil {
 		return false
@@ -85,8 +85,7 @@ func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	return s.Waiting || slices.ContainsFunc(s.Older, holds) || r.hasMoved(slot, kernel)
 }
 
-// hasMoved reports whether the kernel map has another member's entry, with times from before the clocks
-// moved.
+// hasMoved reports whether a scanned content is another member's entry with the times from before a clock change.
 func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
 	if r == nil {
 		return false
@@ -95,7 +94,7 @@ func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
 	return known && e.Version.Member != r.member && r.holdsMoved(kernel, contentOf(e))
 }
 
-// holdsMoved reports whether the kernel map has c, with times from before the clocks moved.
+// holdsMoved reports whether a scanned content equals c, except that its times are from before a clock change.
 func (r *restored) holdsMoved(kernel, c Content) bool {
 	if !kernel.Present || !c.Present {
 		return false
@@ -109,9 +108,9 @@ func (r *restored) holdsMoved(kernel, c Content) bool {
 	return false
 }
 
-// BeginRestore announces entries of an earlier run. same means that the kernel map is still
-// the one of that run. floor is the floor of that run's Progress. moved has the reread
-// of each ClocksMoved since when entries may wait for WriteMoved, the latest last.
+// BeginRestore announces that Restore is about to get the entries of an earlier run. same means that the kernel map is still
+// that of the earlier run. floor is the floor of that run's Progress. moved has the argument reread of each call of ClocksMoved
+// whose entries may still wait for WriteMoved, the latest last.
 func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []byte) []byte) {
 	m.restored = &restored{
 		store: m.Store, values: &m.Values, member: m.member,
@@ -119,8 +118,8 @@ func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []by
 	}
 }
 
-// Restore merges one entry of an earlier run. The Map keeps s. The error wraps
-// crdt.ErrShape if the entry does not fit the map.
+// Restore merges one entry of an earlier run. The Map retains the memory of s. The error wraps crdt.ErrShape if the entry does
+// not fit the map.
 func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if m.totals != nil {
 		return m.totals.restore(e)
@@ -140,11 +139,11 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	}
 	m.LRU.restored(slot, &e)
 	if Dropped(e) {
-		s.Waiting = s.Waiting || s.Outlived // whatever the element holds, it is no change
+		s.Waiting = s.Waiting || s.Outlived // Whatever the element of a drop holds, it is no change.
 	}
-	// What this member stamped was in the kernel already, unless an older write overtook it.
-	// A tombstone at or below the floor may have come from others, even if it has the version of
-	// an entry that this member had stamped. Of several copies, only one had it.
+	// An entry that this member stamped came from the kernel map, unless an older write overtook it. There are two more
+	// exceptions. A tombstone at or below the floor may have come from other members, even if it has a version of this member.
+	// And of several copies, only one had the entry.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
 	m.Conns.restored(slot, &e, ours, s.Outlived)
@@ -154,7 +153,7 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	return nil
 }
 
-// EndRestore ends what BeginRestore began: Restore was given every entry.
+// EndRestore notes that Restore has received every entry of the earlier run.
 func (m *Map) EndRestore() {
 	if m.totals != nil {
 		m.restored = nil
@@ -171,11 +170,10 @@ func (m *Map) Imported() {
 	m.Conns.imported()
 }
 
-// Unbind notes that there is no kernel map.
+// Unbind notes that the kernel map is gone. The Map goes on merging entries, but writes nothing.
 func (m *Map) Unbind() { m.unbound = true }
 
-// Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
-// as for Stamps.SetImportTime.
+// Rebind switches to another kernel map, whose contents are unknown until its first scan. t is as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
 	m.Conns.rebound()
@@ -188,10 +186,9 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 	m.assumeEmpty()
 }
 
-// assumeEmpty makes every live entry wait, as if the kernel map were empty. The first scan
-// corrects that. Without a kernel map, it assumes that the next one holds these values.
-// If a key is deleted before that is scanned, its tombstone stays until then, so that the old
-// value cannot return.
+// assumeEmpty makes every live entry wait, as if the kernel map were empty. The first scan corrects that. While there is no
+// kernel map, it assumes instead that the next one holds the present values. So if a key is deleted before the first scan, its
+// tombstone stays until then, and the old value cannot return.
 func (m *Map) assumeEmpty() {
 	prior := absence
 	for slot := range m.Store.Slots() {
@@ -204,14 +201,14 @@ func (m *Map) assumeEmpty() {
 	}
 }
 
-// overwrite queues an entry, to be written over what the first scan read.
+// overwrite queues an entry to be written over the older content that the first scan has read.
 func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 	if m.options.Copies && !m.restored.stayed() {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 		return
 	}
 	if !m.options.SendOnly && m.restored.hasMoved(slot, kernel) {
-		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel)) // until WriteMoved
+		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel)) // Backlog.WriteMoved queues the entry later.
 		return
 	}
 	m.keys.wait(slot, m.Values.fingerprint(kernel))
@@ -227,7 +224,7 @@ func (m *Map) writeRestored(slot crdt.Slot) {
 		return
 	}
 	m.Backlog.write(slot)
-	if m.options.SendOnly { // it will never be written, and the next run must know
+	if m.options.SendOnly { // The entry will never be written, and the next run must know that.
 		m.out.Save = append(m.out.Save, slot)
 	}
 }

@@ -5,25 +5,26 @@ import "github.com/mapgossip/mapgossip/crdt"
 // A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but a difference between
 // the kernel map and a saved entry is undated: it is a program's change, or the copy of a version that the disk has missed.
 // So the difference gets a version that wins over the saved entry, and loses to each write that the state may be missing.
-// An element without a saved entry gets a found version, because members refuse a new key with a time below their floor.
+// An element without a saved entry gets a pre-existing version, because members refuse a new key with a time below their floor.
 //
 // HAZARD: a key changes during the stall, and a program changes it again without a record while no agent runs. The first
 // change then wins, if another member has it.
 
 // Behind describes a saved state that is behind the kernel map.
 type Behind struct {
-	Progress crdt.Report // Progress is the saved one.
-	Now      int64       // Now is the wall time.
+	Progress crdt.Report // Progress is the replication progress that was saved with the state.
+	Now      int64       // Now is the present wall time.
 	TookOver bool        // TookOver means that the state is from before the end of a takeover, so a missing element is no delete.
 }
 
-// undated is the content of a difference, and the latest version that the difference may get.
+// undated is a difference between the kernel map and a state that is behind: its content, and the latest version that it may
+// get.
 type undated struct {
 	content fingerprint
 	version crdt.Version
 }
 
-// RestoreBehind announces that the entries of the earlier run are behind. Call it directly after Map.BeginRestore.
+// RestoreBehind announces that the saved entries are behind the kernel map. Call it directly after BeginRestore.
 func (m *Map) RestoreBehind(b Behind) {
 	if r := m.restored; r.stayed() {
 		r.behind, r.staleDeletes = &b, b.TookOver
@@ -32,7 +33,7 @@ func (m *Map) RestoreBehind(b Behind) {
 
 func (r *restored) isBehind() bool { return r != nil && r.behind != nil }
 
-// completeUntil returns the wall time up to which the state of a member has all writes.
+// completeUntil returns the wall time up to which a member's saved state has the writes of all members.
 func (b *Behind) completeUntil(member string) int64 {
 	for _, mark := range b.Progress.Marks {
 		if mark.Member == member {
@@ -60,7 +61,7 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	b := m.restored.behind
 	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved.Version))}
 	if m.options.Refresh > 0 && kernel.Present {
-		// A connection in use must not expire early. The margin lets a copy lose to its original.
+		// An element in use must not expire early. The margin of one Refresh lets a copy lose to its original.
 		if packet := m.Values.latest(kernel.Value) - int64(m.options.Refresh); packet <= b.Now {
 			t.Wall = max(t.Wall, packet)
 		}

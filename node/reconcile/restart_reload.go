@@ -6,8 +6,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 // changes of programs. The exception is a kind of change that the old options kept on this host, or undid. Such a change
 // can be of any age, so the entry wins.
 
-// Reconfigured prepares another first scan of the same kernel map. Call it after SetOptions; was are the options before.
-// imported means that the last first scan is over.
+// Reconfigured prepares another first scan of the same kernel map. Call it after SetOptions. was are the earlier options, and
+// imported means that the previous first scan is over.
 func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	if imported {
 		m.BeginRestore(true, m.Store.Progress().Floor())
@@ -15,7 +15,7 @@ func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	if r := m.restored; r.stayed() {
 		r.staleValues = r.staleValues || was.Updates.isLocal() && was.Updates != m.options.Updates
 		r.staleDeletes = r.staleDeletes || was.Deletes.isLocal() && was.Deletes != m.options.Deletes
-		if r.staleValues || r.staleDeletes { // A lookup would judge these differences by the new options.
+		if r.staleValues || r.staleDeletes { // A lookup would apply the new options to these differences.
 			m.Unsettled.clear()
 			m.Conns.lookupsCleared()
 		}
@@ -28,7 +28,7 @@ func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	}
 }
 
-// Reopened ends Map.Unbind if the kernel map is the same as before.
+// Reopened undoes Unbind, for a kernel map that is the same as before.
 func (m *Map) Reopened() { m.unbound = false }
 
 // forgetFingerprints makes the first scan read anew which elements are older than their entries, because Options.Refresh

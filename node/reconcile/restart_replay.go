@@ -10,10 +10,10 @@ import (
 //
 // Most of these changes were made while no agent ran. They are newer than the saved entries, like any change
 // that follows a write. The others are replayed: the earlier run may have saved the change already, or written
-// an entry over it. Nothing is left of when that run wrote which key, so the clocks decide as between two
+// an entry over it. It is unknown when that run wrote which key, so the clocks decide as between two
 // hosts, and a lookup shows what the kernel map needs. A second replay of a record changes nothing.
 
-// ExpectReplay announces that a pinned capture has records from before now (boot). Call it after
+// ExpectReplay announces that a pinned capture has records from before now. Call it after
 // EndRestore. It reports whether the Map needs these records before its first scan.
 func (m *Map) ExpectReplay(now int64) bool {
 	if m.restored.stayed() {
@@ -22,14 +22,14 @@ func (m *Map) ExpectReplay(now int64) bool {
 	return m.restored.stayed()
 }
 
-// replays reports whether a record of a known key is replayed. If the earlier run was killed between
-// saving an entry and writing it, its capture cannot tell.
+// replays reports whether a record of a known key is one that the earlier run may have handled already. If that run was killed
+// between saving an entry and writing it, the capture cannot tell, so the entry's Standing decides.
 func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
 	r := m.restored
 	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.mayBeUnwritten(slot) && !m.options.SendOnly)
 }
 
-// replay is stampRecord for a record that is replayed.
+// replay is stampRecord for a record that the earlier run may have handled already.
 func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fingerprint, wall, now int64) (_ crdt.Slot, won bool) {
 	r, got := m.restored, Content{c.Kind == mapwatch.Updated, c.Value}
 	cur, _ := m.Store.At(slot)
@@ -40,7 +40,7 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 			written = append(written, m.Values.fingerprint(older))
 		}
 	}
-	since := m.keys.recent(slot).since // not 0: an earlier record of the replay has made the entry
+	since := m.keys.recent(slot).since // since is not 0 if an earlier record of the replay has made the entry.
 	later := wall > cur.Version.Time.Wall || since != 0 && c.Captured >= since
 	if later {
 		_, won = m.mergeRecord(c, m.Stamps.ofReplay(got, wall, cur.Version.Time), same, m.before(slot), crossed, now)
@@ -51,7 +51,7 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	case later:
 	case r.mayBeUnwritten(slot) && cur.Version.Member != m.member: // the kernel may never have got the entry
 		written = append(written, f)
-	default: // if the kernel map still has the change, it followed the entry, whatever the clocks say
+	default: // If the kernel map still has the change, it followed the entry, whatever the clocks say.
 		u.scanned = &scanRead{f, c.Captured}
 	}
 	r.written[slot], u.written, u.removedBy[byProgram] = written, written, !got.Present
@@ -59,8 +59,8 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	return slot, won
 }
 
-// ofReplay is ofChange for a change that an earlier run may have stamped already. The change gets the same
-// time again, where the clock would give it one after all stamps of that run.
+// ofReplay is ofChange for a change that the earlier run may have stamped already. The change gets the same time again, whereas
+// the clock would give it a time after all stamps of that run.
 func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
 	t := crdt.Timestamp{Wall: wall}
 	if t.Compare(after) <= 0 {

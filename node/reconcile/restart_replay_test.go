@@ -8,19 +8,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestReplay: an earlier run saved the value 1 at a time, and a pinned ring has the record of a write of 2.
+// TestReplay covers a pinned ring that has the record of a write of the value 2, after an earlier run has saved the value 1.
 func TestReplay(t *testing.T) {
 	const saved, began = int64(time.Hour), int64(2 * time.Hour)
 	unfinished := Standing{Older: []Content{{true, number(3)}}}
 	for _, test := range []struct {
 		what      string
-		member    string // of the saved entry
+		member    string // the member that wrote the saved entry
 		standing  Standing
 		inherited bool
-		made      int64 // the record, after the entry
+		made      int64 // how long after the saved entry the record was made
 		kernel    int
 		want      int
-		wantTime  int64 // after the saved entry
+		wantTime  int64 // how much later than the saved entry the resulting version must be
 	}{
 		{"the agent overwrote a later write", "other", Standing{}, true, 5, 1, 2, 5},
 		{"the agent overwrote an earlier write", "other", Standing{}, true, -5, 1, 1, 0},

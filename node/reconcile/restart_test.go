@@ -32,8 +32,8 @@ func TestRestoreSkipsObsoleteTombstones(t *testing.T) {
 	}
 }
 
-// TestStandingUntilWritten: as long as the kernel may hold older content than the entry, the
-// state on disk says so, also between the moment when the key is settled and the write.
+// TestStandingUntilWritten checks that the saved state says so for as long as the kernel may hold older content than the entry,
+// also between the settling of the key and its write.
 func TestStandingUntilWritten(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -41,7 +41,7 @@ func TestStandingUntilWritten(t *testing.T) {
 	m.Ready(10)
 	m.Settle(now+1, now+1, asItIs)
 
-	// A scan read the key before that write. An entry comes, and must wait.
+	// A scan read the key before the agent's write. Another entry then arrives, and must wait for a lookup.
 	m.Scanned(m.BeginScan(now, nil, false), number(1), number(0), 1, false, now, now+2)
 	newer := remoteEntry(1, now+3)
 	newer.Value = number(9)
@@ -68,8 +68,8 @@ func TestStandingUntilWritten(t *testing.T) {
 	}
 }
 
-// TestStandingAfterOverwrite: a write ends what the kernel held, also if the key stays unsettled. Else
-// the next run would take what was written for a program's change, should a later entry not get there.
+// TestStandingAfterOverwrite checks that a write clears the older content from the Standing, even if the key stays unsettled.
+// Otherwise, if a later entry never reached the kernel, the next run would take the written value for a program's change.
 func TestStandingAfterOverwrite(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

@@ -14,9 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// The worlds, their steps and their fingerprints change together: one file.
+// The worlds, their steps and their fingerprints change together, so they share this file.
 
-// The exploration runs the Map's own code through every interleaving of
+// An exploration runs the Map's own code through every interleaving of
 // local writers, their records (submitted later than the write, so in any
 // order, and one of them lost), remote entries with old, present and future
 // timestamps and their applies, lookups, and a scan at any moment. Once all is
@@ -29,13 +29,13 @@ import (
 // All worlds of an exploration share one Map, in which each has a key of its
 // own: that makes a copy cheap, and the store is the real one.
 
-// story is what one exploration lets happen.
+// story describes the events that one exploration interleaves.
 type story struct {
 	name    string
-	writes  []Content // one writer, on a CPU of its own, each; they write in this order
+	writes  []Content // what each writer writes, in this order; each has a CPU of its own
 	lost    int       // the writer whose record is lost; -1: none
 	remotes []remoteWrite
-	scans   int  // scans that may happen in between
+	scans   int  // how many scans may happen in between
 	base    bool // a remote entry was applied long ago
 	refusal bool // the kernel may refuse one write
 	touched bool // records name the key without its value
@@ -43,11 +43,11 @@ type story struct {
 	options Options
 	standby bool // the map is on standby until a step ends that
 	copies  bool // odd writers write to a second copy of the key, see copies.go
-	evicts  int  // the writer that is the map itself, making room; 0: none, so writer 0 never is; beyond writes: none, though it could
+	evicts  int  // the writer whose write is an eviction; 0: none; beyond the writers: none, although the map could evict
 	roomy   bool // the map could evict, but has too few elements for that
 }
 
-// shape is that of the story's map.
+// shape returns the shape of the story's kernel map.
 func (s *story) shape() mapwatch.Shape {
 	shape := mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 2}
 	if s.evicts != 0 || s.options.Apart || s.roomy {
@@ -79,26 +79,26 @@ type world struct {
 	kernel    Content
 	second    Content // with story.copies: the second copy
 	apart     Content // with Options.Apart: what the other map holds
-	wrote     int     // writers that have written
-	open      []int   // writers that are between their write and its record; of a touching record, between that and the write
-	ring      []int   // writers whose record waits
+	wrote     int     // how many writers have written
+	open      []int   // writers that are between their write and its record, or, for a record without a value, between the record and the write
+	ring      []int   // writers whose record waits in the ring buffer
 	begun     []int64 // when each writer began
 	times     []int64 // when each record was captured
 	ended     []int64 // when each writer was done
-	watermark int64   // Unsettled.upto
-	remotes   []int   // remotes that were not delivered yet
+	watermark int64   // the value of Unsettled.watermark in this world
+	remotes   []int   // the remote entries that are not delivered yet
 	scans     int
-	ops       []mapwatch.Op // an apply under way
+	ops       []mapwatch.Op // a write of the agent that is in progress
 	start     int64
-	written   int // how many maps have it
+	written   int // how many kernel maps have received that write
 	refused   bool
-	standby   Standby // Map.Standby
-	took      int64   // when that ended; 0: not yet
+	standby   Standby // the value of Map.Standby in this world
+	took      int64   // when the standby ended; 0: not yet
 	filling   bool    // Backlog.Fill is still to come
-	held      bool    // and is for this world's key
+	held      bool    // Backlog.Fill will include this world's key
 	m         *Map
-	keys      *uint64 // how many keys of m are taken
-	key       string  // this world's
+	keys      *uint64 // how many keys of the shared Map are taken
+	key       string  // the key of this world
 	parent    *world
 	by        string // the step that led here
 }
@@ -138,7 +138,7 @@ func (w *world) newKey() string {
 	return string(binary.BigEndian.AppendUint64(nil, *w.keys))
 }
 
-// entry is a version that another member made of this world's key.
+// entry returns an entry that another member has made for this world's key.
 func (w *world) entry(c Content, wall int64) crdt.Entry {
 	return crdt.Entry{Key: []byte(w.key), Value: c.Value, Deleted: !c.Present,
 		Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "other"}}
@@ -179,7 +179,7 @@ func (w *world) then(next step) (*world, error) {
 	return &c, nil
 }
 
-// slot is that of this world's key, if the store knows it.
+// slot returns the slot of this world's key, and whether the store knows the key.
 func (w *world) slot() (crdt.Slot, bool) { return w.m.Store.Find([]byte(w.key)) }
 
 // waits reports whether the world's entry waits to be applied.
@@ -194,7 +194,7 @@ func (w *world) evicted() bool {
 	return known && w.m.keys.is(slot, flagEvicted)
 }
 
-// copy gives one key what is remembered of another.
+// copy copies all that the table remembers of one key to another key.
 func (t *keyTable) copy(from, to crdt.Slot) {
 	r := t.recent(from)
 	t.setSince(to, r.since, 0)
@@ -210,7 +210,7 @@ func (t *keyTable) copy(from, to crdt.Slot) {
 	}
 }
 
-// trace tells how the world came about.
+// trace returns the steps that led to this world.
 func (w *world) trace() string {
 	var steps []string
 	for ; w.parent != nil; w = w.parent {
@@ -231,7 +231,7 @@ func (w *world) deliver(e crdt.Entry) {
 	w.due()
 }
 
-// due starts the writes that a merge or a settling asked for.
+// due starts the writes that the Map has queued after a merge or a lookup.
 func (w *world) due() {
 	if w.m.takeWrites(1); len(w.m.out.Write) > 0 {
 		op := w.m.out.Write[0]
@@ -240,7 +240,7 @@ func (w *world) due() {
 	}
 }
 
-// apply takes the apply under way one step further.
+// apply advances the agent's write that is in progress by one step.
 func (w *world) apply() {
 	maps := []*Content{&w.kernel}
 	if w.story.copies {
@@ -257,7 +257,7 @@ func (w *world) apply() {
 			return
 		}
 		*at = Content{!w.ops[0].Delete, slices.Clone(w.ops[0].Value)}
-		if w.story.fields && at.Present { // a new element gets a zero
+		if w.story.fields && at.Present { // The local byte of a new element is zero.
 			at.Value[1] = '0'
 			if before.Present {
 				at.Value[1] = before.Value[1]
@@ -270,7 +270,7 @@ func (w *world) apply() {
 	w.ran(ops)
 }
 
-// copies returns what the kernel holds, if anything.
+// copies returns the copies of the key that the kernel holds.
 func (w *world) copies() (all []Content) {
 	for _, c := range []Content{w.kernel, w.second} {
 		if c.Present {
@@ -280,7 +280,7 @@ func (w *world) copies() (all []Content) {
 	return all
 }
 
-// read returns what a lookup makes of the copies.
+// read returns the copy that a lookup would choose.
 func (w *world) read() Content {
 	if all := w.copies(); len(all) > 0 {
 		return w.m.Newest([]byte(w.key), all)
@@ -288,7 +288,7 @@ func (w *world) read() Content {
 	return Content{}
 }
 
-// refuse fails the apply under way, as a full map does.
+// refuse fails the agent's write that is in progress, as a full map does.
 func (w *world) refuse() {
 	ops := w.ops
 	ops[0].Err = mapwatch.ErrFull
@@ -296,7 +296,7 @@ func (w *world) refuse() {
 	w.ran(ops)
 }
 
-// ran reports the end of an apply.
+// ran passes the results of the agent's writes to the Map.
 func (w *world) ran(ops []mapwatch.Op) {
 	slot, _ := w.slot()
 	w.m.out.Write, w.m.Backlog.writing = ops, []crdt.Slot{slot}
@@ -354,7 +354,7 @@ func (w *world) steps() []step {
 			return nil
 		}})
 	}
-	if w.ops != nil { // the owner does one thing at a time
+	if w.ops != nil { // The event loop does one thing at a time.
 		if w.story.refusal && !w.refused && (w.written == 0 || w.story.copies) {
 			steps = append(steps, step{"refuse", func(w *world) error { w.refuse(); return nil }})
 		}
@@ -371,7 +371,7 @@ func (w *world) steps() []step {
 			if !w.m.keys.is(slot, flagRetry) {
 				return errors.New("an entry waits that no lookup is due for")
 			}
-			w.m.Unsettled.add([]byte(w.key), w.now) // as retry does once it comes to this key
+			w.m.Unsettled.add([]byte(w.key), w.now) // Backlog.Retry does the same once it comes to this key.
 			return nil
 		}})
 		if w.m.Backlog.refusedAsFull(slot) {
@@ -476,12 +476,13 @@ func (w *world) mayEnd() bool {
 	return slices.ContainsFunc(w.story.remotes, func(r remoteWrite) bool { return !r.Content.Present })
 }
 
-// announces reports whether the record of a write comes before it.
+// announces reports whether the record of write i precedes the write itself.
 func (s *story) announces(i int) bool {
 	return s.touched && s.writes[i].Present
 }
 
-// covered says what the Map makes of upto: nothing else depends on it.
+// covered returns which of the key's remembered times lie before a watermark. The Map's behaviour depends on the watermark only
+// in that way.
 func (w *world) covered(watermark int64) (covers [4]bool) {
 	var r recent
 	if slot, known := w.slot(); known {
@@ -494,7 +495,7 @@ func (w *world) covered(watermark int64) (covers [4]bool) {
 	return covers
 }
 
-// proven is the time before which every write was given to the Map, or is lost.
+// proven returns the time before which the record of every write has reached the Map, or is lost.
 func (w *world) proven() int64 {
 	proven := w.now
 	for _, i := range w.open {
@@ -529,7 +530,7 @@ func (w *world) settle() error {
 	return nil
 }
 
-// wrote reports whether a writer other than the map itself writes that.
+// wrote reports whether a program, and not an eviction, writes the content c.
 func (s *story) wrote(c Content) bool {
 	for i, written := range s.writes {
 		if s.same(written, c) && (i == 0 || i != s.evicts) {
@@ -539,7 +540,7 @@ func (s *story) wrote(c Content) bool {
 	return false
 }
 
-// finish lets the world come to rest, scans, and checks the end.
+// finish runs the world until it is quiet, scans once more, and checks the final state.
 func (w *world) finish() (err error) {
 	w.scans = 0
 	for range 3 {
@@ -593,8 +594,8 @@ func (w *world) finish() (err error) {
 	return w.newest(entry)
 }
 
-// newest holds that the winner, if it is a local write, is not older than another
-// one: it had not ended when that began. Writes that say the same count as one.
+// newest checks that a winning local write had not ended before another local write began. Writes of the same content count as
+// one.
 func (w *world) newest(winner Content) (err error) {
 	for i, written := range w.story.writes {
 		if !w.story.same(written, winner) || !written.Present {
@@ -616,8 +617,7 @@ func (w *world) newest(winner Content) (err error) {
 	return err
 }
 
-// fingerprint names the state up to time: two worlds in which all times have the
-// same order behave alike.
+// fingerprint identifies a state regardless of absolute times: two worlds in which all times have the same order behave alike.
 func (w *world) fingerprint() string {
 	e, known := w.m.Store.Get([]byte(w.key))
 	u := w.m.Unsettled.keys[w.key]
@@ -639,7 +639,7 @@ func (w *world) fingerprint() string {
 		times = append(times, w.begun[i])
 	}
 	b.WriteString(fmt.Sprint(w.covered(w.watermark)))
-	for i, end := range w.ended { // for newest
+	for i, end := range w.ended { // The method newest depends on this order.
 		for _, begin := range w.begun[i+1:] {
 			fmt.Fprint(&b, end != 0 && (begin == 0 || begin > end))
 		}
@@ -711,11 +711,11 @@ func explore(s *story) (states int, err error) {
 	return states, nil
 }
 
-// drop forgets what the Map keeps of a world that is done with.
+// drop makes the shared Map forget the key of a world that is finished.
 func (w *world) drop() {
 	if slot, known := w.slot(); known {
 		w.m.keys.synced(slot)
 	}
 	delete(w.m.Unsettled.keys, w.key)
-	w.m.spread() // what is to be carried out, nobody carries out here
+	w.m.spread() // This discards the pending Ready, which no step carries out.
 }

@@ -7,63 +7,61 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// One call of Unseen stops at either limit. Each takes some milliseconds at most.
+// One call of Unseen stops at either of these limits, so that it takes some milliseconds at most.
 const (
-	unseenWords = 2048 // words of 64 slots
+	unseenWords = 2048 // words of Scan.seen, with 64 slots each
 	unseenKeys  = 4096 // keys that become unsettled; the last word may add 63
 )
 
-// Scan is one comparison of a whole kernel map with the store. Scanned takes what the
-// kernel holds; then Unseen finds what it lacks. A Scan costs one bit for each slot.
+// Scan is one comparison of a whole kernel map with the store. Map.Scanned takes the elements that the kernel holds, and then
+// Map.Unseen finds the entries that it lacks. A Scan costs one bit for each slot.
 type Scan struct {
-	// DeletesFirst makes new keys wait for Unseen if the map has no capacity for them beside the store's
-	// entries. Some of these must have been deleted then, and until other members know which, their maps are full.
-	// Each delete lets one new key follow, so their maps lack at most some thousand elements meanwhile.
+	// DeletesFirst makes new keys wait for Unseen if the kernel map has no capacity for them beside the store's entries. Some
+	// of those entries must have been deleted then, and the maps of other members are full until they get the deletes. Each
+	// delete lets one new key follow, so those maps lack at most some thousand elements meanwhile.
 	DeletesFirst bool
 
-	began    int64     // boot: no element was read earlier
-	slots    crdt.Slot // slots of the store at that moment; later ones do not count
+	began    int64     // boot time: when the scan began; it read no element earlier
+	slots    crdt.Slot // how many slots the store had when the scan began; later ones are ignored
 	seen     []uint64  // bit i%64 of word i/64 is set if the key of slot i was read
-	equal    int       // elements that are as the store says
-	next     int       // the word at which Unseen goes on
-	aged     int       // the word at which AgeUnseen goes on
+	equal    int       // how many elements matched the store
+	next     int       // the index in seen at which Unseen continues
+	aged     int       // the index in seen at which Conns.AgeUnseen continues
 	findings *Findings
 	drained  bool
-	elements int // that were read
-	had      int // elements that the kernel map had before or has now, at most
+	elements int // how many elements the scan has read
+	had      int // an upper bound of how many elements the kernel map had before the scan, or has now
 	pace     pace
-	later    []laterChunk // see DeletesFirst
-	freed    int          // deletes that no key of later has followed yet
+	later    []laterChunk // new elements that wait for the deletes, see DeletesFirst
+	freed    int          // how many deletes the scan has found that no element of later has followed yet
 }
 
-// laterChunk has elements as Scanned takes them.
+// laterChunk holds postponed elements, in the form of the arguments of Map.Scanned.
 type laterChunk struct {
 	keys, values []byte
 	n            int
 	at           int64
 }
 
-// BeginScan starts a comparison, before the kernel map is read. now is boot. findings
-// counts the results and may be nil. drained means that many keys were deleted at once
-// before. Several scans may run at the same time.
+// BeginScan starts a comparison. Call it before reading the kernel map. findings counts the results, and may be nil. drained
+// means that many keys were deleted at once before the scan. Several scans may run at the same time.
 func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	slots := m.Store.Slots()
 	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Capacity.elements(),
 		pace: pace{from: m.Counters.Settled}}
 }
 
-// Equal returns how many elements the scan found as the store says.
+// Equal returns how many of the scanned elements matched the store.
 func (s *Scan) Equal() int { return s.equal }
 
-// Scanned compares n elements of the kernel map with the store. keys and values lie end to
-// end, and the Map keeps no memory of them. at is when the scan began to read them (boot).
+// Scanned compares n elements of the kernel map with the store. keys and values lie end to end, and the Map does not retain
+// their memory. at is the boot time at which the scan began to read them.
 //
-// A key that differs becomes unsettled: a lookup must confirm it, or trustScan.
+// A key that differs becomes unsettled, until a lookup confirms the difference.
 //
-// importing is for the first scan of a kernel map. If an earlier run left entries of this
-// very kernel map, programs made the differences while the agent was down. Otherwise the
-// age of the contents is unknown: where the store has an entry, that wins, and any other
-// key becomes an entry with the time of Stamps.SetImportTime.
+// importing is set for the first scan of a kernel map. If an earlier run has left entries of this very kernel map, programs
+// made the differences while the agent was down. Otherwise the age of the contents is unknown: where the store has an entry,
+// the entry wins, and any other key becomes an entry with the time of Stamps.SetImportTime.
 func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, now int64) {
 	if n == 0 {
 		return
@@ -77,7 +75,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	entries, _ := m.Store.Len()
 	m.read = m.read[:0]
 	later, postpones := laterChunk{at: at}, s.DeletesFirst && !m.Capacity.lru
-	var likely []crdt.Slot // of the next known keys
+	var likely []crdt.Slot // the probable slots of the next keys that the store knows
 	for i := range n {
 		if i%PrefetchKeys == 0 {
 			likely = m.prefetchEntries(n-i, func(j int) []byte { return keys[(i+j)*kb : (i+j+1)*kb] })
@@ -106,7 +104,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			s.equal++
 			if importing {
 				m.keys.synced(slot)
-				if m.options.Copies && m.restored.mayBeUnwritten(slot) { // other copies may lack it
+				if m.options.Copies && m.restored.mayBeUnwritten(slot) { // The key's other copies may lack the entry.
 					m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 				}
 			}
@@ -118,7 +116,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			s.differs(m, key, kernel, at, now)
 		case verdictStamp:
 			m.Conns.importElement(key, kernel)
-		case verdictWrite: // only the first scan knows what is older
+		case verdictWrite: // Only the first scan can know that an element is older than its entry.
 			if m.Conns.overridesTombstone(slot, key, kernel, now) {
 				continue
 			}
@@ -131,14 +129,14 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	}
 }
 
-// differs takes an element that a scan read at some time (boot), and that is not as the store says.
+// differs makes the key of an element unsettled that differs from the store. The scan read the element at the boot time at.
 func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
 	s.pace.differed++
 	s.findings.add(m.unsettleScanned(key, kernel, at, now))
 	m.trustScan(key, kernel, at)
 }
 
-// takeLater takes the next elements that have waited for the deletes.
+// takeLater passes on the next chunk of new elements that DeletesFirst has postponed.
 func (s *Scan) takeLater(m *Map, now int64) {
 	c := s.later[0]
 	s.later[0], s.later = laterChunk{}, s.later[1:]
@@ -149,8 +147,8 @@ func (s *Scan) takeLater(m *Map, now int64) {
 	}
 }
 
-// scanned returns what an element tells that a scan read. A record may still be on its way, so only a
-// lookup can tell why it differs from the entry.
+// scanFacts returns what a scanned element shows about its key. A record may still be on its way, so usually only a lookup can
+// show why the element differs from the entry.
 func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) facts {
 	k := facts{holds: holdsUnknown}
 	unknownAge := importing && !m.restored.stayed()
@@ -168,7 +166,7 @@ func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) f
 	case importing && m.restored.replaced():
 		if m.Values.holds(kernel, entry) {
 			k.holds = holdsEntry
-		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 { // else this member or a program has written it since
+		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 { // Otherwise the agent or a program has written the key since.
 			k.holds = holdsOlder
 		}
 	case prior != 0:
@@ -185,9 +183,8 @@ func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) f
 	return k
 }
 
-// Unseen makes those keys unsettled that the kernel map should have and the scan did not
-// read. It does a part of the work at a time and returns true when it is done. Other events
-// may come between two calls.
+// Unseen makes the keys unsettled that the kernel map should have and that the scan did not read. Each call does a part of the
+// work, and the last one returns true. Other events may come between two calls.
 func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	if len(s.later) > 0 && (s.later[0].n <= s.freed || s.next == len(s.seen)) {
 		s.takeLater(m, now)
@@ -201,7 +198,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				break
 			}
 			if m.restored.replaced() {
-				if m.keys.waits(slot) { // else it is written already
+				if m.keys.waits(slot) { // Otherwise the entry is written already.
 					m.Conns.restoring(slot, Content{})
 					m.writeRestored(slot)
 					unseen++
@@ -217,7 +214,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			}
 			e, _ := m.Store.At(slot)
 			if m.options.Apart && e.Version.Member != m.member && !e.Deleted {
-				m.LRU.evict(slot) // the other map has it
+				m.LRU.evict(slot) // The fallback map has the element.
 				continue
 			}
 			u := m.unsettleScanned(e.Key, Content{}, now, now)
@@ -242,11 +239,10 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	return true
 }
 
-// missing reports whether the kernel map should have had a key ever since the scan began
-// (boot). A key that changed later may have come and gone without being read; its records,
-// or the next scan, will show.
+// missing reports whether the kernel map should have had a key ever since the scan began. A key that changed later may have
+// come and gone without being read. Its records, or the next scan, will show that.
 func (m *Map) missing(slot crdt.Slot, began int64) bool {
-	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // of what waits since ClocksMoved, only the times are wrong
+	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // After ClocksMoved, the element is there, and only its times are wrong.
 	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !m.keys.is(slot, flagRetained) {
 		return false
 	}
@@ -254,9 +250,8 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 	return r.active() < began
 }
 
-// unsettleScanned makes key unsettled because a scan read something else there, at some
-// time (boot), than the store says. The scan may just have read it before the entry was
-// written.
+// unsettleScanned makes a key unsettled because a scan read other content than the entry's, at the boot time at. That proves no
+// change yet: the scan may have read the key just before the entry was written.
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
@@ -269,20 +264,19 @@ func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsett
 	if u.scanned == nil || u.scanned.content != f {
 		u.scanned = &scanRead{f, at}
 	}
-	if u.lookup != nil && m.Values.fingerprint(*u.lookup) != f { // it may be outdated
+	if u.lookup != nil && m.Values.fingerprint(*u.lookup) != f { // The latest lookup may be outdated.
 		m.Unsettled.schedule(string(key), u, now+lookupDelay)
 	}
 	return u
 }
 
-// Findings count what came of the keys that a scan found to differ. The methods do nothing
-// on nil.
+// Findings count the outcome for the keys in which a scan found a difference. The methods do nothing on a nil pointer.
 type Findings struct {
-	Elements int         // in the kernel map
+	Elements int         // how many elements the kernel map has
 	Open     int         // keys that are still unsettled
 	Differed uint64      // keys that differed in the lookup, too
-	Stamped  uint64      // of these: local changes without a record
-	Written  uint64      // of these: entries written to the kernel map
+	Stamped  uint64      // of Differed: local changes without a record
+	Written  uint64      // of Differed: entries that were written to the kernel map
 	writing  []crdt.Slot // entries that were queued to be written and are not in Written yet
 }
 
@@ -292,8 +286,7 @@ func (f *Findings) read(elements int) {
 	}
 }
 
-// add counts an unsettled key. If an earlier scan found the key too, it no longer counts
-// there.
+// add counts an unsettled key as open. If an earlier scan found the key, too, the key moves from that scan's Findings to f.
 func (f *Findings) add(u *unsettledKey) {
 	if f == nil || u.findings == f {
 		return
@@ -305,7 +298,7 @@ func (f *Findings) add(u *unsettledKey) {
 	f.Open++
 }
 
-// settled counts the verdict on one of the keys.
+// settled counts a key that has been settled with the verdict v.
 func (f *Findings) settled(v verdict) {
 	if f == nil {
 		return
@@ -330,8 +323,8 @@ func (f *Findings) due(slot crdt.Slot) {
 	}
 }
 
-// Tally adds to f.Written the queued entries that the kernel has by now. Call it when no
-// write is due: the kernel refused those that it still lacks.
+// CountWritten adds to f.Written the queued entries that the kernel has by now. Call it when no write is due: the kernel has
+// then refused the entries that it still lacks.
 func (b *Backlog) CountWritten(f *Findings) {
 	for _, slot := range f.writing {
 		if !b.keys.waits(slot) {
@@ -341,7 +334,7 @@ func (b *Backlog) CountWritten(f *Findings) {
 	f.writing = f.writing[:0]
 }
 
-// findAgain is Store.Find for a key that is likely in slots[i].
+// findAgain is Store.Find with a hint: the key is probably in slots[i].
 func findAgain(store *crdt.Store, key []byte, slots []crdt.Slot, i int) (crdt.Slot, bool) {
 	if i < len(slots) {
 		if e, known := store.At(slots[i]); known && bytes.Equal(e.Key, key) {

@@ -11,9 +11,9 @@ const (
 // pace keeps a Scan from finding differences faster than lookups settle them.
 type pace struct {
 	from     uint64 // Counters.Settled when the scan began
-	differed int    // keys that the scan has made unsettled
-	settled  int    // since the scan began, as of the last check
-	stalled  int    // checks in a row that found no more
+	differed int    // how many keys the scan has made unsettled
+	settled  int    // how many keys were settled between the start of the scan and the latest check
+	stalled  int    // how many checks in a row found no further settled key
 }
 
 // Ahead reports whether the scan should wait until CaughtUp. It does not read the Map.

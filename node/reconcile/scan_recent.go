@@ -2,33 +2,35 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Birth is the event that has made a key young: a local insert, a remote insert or a local overwrite.
+// Origin is the event that has made a key recently inserted: a local insert, a remote insert or a local overwrite.
 type Origin uint8
 
 const (
 	Inserted  Origin = iota // A program of this host has added the key.
 	Received                // Another member has added the key. On an asymmetric route, the reply passes this host.
 	Rewritten               // A hook has reported another value, as when a client reuses the port of a closed connection.
-	Origins                 // This is the number of kinds.
+	Origins                 // Origins is the number of kinds.
 )
 
-// RecentKey is an element that a program may soon change through a pointer.
+// RecentKey is a recently inserted element, which a program may soon change through a pointer, where no hook sees it.
 type RecentKey struct {
 	Slot   crdt.Slot
 	Origin Origin
 }
 
-// Young compares new elements with the store between two scans. A difference only makes the key unsettled, as the next scan
-// would. Young ignores missing elements and mere uses, so it ends no connection, and only a program's write makes this host an owner.
+// The caller reads recently inserted elements again between two scans. A difference only makes the key unsettled, as the next
+// scan would. These reads ignore missing elements and mere uses, so they delete nothing, and only a program's write makes this
+// host an owner.
 
-// born adds a key to Ready.Young.
+// noteRecent adds a key to Ready.Recent, if a change of its element would be replicated.
 func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
 	if m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
 		m.out.Recent = append(m.out.Recent, RecentKey{slot, how})
 	}
 }
 
-// recorded calls born for a change that a hook has reported. The key is new if the store now has more live entries than entriesBefore.
+// noteRecentRecord calls noteRecent for a change that a hook has reported. The key is new if the store has more live entries
+// than entriesBefore.
 func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 	if entries, _ := m.Store.Len(); entries > entriesBefore {
 		m.noteRecent(slot, Inserted)
@@ -37,7 +39,8 @@ func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 	}
 }
 
-// Key returns the key in a slot, or nil if its entry is deleted or has not been written to the kernel map.
+// RecentKey returns the key in a slot of Ready.Recent, or nil if its entry is deleted or has not been written to the kernel
+// map.
 func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
 		return e.Key
@@ -45,8 +48,8 @@ func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	return nil
 }
 
-// Reread takes what a lookup has just read at the Key of a slot, for each CPU. It reports whether that is a change which
-// was not known yet. The key is then due for a lookup at once.
+// Reread takes what a lookup has just read at the RecentKey of a slot, with one content for each CPU. It reports whether that
+// is a change which was not known yet. The key is then due for a lookup at once.
 func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
 	e, _ := m.Store.At(slot)
 	if m.Unsettled.find(e.Key) != nil {
@@ -61,8 +64,8 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 	return false
 }
 
-// Scanned is Map.Scanned for new keys only. It returns false if it has left some to the next regular scan, which paces a
-// bulk fill, and which sends the deletes of a full map first (see Scan.DeletesFirst).
+// ScannedInserts is Scanned for new keys only. It returns false if it has left some keys to the next regular scan, which paces
+// a bulk fill, and which sends the deletes of a full map first (see Scan.DeletesFirst).
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()

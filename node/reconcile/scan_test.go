@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestUnseen: of the keys that a scan did not read, those are looked at that
-// should have been in the kernel's map all the time, and no others.
+// TestUnseen checks which of the keys that a scan did not read are looked up: exactly those that should have been in the kernel
+// map throughout the scan.
 func TestUnseen(t *testing.T) {
 	m := newMap(Options{})
 	began := int64(time.Hour)
@@ -52,7 +52,7 @@ func TestUnseen(t *testing.T) {
 	}
 }
 
-// TestUnseenInParts: an emptied map does not occupy the owner for long at a time.
+// TestUnseenInParts checks that an emptied map does not occupy the event loop for long at a time.
 func TestUnseenInParts(t *testing.T) {
 	m := newMap(Options{})
 	const keys = 3*unseenKeys + 10
@@ -72,8 +72,7 @@ func TestUnseenInParts(t *testing.T) {
 	}
 }
 
-// BenchmarkScanned compares a map of equal elements with the store, in another
-// order than they came in.
+// BenchmarkScanned measures a scan of elements that all match the store, in another order than that of their insertion.
 func BenchmarkScanned(b *testing.B) {
 	for _, entries := range []int{1 << 14, 1 << 20} {
 		b.Run(fmt.Sprintf("%d entries", entries), func(b *testing.B) {
@@ -96,8 +95,7 @@ func BenchmarkScanned(b *testing.B) {
 	}
 }
 
-// BenchmarkUnseen walks a million slots none of which was read, and none of
-// which should have been: tombstones.
+// BenchmarkUnseen measures Unseen over a million tombstones, which the scan rightly has not read.
 func BenchmarkUnseen(b *testing.B) {
 	const entries = 1 << 20
 	m := newMap(Options{})

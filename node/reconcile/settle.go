@@ -6,21 +6,20 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Confirm takes what the kernel holds at a key of Ready.Lookup. The Map keeps kernel.
+// Confirm takes what the kernel holds at a key of Ready.Lookup. The Map retains the memory of kernel.
 //
-// Usually that is the entry. Then every known write came before it, and the key is settled;
-// a record that is still to come makes it unsettled again.
+// Usually the kernel holds the entry. Then every known write came before the entry, and the key is settled. A record that is
+// still to come makes the key unsettled again.
 //
-// If the kernel still holds older content, the entry is saved with a Standing that says so.
-// Without it, the next run would take that content for a change that a program made while
-// the agent was down.
+// If the kernel still holds older content, the entry is saved with a Standing that says so. Otherwise the next run would take
+// that content for a change that a program made while the agent was down.
 //
-// For a key that a full map refused, see Backlog.Retry. For one whose write is queued, see Backlog.mayBeTaken.
+// Confirm also checks that a key is still absent before the agent inserts it: see Backlog.Retry and Backlog.writeUnlessTaken.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
 	if known && u == nil && (m.Backlog.refusedAsFull(slot) || m.Conns.mayBeTaken(slot)) {
-		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
+		if kernel.Present { // A program has inserted the key, and its record may be lost or lack the value.
 			m.keys.unset(slot, flagWrite)
 			m.Unsettled.add(e.Key, now)
 		} else {
@@ -32,15 +31,15 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	}
 	if m.Values.Same(kernel, contentOf(e)) {
 		u.lookup, u.cpus = &kernel, nil
-		m.settleKey(string(e.Key), u, now, nil) // wall is not needed: nothing is stamped
+		m.settleKey(string(e.Key), u, now, nil) // Nothing is stamped, so no wall time is needed.
 		return
 	}
 	f := m.Values.fingerprint(kernel)
 	crossed := slices.Contains(u.crossed, f)
-	u.older, u.crossed = nil, u.crossed[:0] // the kernel holds none of the others any more
+	u.older, u.crossed = nil, u.crossed[:0] // The lookup has ruled out all other contents.
 	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) || slices.Contains(u.written, f) {
-		// The agent wrote it there, or it was there before the entry. If it only crossed
-		// the entry, that is not certain: a program may have written the same again.
+		// The content is certainly older: the agent wrote it, or it was there before the entry. For content that was only
+		// written concurrently, that is not certain, because a program may have written the same again.
 		u.older, crossed = &kernel, true
 		m.out.Save = append(m.out.Save, slot)
 	}
@@ -49,8 +48,8 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	}
 }
 
-// Expects reports whether the kernel map held the same before: a scan read it at an unsettled key,
-// or it is older than the entry that waits.
+// Expects reports whether the kernel map is known to have held this content at the key before: a scan has read it while the key
+// was unsettled, or it preceded an entry that still waits to be written.
 func (m *Map) Expects(key []byte, kernel Content) bool {
 	f := m.Values.fingerprint(kernel)
 	if u := m.Unsettled.find(key); u != nil && u.scanned != nil && u.scanned.content == f {
@@ -60,11 +59,11 @@ func (m *Map) Expects(key []byte, kernel Content) bool {
 	return known && m.keys.prior(slot) == f
 }
 
-// trustScan takes what a scan, which began at some time (boot), read at an unsettled key.
-// If a program writes a key in place all the time, no two reads of a lookup agree. A scan
-// reads under the bucket's lock, so it reads a value of this key, where a lookup can return
-// bytes of another key's. trustScan uses it after trustScanAfter failed lookups, unless
-// something has happened to the key since.
+// trustScan uses what a scan has read at an unsettled key in place of a lookup, once trustScanAfter lookups have failed. It
+// does nothing if the key has changed since the scan began, at the boot time at.
+//
+// If a program writes a key in place all the time, no two reads of a lookup agree. A scan reads under the bucket's lock, so it
+// reads a value of this key, whereas a lookup can return bytes of another key's value.
 func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 	u := m.Unsettled.find(key)
 	if u.unread < trustScanAfter {
@@ -79,18 +78,18 @@ func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 	m.Unsettled.LookedUp(string(key), kernel.Clone(), at)
 }
 
-// Settle notes that Record was given every change from before upto (boot). It settles the
-// keys whose lookup began before upto. wall converts boot time to wall time.
+// Settle notes that Record has received every change from before watermark, a boot time. It settles the keys whose lookup began
+// before the watermark. wall converts boot time to wall time.
 func (m *Map) Settle(watermark, now int64, wall func(boot int64) int64) {
 	m.Standby.pass(watermark)
 	prefetch := func(next []dueLookup) { m.Prefetch(len(next), func(i int) []byte { return []byte(next[i].key) }) }
 	m.Unsettled.pass(watermark, prefetch, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
 }
 
-// settleKey judges key by u.lookup and carries the verdict out. If a local change became the
-// entry, settleKey returns its slot and true.
+// settleKey decides what a key needs, given its lookup in u.lookup, and carries that out. If a local change became the entry,
+// settleKey returns its slot and true.
 func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64) int64) (crdt.Slot, bool) {
-	if u.cpus != nil && u.touchedAgain && !m.options.AnyCPU { // somebody writes one CPU after another
+	if u.cpus != nil && u.touchedAgain && !m.options.AnyCPU { // A writer is still updating one CPU after another.
 		u.touchedAgain = false
 		m.Unsettled.schedule(key, u, now+lookupDelay)
 		return 0, false
@@ -99,8 +98,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	k := m.lookupFacts(u, slot, known)
 	v := decide(k)
 	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.Values.fingerprint(*u.lookup) {
-		// The kernel no longer holds what we wrote. If the same value shows up again, a
-		// program wrote it.
+		// The kernel no longer holds what the agent wrote. If the same value shows up again, a program wrote it.
 		m.keys.clearApplied(slot, now)
 	}
 	m.Counters.Settled++
@@ -129,14 +127,14 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	switch {
 	case v == verdictInSync:
 		if k.waits && k.holds == holdsEntry {
-			m.keys.synced(slot) // a program wrote the same value
+			m.keys.synced(slot) // A program has written the entry's value, so the agent need not.
 		}
 		if known && !u.lookup.Present {
 			m.Conns.confirmedAbsent(slot, now)
 		}
 	case v == verdictEvict:
 		m.LRU.evict(slot)
-	case known: // the entry stays, even if it took a stamp to see that it is newer
+	case known: // The entry is written: it is newer, or it has just won against the change's version.
 		undoes := v == verdictUndo && !k.waits && !u.lookup.Present
 		if undoes {
 			m.Conns.undoingDelete(slot, now)
@@ -166,8 +164,8 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	return 0, false
 }
 
-// found returns what a lookup shows, once Record has every change from before it. Of several
-// values in a per-CPU map, it leaves the one that counts in u.lookup.
+// lookupFacts returns what a lookup shows about a key, once Record has received every change from before the lookup. If the
+// CPUs of a per-CPU map differ, it leaves the value that counts in u.lookup.
 func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	var e crdt.Entry
 	entry, older := Content{}, u.crossed
@@ -186,12 +184,12 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	kernel := *u.lookup
 	k := facts{holds: holdsChange, policy: m.policy(kernel, slot, known), waits: known && m.keys.waits(slot)}
 	if !known && k.policy == FateUndo {
-		k.policy = FateStay // there is nothing to restore
+		k.policy = FateStay // Without an entry, there is nothing to restore.
 	}
 	lost := m.Capacity.evicts() && entry.Present && !kernel.Present
 	switch {
 	case kernel.Present && m.Conns.isChange(slot, known, u, entry.Present):
-	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // copies of several ages may be left
+	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // A refused write may have left copies of several ages.
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
@@ -204,7 +202,7 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Capacity.mayHaveEvicted(u, k.waits):
-		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) { // no delete on standby
+		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) { // The takeover has evicted the element, so no program removed it on standby.
 			return k
 		}
 	}
@@ -214,8 +212,8 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	return k
 }
 
-// Forget drops what is remembered of keys that were quiet since before (boot). It keeps
-// what may still be needed to judge a late record or an unsettled key.
+// Forget releases the history of keys that have been quiet since the boot time before. It retains what a late record or an
+// unsettled key may still need.
 func (m *Map) Forget(before, now int64) {
 	for key := range m.Unsettled.keys {
 		if slot, known := m.Store.Find([]byte(key)); known {
@@ -225,8 +223,8 @@ func (m *Map) Forget(before, now int64) {
 	m.keys.forget(min(before, m.Unsettled.watermark))
 }
 
-// Busy reports whether a deleted key must stay in the store: the kernel map may still have
-// it, or be about to. If not, the Map forgets the key, and its slot may become another key's.
+// Busy reports whether the tombstone in a slot must stay in the store, because the kernel map may still have the key or be
+// about to get it. If not, the Map forgets the key, and the store may reuse the slot.
 func (m *Map) Busy(slot crdt.Slot) bool {
 	if prior := m.keys.prior(slot); prior != 0 {
 		if !m.options.SendOnly && !m.unbound || prior != absence {
@@ -241,7 +239,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 		return true
 	}
 	if m.restored.mayBeUnwritten(slot) {
-		return true // the first scan will show what the kernel has
+		return true // The first scan will show whether the kernel has the key.
 	}
 	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.watermark {
 		return true // the record of an earlier write may still arrive
@@ -250,14 +248,14 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	return false
 }
 
-// stampUnrecorded makes a version of a local change whose value a lookup read. It returns
-// the slot of the entry, and whether the change won.
+// stampUnrecorded gives a version to a local change whose value a lookup has read, and merges it. It returns the slot of the
+// entry, and whether the change won.
 func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(int64) int64) (crdt.Slot, bool) {
 	slot, known := m.Store.Find(key)
 	var after crdt.Timestamp
 	var since int64
-	before := absence // what other copies hold
-	inPlace := false  // a program changed an element that was there
+	before := absence // what the key's other copies still hold
+	inPlace := false  // a program has changed an existing element through a pointer
 	adopted := false
 	if known {
 		m.Numbers.keepNames(slot, *u.lookup)
@@ -276,7 +274,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	}
 	captured := u.lookupAt
 	if u.scanned != nil && u.scanned.content == m.Values.fingerprint(*u.lookup) {
-		captured = u.scanned.at // it was there already
+		captured = u.scanned.at // The scan had read the same content already.
 	}
 	if u.touched > since {
 		captured = u.touched

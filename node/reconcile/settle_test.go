@@ -14,9 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// stories returns those with three writes and two remote entries, whole, and the
-// same without the last write or without the first remote entry, which are ten
-// times shorter.
+// stories returns the stories to explore. whole are those with three writes and two remote entries. parts are the same without
+// the last write or without the first remote entry, and are ten times shorter.
 func stories() (whole, parts []story) {
 	gone := Content{}
 	for _, base := range []bool{false, true} {
@@ -54,9 +53,9 @@ func stories() (whole, parts []story) {
 							s.writes[1], s.evicts, s.touched = gone, 1, true
 						case "evict and delete":
 							s.writes[1], s.writes[2], s.evicts = gone, gone, 1
-						case "evict never": // on a map that could
+						case "evict never": // The map could evict, but does not.
 							s.writes[1], s.evicts = gone, len(s.writes)
-						case "repeat": // what a remote entry says as well
+						case "repeat": // A program writes the same value as a remote entry.
 							s.writes[1] = value("r0")
 						}
 						s.name = fmt.Sprintf("base %t lost %d remotes %s %s %s", base, lost, first, second, kind)
@@ -75,13 +74,12 @@ func stories() (whole, parts []story) {
 	return whole, parts
 }
 
-// explored is the variable that lets TestExplore visit every story.
+// explored names the environment variable that lets TestExplore visit every story.
 const explored = "MAPGOSSIP_EXPLORE"
 
-// TestExplore holds the promises of package documentation for one key (see world)
-// over every interleaving of up to three local writers, two remote entries, late
-// records, one lost record, one refused write and a scan. It takes one story in 40,
-// or 10 in an exhaustive run; with MAPGOSSIP_EXPLORE=1 all, and some whole ones.
+// TestExplore checks the promises of the package documentation for one key (see world), over every interleaving of up to three
+// local writers, two remote entries, late records, one lost record, one refused write and a scan. It takes one story in 40, or
+// one in 10 in an exhaustive run. With MAPGOSSIP_EXPLORE=1 it takes all, and some whole ones.
 func TestExplore(t *testing.T) {
 	need.Long(t)
 	whole, all := stories()
@@ -113,8 +111,8 @@ func TestExplore(t *testing.T) {
 	}
 }
 
-// BenchmarkSettle settles keys that a record without a value named, as fentry
-// capture does for each write; the yardstick is records with values.
+// BenchmarkSettle measures the settling of keys whose records lack the value, as with fentry capture. Records with values are
+// the yardstick.
 func BenchmarkSettle(b *testing.B) {
 	for _, keys := range []int{1000, 100000} {
 		for _, kind := range []mapwatch.Kind{mapwatch.Updated, mapwatch.Touched} {

@@ -12,27 +12,26 @@ type Stamps struct {
 	progress *crdt.Progress
 	options  *Options
 	values   *Values
-	member   string // this one
+	member   string // this member's ID
 
-	watermark  crdt.Timestamp // each local change gets a later time
-	importTime crdt.Timestamp // see SetImportTime
+	watermark  crdt.Timestamp // each new local change gets a later time than this
+	importTime crdt.Timestamp // the time of pre-existing elements, see SetImportTime
 }
 
-// Promise makes each later stamp newer than promise (wall). This member has promised the
-// others to stamp nothing up to that time. The floor can reach it, and compares only wall times. A stamp that the promise
-// has moved gets a logical part, by which Signs tells it from a use.
+// SetWatermark makes each later stamp newer than wall. This member has announced to the others that it will stamp nothing up to
+// that time. The floor, below which tombstones are collected, can reach the watermark, and compares only wall times. A stamp
+// that the watermark has raised gets a logical part, by which Activity tells it from a use.
 func (s *Stamps) SetWatermark(wall int64) {
 	s.watermark = crdt.Timestamp{Wall: max(s.progress.Floor(), wall) + 1}
 }
 
-// Promised returns the least wall time of a new stamp.
+// Watermark returns the earliest wall time that a new stamp can have.
 func (s *Stamps) Watermark() int64 { return s.watermark.Wall }
 
-// SetImportTime sets the time of entries that the first scan finds and the store does not
-// know.
+// SetImportTime sets the time that the first scan gives to the elements for which the store has no entry.
 func (s *Stamps) SetImportTime(t crdt.Timestamp) { s.importTime = t }
 
-// imported returns the version of such an entry.
+// imported returns the version of an element that the first scan has read and for which the store has no entry.
 func (s *Stamps) imported() crdt.Version {
 	t := s.importTime
 	if t.Wall != 0 {
@@ -41,9 +40,8 @@ func (s *Stamps) imported() crdt.Version {
 	return crdt.Version{Time: t, Member: s.member}
 }
 
-// Stamp returns the time of a local change that was made at wall. It is later than after,
-// the time of the entry that the change is known to have replaced, and later than what was
-// promised.
+// Stamp returns the timestamp of a local change that was made at wall. It is later than the watermark, and later than after,
+// which is the time of the entry that the change is known to have replaced.
 func (s *Stamps) Stamp(wall int64, after crdt.Timestamp) crdt.Timestamp {
 	if after.Compare(s.watermark) < 0 {
 		after = s.watermark
@@ -56,12 +54,7 @@ func (s *Stamps) version(wall int64, after crdt.Timestamp) crdt.Version {
 	return crdt.Version{Time: s.Stamp(wall, after), Member: s.member}
 }
 
-// ofChange returns the version of a change to c that a program made. The other arguments are those of
-// Stamp.
-//
-// Another host may have used a connection since, and this member may not know: they were apart, or it has
-// just started. So the end of a connection is newer than the entry that it ended, and no more than that.
-// Whoever has used the connection since wins.
+// ofChange returns the version of a program's change to the content c. The other arguments are those of Stamp.
 func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Version {
 	if !c.Present && after != (crdt.Timestamp{}) {
 		if v, backdated := s.ofBackdatedDelete(after); backdated {
@@ -71,7 +64,7 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
-// madeAt returns when an entry got its version (wall).
+// madeAt returns the wall time at which an entry got its version. For a pre-existing element, that is the start of the agent.
 func madeAt(v crdt.Version) int64 {
 	if start, found := v.Time.FoundAt(); found {
 		return start
@@ -79,5 +72,5 @@ func madeAt(v crdt.Version) int64 {
 	return v.Time.Wall
 }
 
-// ageOf returns how long ago, at wall, an entry got its version.
+// ageOf returns how old a version is at the wall time wall.
 func ageOf(v crdt.Version, wall int64) time.Duration { return time.Duration(wall - madeAt(v)) }

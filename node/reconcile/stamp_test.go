@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLateRecordIsAboveTheFloor: a writer stalled for so long that the floor has reached this member's promise. The
-// record of its change is older than both. No member may take the entry for a deleted one, or its tombstone for obsolete.
+// TestLateRecordIsAboveTheFloor stalls a writer for so long that the floor reaches this member's watermark. The record of its
+// change is older than both. No member may take the entry for a deleted one, or its tombstone for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300
 	for _, c := range []mapwatch.Change{{Kind: mapwatch.Updated, Value: number(2)}, {Kind: mapwatch.Deleted}} {
@@ -25,7 +25,8 @@ func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	}
 }
 
-// TestRefusalIsNoUse: the version with which this member refuses an expiry is just after its promise, too. It shows no use.
+// TestRefusalIsNoUse checks that the version with which this member refuses an expiry does not count as a use. That version,
+// too, lies just after the watermark.
 func TestRefusalIsNoUse(t *testing.T) {
 	const second = int64(time.Second)
 	m := newMap(Options{Expire: time.Minute, Connections: true, Refresh: 15 * time.Second, Static: true})

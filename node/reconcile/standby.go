@@ -17,45 +17,44 @@ import (
 //   - A difference without a record is no change: a program made it in place while it still
 //     carried the traffic, and the other host has gone on since.
 //
-// What programs write with a record does count, because packets may arrive before the
-// command. It is an entry like any other, and its removal is a delete: else the flows that a
-// host on standby has of its own would never end for the other members.
+// What programs write with a record does count, because packets may arrive before the command. It is an entry like any other,
+// and its removal is a delete: otherwise the other members would never delete a standby's own flows.
 //
 // Agents start on standby, also beside a program that carries traffic. If only this host's programs have written the map since,
-// and no host has been active, the traffic has not moved. The first TakeOver then restores no connection that the agent has found:
-// what programs did to these counts after all. If no program has written the map yet, Leftovers decides.
+// and no host has been active, the traffic has not moved. The first TakeOver then restores no pre-existing connection: what
+// programs did to those connections counts after all. If no program has written the map yet, Stale decides.
 
-// Standby is the role of a map: active or on standby.
+// Standby holds the role of a map, active or on standby, and its part in a handover.
 type Standby struct {
 	store  *crdt.Store
 	keys   *keyTable
-	member string // this one
+	member string // this member's ID
 
 	now     bool
-	from    crdt.Timestamp // this member stamped later entries on standby
-	changes []int64        // boot: when the role changed, but for changes that Unsettled.upto has passed
+	from    crdt.Timestamp // this member's entries with a later time were written on standby
+	changes []int64        // boot time: when the role changed, for the changes after the watermark of Unsettled
 
-	// See handover.go. At most one of the two is set.
-	successor string // on standby: this host hands over to that member
-	incoming  bool   // active: another host hands over to this one
+	// successor and incoming are this host's part in a handover, see standby_handover.go. At most one of them is set.
+	successor string // not empty: this host is on standby, and hands over to this member
+	incoming  bool   // this host is active, and another host hands over to it
 
 	linkCount    linkCount
-	outgoingFrom int64 // boot: when the latest Claim ran; 0: before this run
-	steady       bool  // since then, each scan has shown a use, or came within an observation of one
+	outgoingFrom int64 // boot time: when the latest Claim ran; 0: before this run
+	steady       bool  // since outgoingFrom, this host's traffic has never paused for a whole observation period
 
-	tookOver    int64 // boot: when this host last became the only active one; 0: before this run
+	tookOver    int64 // boot time: when this host last became the only active one; 0: before this run
 	hadActive   bool  // this host or another one has been active, or another one has written the map
-	otherActive bool  // see SetOtherActive
+	otherActive bool  // another member is active now
 	relieved    bool  // In this run, this host has given up the active role, or has seen another host in it.
 
-	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
-	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
+	// filledAt is the boot time at which a takeover had written every waiting entry. Until a scan that began later is over, a
+	// missing key may have been removed on standby. It is math.MaxInt64 before that, and 0 after such a scan.
 	filledAt int64
 }
 
-// at reports whether the map was on standby at some time (boot).
+// at reports whether the map was on standby at the boot time captured.
 func (s *Standby) at(captured int64) bool {
-	if s.Outgoing() { // also before this run began
+	if s.Outgoing() { // An outgoing host was on standby before this run began, too.
 		return true
 	}
 	was := s.now
@@ -67,12 +66,12 @@ func (s *Standby) at(captured int64) bool {
 	return was
 }
 
-// pass notes that no record from before upto (boot) will come.
+// pass forgets the role changes up to watermark, because no record from before that boot time will come.
 func (s *Standby) pass(watermark int64) {
 	s.changes = slices.DeleteFunc(s.changes, func(change int64) bool { return change <= watermark })
 }
 
-// StandBy puts the map on standby at now (boot), which is wall as wall time.
+// StandBy puts the map on standby. wall is now as wall time.
 func (m *Map) StandBy(now, wall int64) {
 	if m.Standby.Idle() {
 		return
@@ -82,22 +81,21 @@ func (m *Map) StandBy(now, wall int64) {
 	}
 	m.Standby.now, m.Standby.filledAt, m.Standby.relieved = true, math.MaxInt64, m.Standby.hadActive
 	m.Standby.from = crdt.Timestamp{Wall: wall}
-	for slot := range m.Store.Slots() { // a clock may have been ahead
+	for slot := range m.Store.Slots() { // An own entry may be later than wall, if a clock was ahead.
 		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
 			m.Standby.from = e.Version.Time
 		}
 	}
 	for slot := range m.keys.all() {
-		if m.Backlog.HoldsBack(slot) { // the other host may get what this kernel map refused or evicted
+		if m.Backlog.HoldsBack(slot) { // The next takeover tries again what this kernel map has refused or evicted.
 			m.keys.unset(slot, flagFailed)
 			m.keys.unset(slot, flagEvicted)
 		}
 	}
 }
 
-// TakeOver ends the standby at now (boot), which is wall as wall time. It returns the entries
-// that wait. The caller passes them to Fill, in this order and some at a time, and then calls
-// Filled.
+// TakeOver ends the standby. wall is now as wall time. It returns the entries that wait to be written. The caller passes them
+// to Backlog.Fill, in this order and some at a time, and then calls Standby.Filled.
 func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	if !m.Standby.alone() {
 		m.Standby.tookOver = now
@@ -111,14 +109,14 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		m.Conns.Preexisting.reconsider(now)
 	}
 	m.Standby.hadActive = true
-	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
+	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry() // Entries arrive in any order, so only a mark phase shows which ones have a parent.
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
-		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
+		if m.keys.pending(slot) { // The few tombstones are included, because leaving them out would mean reading each entry.
 			slots = append(slots, slot)
 		}
 	}
-	if m.Capacity.lru { // there may be more than the kernel map can hold, and it keeps the last ones
+	if m.Capacity.lru { // The entries may be more than the kernel map can hold, and it retains those that are written last.
 		m.LRU.Cache.sortByRecency(slots)
 		m.LRU.Cache.overfilled = m.Capacity.elements() > m.Capacity.limit
 	}
@@ -131,8 +129,8 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	return slots
 }
 
-// Fill queues entries that TakeOver returned, to be written. Settling an unsettled key queues
-// its entry.
+// Fill queues the writes of entries that Map.TakeOver has returned. The entry of an unsettled key is queued when the key is
+// settled.
 func (b *Backlog) Fill(slots []crdt.Slot) {
 	for _, slot := range slots {
 		if !b.keys.pending(slot) {
@@ -157,8 +155,8 @@ func (s *Standby) SetOtherActive(is bool) {
 // On reports whether the map is on standby.
 func (s *Standby) On() bool { return s.now }
 
-// From returns the time after which this member stamped what it wrote on standby. It is zero if the
-// map is active.
+// From returns the time at which the standby began: this member's later entries were written on standby. It is zero if the map
+// is active.
 func (s *Standby) From() (from crdt.Timestamp) {
 	if s.now {
 		from = s.from
@@ -166,26 +164,26 @@ func (s *Standby) From() (from crdt.Timestamp) {
 	return from
 }
 
-// Resume continues the standby of an earlier run, whose From was from.
+// Resume continues the standby of the agent's earlier run. from is the result of From in that run.
 func (s *Standby) Resume(from crdt.Timestamp) {
 	if s.Idle() && from != (crdt.Timestamp{}) {
 		s.from = from
 	}
 }
 
-// Vouches reports whether each entry that the kernel map lacks was deleted there. It is false
-// on standby, and until a scan after Map.TakeOver is over.
+// TrustsRemovals reports whether a missing element means that a program has deleted it. It is false on standby, and until a
+// scan after Map.TakeOver is over.
 func (s *Standby) TrustsRemovals() bool { return s.filledAt == 0 }
 
-// Filled notes that Backlog.Fill got every entry, and that the kernel took them before now (boot). It
-// does nothing if the map was active already.
+// Filled notes that Backlog.Fill has received every entry of a takeover, and that the kernel has taken them before now. It does
+// nothing if the map was active already.
 func (s *Standby) Filled(now int64) {
 	if !s.now {
 		s.filledAt = min(s.filledAt, now)
 	}
 }
 
-// scanned notes that a scan is over. used is Uses.Latest.
+// scanned notes that a scan that began at the boot time began is over. used is the result of Uses.Latest.
 func (s *Standby) scanned(began, used int64) {
 	s.steady = s.steady && began-max(used, s.outgoingFrom) < observation
 	if began >= s.filledAt {
@@ -197,20 +195,20 @@ func (s *Standby) scanned(began, used int64) {
 // kernel map on standby.
 func (s *Standby) outlives(key []byte) bool {
 	e, known := s.store.Get(key)
-	return !known || s.Outgoing() || s.inherited(e) // nor is it a delete if there is no entry
+	return !known || s.Outgoing() || s.inherited(e) // The removal of a key without an entry is no delete either.
 }
 
-// explain corrects the facts of a lookup, if e, a live entry, may differ from the kernel map because of the standby.
-// removed means that the kernel map was known to lack the key; connections, that it has Options.IdleTimeout.
+// explain corrects the facts of a lookup if the live entry e may differ from the kernel map because of the standby. removed
+// means that the kernel map was known to lack the key. connections means that the map has Options.IdleTimeout.
 func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, connections bool) facts {
 	present := u.lookup.Present
 	switch {
 	case s.Outgoing() && !present:
 		k.cause = onStandby
-	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])): // a new connection, even if it has the value of the old one
+	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])): // The element is a new connection, even if it has the value of the old one.
 		k.holds = holdsChange
-	case connections && s.hasReleased(e): // in an earlier run
-	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
+	case connections && s.hasReleased(e): // An earlier run has passed the entry to the incoming host.
+	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // On standby, only a record proves a change.
 		k.cause = onStandby
 	}
 	return k

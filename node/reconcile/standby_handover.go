@@ -7,10 +7,10 @@ import "github.com/mapgossip/mapgossip/crdt"
 //
 //   - The outgoing host first becomes the owner of all that its kernel map holds (Claim). It then goes on standby,
 //     but publishes the changes and uses of its own entries as an active host does.
-//   - The incoming host is active with owner's deletes. So its deletes count only for what it has used.
-//   - A removal on the outgoing host is no delete, because a NAT may remove all connections when the address leaves.
-//     The entry passes to the incoming host instead (Release), whose cleanup then ends it. So each connection ends,
-//     even if no command ever ends the handover. For the exception, see reuse.go.
+//   - The incoming host is active, with FateOwn for deletes. So its deletes count only for what it has used.
+//   - A removal on the outgoing host is no delete, because a NAT may remove all connections when the address leaves. The entry
+//     passes to the incoming host instead (Release), whose cleanup then deletes it. So each connection is deleted eventually,
+//     even if no command ever ends the handover. For the exception, see standby_reuse.go.
 
 // transferSlots is how many slots one Transfer.Step reads.
 const transferSlots = 16 << 10
@@ -37,7 +37,7 @@ func (s *Standby) Idle() bool { return s.now && !s.Outgoing() }
 // alone reports whether no other host of a pair carries traffic.
 func (s *Standby) alone() bool { return !s.now && !s.incoming }
 
-// adjust returns the options in force: a handover gives both hosts owner's deletes.
+// adjust returns the options that are in force. During a handover, both hosts use FateOwn for deletes instead of FateSpread.
 func (s *Standby) adjust(o Options) Options {
 	if o.Deletes == FateSpread && (s.incoming || s.Outgoing()) {
 		o.Deletes = FateOwn
@@ -45,8 +45,8 @@ func (s *Standby) adjust(o Options) Options {
 	return o
 }
 
-// deletes returns the fate of this host's deletes, given that of the options. The two differ for the late records of
-// a handover that was undone.
+// deletes returns the policy for this host's deletes, given the configured one. The two differ for the late records of a
+// handover that was undone.
 func (s *Standby) deletes(configured Fate) Fate {
 	if configured == FateSpread && s.now {
 		return FateOwn
@@ -62,24 +62,26 @@ func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 	return s.incoming && e.Version.Member == s.member
 }
 
-// hasReleased reports whether e has a version of Release, of this run or an earlier one.
+// hasReleased reports whether e got its version from Release, in this run or in an earlier one.
 func (s *Standby) hasReleased(e crdt.Entry) bool {
 	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isPreexisting(e.Version)
 }
 
-// isTransferred reports whether a connection of a pair got its version from a Transfer. In a kept map, Keep makes such versions, too.
+// isTransferred reports whether a connection of a pair got its version from a Transfer. It is false in a map of dependents,
+// where Conns.Keep makes such versions, too.
 func (m *Map) isTransferred(v crdt.Version) bool {
 	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isPreexisting(v) && !isRecalled(v)
 }
 
-// Transfer gives entries another owner, or deletes them. Other events may come between two calls of Step.
+// Transfer is a walk over all entries of a map that gives them another owner, or deletes them. The caller runs it by calling
+// Step. Other events may come between two calls.
 type Transfer struct {
 	m      *Map
-	passes []pass // that are not done
+	passes []pass // the passes that are not done yet
 	next   crdt.Slot
 }
 
-// A pass is called with each live entry.
+// A pass is one walk of a Transfer over the store. It is called with each live entry.
 type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 
 // Claim returns the Transfer that makes this member the owner of every entry that its kernel map holds.
@@ -110,17 +112,17 @@ func (t *Transfer) isRemoved(slot crdt.Slot, e crdt.Entry) bool {
 	return t.m.Standby.Outgoing() && t.m.keys.prior(slot) == absence && t.m.Unsettled.find(e.Key) == nil
 }
 
-// wasOwn is isRemoved for an entry of this member, or one that Release has passed on.
+// wasOwn is isRemoved for an entry that this member owns, or that Release has passed to the incoming host.
 func (t *Transfer) wasOwn(slot crdt.Slot, e crdt.Entry) bool {
 	return (e.Version.Member == t.m.member || t.m.Standby.hasReleased(e)) && t.isRemoved(slot, e)
 }
 
-// end deletes a removed entry. Any use that is still on its way wins.
+// end deletes an entry that the outgoing host has removed. Any use that is still on its way wins over the tombstone.
 func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 	t.m.Conns.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
 
-// ofTransfer returns the version that a Transfer gives to e. As in Keep, any write that is still on its way wins.
+// ofTransfer returns the version that a Transfer gives to e. As in Conns.Keep, any write that is still on its way wins over it.
 func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version {
 	if isPreexisting(e.Version) {
 		return crdt.Version{Time: s.Stamp(wall, e.Version.Time), Member: owner}
@@ -128,7 +130,7 @@ func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version
 	return crdt.Version{Time: e.Version.Time.Next().Next(), Member: owner}
 }
 
-// Step does a part of the work at now (boot), which is wall as wall time. It returns true when all is done.
+// Step does the next part of the Transfer, and returns true when all is done. wall is now as wall time.
 func (t *Transfer) Step(now, wall int64) (done bool) {
 	m := t.m
 	if len(t.passes) == 0 || m.options.Updates != FateSpread || m.unbound || m.restored != nil {

@@ -3,16 +3,17 @@ package reconcile
 import "github.com/mapgossip/mapgossip/crdt"
 
 // During a handover, a connection that the outgoing host removes lives on, because the removal may be a flush. But if that host
-// gives its port to another connection, it has really ended, and its cleanup would delete the other one's reverse element.
+// gives the connection's port to another one, the connection has really ended, and its cleanup would delete the other one's
+// reverse element.
 //
-// So a removed entry is superseded if all of this holds for an element that it keeps:
+// So a removed entry is superseded if all of this holds for one of its dependents:
 //
-//   - A program has given the element another value since the entry's version.
-//   - Another entry of the same map keeps the element, and is in the kernel map.
-//   - No census has found two such entries at once, or one of another map, for this element or for many others. Else
-//     connections share the element, and its value may be any state.
+//   - A program has given the dependent another value since the entry's version.
+//   - The dependent has another parent in the entry's map, and that parent is in the kernel map.
+//   - No linkCount has found two such parents at once, or a parent in another map, for this dependent or for many others.
+//     Otherwise connections share the dependent, and its value may be any state.
 //
-// HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
+// HAZARD: a port is reused after the last count before a flush, or around a restart of the agent. Ended connections then stay.
 
 // Prune returns the Transfer that deletes the superseded entries. It does nothing unless this host is outgoing.
 func Prune(m *Map, links Links) *Transfer {
@@ -29,14 +30,14 @@ func Prune(m *Map, links Links) *Transfer {
 	return t
 }
 
-// census counts which elements the entries of one map keep. It lasts for one handover.
+// linkCount counts, in repeated rounds, how many entries of one map refer to each dependent. It lasts for one handover.
 type linkCount struct {
 	round   uint32
 	kept    map[*Map]*dependentMap
-	parents map[*Map]*dependentMap // what the censuses of other maps know of this one
+	parents map[*Map]*dependentMap // the counts that other maps have made of their dependents in this map
 
-	held, heldBefore *int  // elements in the kernel map, by the latest round and the one before; each round counts in its own
-	used             int64 // Uses.Latest when heldBefore was set
+	held, heldBefore *int  // how many elements the kernel map had in the latest round and in the one before; each round has its own counter
+	used             int64 // the result of Uses.Latest when heldBefore was set
 	flushed          bool  // an earlier round has shown a flush
 }
 
@@ -46,22 +47,23 @@ func (c *linkCount) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
-// If more than one in rareSharing of a map's kept elements are shared, any of them may be. A few only look shared,
+// If more than one in rareSharing of a map's dependents are shared, any of them may be. A few only look shared,
 // because a port was reused during a scan.
 const rareSharing = 100
 
-// dependentMap is what a census knows of a map with kept elements.
+// dependentMap holds the counts of a linkCount for one map of dependents.
 type dependentMap struct {
-	elements        []dependentCount // by slot
+	elements        []dependentCount // indexed by slot
 	counted, shared int
 }
 
 type dependentCount struct {
-	round  uint32 // the latest that counted it
+	round  uint32 // the latest round that found a parent of the element
 	shared bool
 }
 
-// count notes an entry that keeps the element in a slot.
+// count notes that the given round has found a parent of the element in a slot. A second parent in one round makes the element
+// shared.
 func (k *dependentMap) count(slot crdt.Slot, round uint32) {
 	if missing := int(slot) + 1 - len(k.elements); missing > 0 {
 		k.elements = append(k.elements, make([]dependentCount, missing)...)
@@ -85,7 +87,7 @@ func (k *dependentMap) share(slot crdt.Slot) bool {
 	return counted
 }
 
-// addParent returns the empty record for a map whose entries keep elements of this one.
+// addParent returns new, empty counts for the map m, whose entries have dependents in this map.
 func (c *linkCount) addParent(m *Map) *dependentMap {
 	if c.parents == nil {
 		c.parents = make(map[*Map]*dependentMap)
@@ -94,13 +96,14 @@ func (c *linkCount) addParent(m *Map) *dependentMap {
 	return c.parents[m]
 }
 
-// isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may be nil.
+// isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may
+// be nil.
 func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
 }
 
-// begin returns the pass that takes the next census of m, and its round. The first census counts removed entries, too:
-// the agent may have been down during a flush. So that census supersedes nothing.
+// begin starts the next round of counting m's links, and returns its pass and its number. The first round counts removed
+// entries, too, because the agent may have been down during a flush. So the first round supersedes nothing.
 func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	if c.round++; c.round == 1 {
 		c.kept = make(map[*Map]*dependentMap)
@@ -145,7 +148,8 @@ func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted i
 	return false
 }
 
-// noteWrite notes a change that a program made at some time (boot), before it is merged.
+// noteWrite notes that a program of the outgoing host has given an element another value at the boot time at, which may mean
+// that its port was reused. The change is not merged yet.
 func (s *Standby) noteWrite(slot crdt.Slot, c Content, values *Values, at int64) {
 	if s.Outgoing() && c.Present {
 		if cur, _ := s.store.At(slot); !values.Same(contentOf(cur), c) {

@@ -11,9 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestExploreTakeover explores a key of a map on standby, also while that ends: what programs
-// and the kernel remove there is no delete, whatever the order of records, lookups and scans.
-// It takes some of the stories, more with MAPGOSSIP_EXHAUSTIVE, and all with MAPGOSSIP_EXPLORE.
+// TestExploreTakeover explores a key of a map on standby, also during the takeover: a removal by a program or by the kernel
+// must not count as a delete, whatever the order of records, lookups and scans. It takes some of the stories, more with
+// MAPGOSSIP_EXHAUSTIVE, and all with MAPGOSSIP_EXPLORE.
 func TestExploreTakeover(t *testing.T) {
 	need.Long(t)
 	gone := Content{}
@@ -46,8 +46,8 @@ func TestExploreTakeover(t *testing.T) {
 	t.Logf("%d states", states)
 }
 
-// TestScanDuringTakeover: a scan reads an element of before the standby, which a packet has
-// changed since, before the newer entry is written.
+// TestScanDuringTakeover lets a scan read an element from before the standby, which a packet has changed since, before the
+// newer entry is written.
 func TestScanDuringTakeover(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

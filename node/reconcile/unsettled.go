@@ -9,76 +9,75 @@ import (
 const IdleWatermark = 5 * time.Second
 
 const (
-	// An older watermark than stalledWatermark shows a stall. The caller checks the age once a second, and the kernel
-	// gets another second to answer.
+	// A watermark that is older than stalledWatermark shows that the capture has stalled. The caller checks the age once a
+	// second, and the kernel gets another second to answer.
 	stalledWatermark = int64(IdleWatermark + 2*time.Second)
-	// After lookupDelay an unsettled key is looked up, so that one lookup serves several
-	// writes. The delay does not decide who wins.
+	// lookupDelay passes before an unsettled key is looked up, so that one lookup serves several writes. The delay never
+	// decides which write wins.
 	lookupDelay = int64(2 * time.Millisecond)
-	// After rereadDelay a key is looked up again of which no two reads agreed.
+	// rereadDelay passes before the next attempt, if no two reads of a lookup agreed.
 	rereadDelay = int64(10 * time.Millisecond)
-	// After this many lookups without two equal reads, trust the scan.
+	// After trustScanAfter lookups in which no two reads agreed, the value that a scan has read counts instead.
 	trustScanAfter = 10
-	// The resolution of touchTimes.
+	// touchInterval is the resolution of touchTimes.
 	touchInterval = int64(100 * time.Millisecond)
 )
 
-// unsettledKey is a key that must be looked up in the kernel. A record came too close to a
-// write or to another record to tell their order, or a record named the key without its
-// value, or a scan found that kernel and store differ.
+// unsettledKey is the state of a key that must be looked up in the kernel. There are three causes: a record came too close to a
+// write or to another record to tell their order, a record named the key without its value, or a scan found that kernel and
+// store differ.
 type unsettledKey struct {
-	due          int64     // boot: no lookup before
+	due          int64     // boot time: the earliest moment for the next lookup
 	lookup       *Content  // what the latest lookup read; nil: the key must be looked up
-	lookupAt     int64     // boot: that lookup had begun by then
-	unread       int       // lookups in a row without two equal reads
-	touched      int64     // boot: when the latest change without a value was made; 0: there was none
-	touchedAgain bool      // there was another one after the lookup
+	lookupAt     int64     // boot time: the latest lookup had begun by this time
+	unread       int       // how many lookups in a row had no two equal reads
+	touched      int64     // boot time: when a record last named the key without its value; 0: none has
+	touchedAgain bool      // another record without a value followed the lookup
 	scheduled    bool      // the key is in Unsettled.lookups
-	parked       bool      // The key only waits in Endings, and has no lookup scheduled.
-	rewrite      bool      // The entry is written even if the kernel map has it, see rewrite.go.
-	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
+	parked       bool      // The key only waits in LastLookups, and has no lookup scheduled.
+	rewrite      bool      // The entry is written even if the kernel map has it, see lru_rewrite.go.
+	scanned      *scanRead // what a scan has read at the key; nil once a record or a write has followed
 	undated      *undated  // undated is set if the key differs from a saved state that is behind.
 	scan         scanResult
 	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
 
-	cpus []Content     // what each CPU has, if that differs; lookup is one of them
-	cpu  uint32        // that made the latest change without a value
-	past []fingerprint // in a per-CPU map: what there was before recorded changes
+	cpus []Content     // the value of each CPU, if they differ; lookup is one of them
+	cpu  uint32        // the CPU of the latest record without a value
+	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
 
-	// told says who removed the key, as far as records tell. On standby, a scan can tell, too, and
-	// also of what the kernel still holds.
+	// removedBy says, for each cause, whether a record has attributed the key's removal to it. A scan on standby also sets
+	// onStandby, for a missing element or for one that a waiting entry will replace.
 	removedBy [onStandby + 1]bool
 
-	held    fingerprint // see deleteUnused; 0: what the kernel holds may be deleted
-	endedAt int64       // boot: when held was set
-	had     int         // how many elements there were at most since a scan last read the key, see Room; 0: none missed it
+	held    fingerprint // not 0: the key's delete waits for a last lookup, see conn_last_lookup.go
+	endedAt int64       // boot time: when the delete began to wait for its last lookup
+	had     int         // an upper bound of the map's elements since a scan last read the key, see Capacity; 0: no scan has missed the key
 
-	// crossed are the contents of changes made at the same time. Their records may not have
-	// the order of the writes.
+	// crossed are the contents of concurrent changes, whose records may not be in the order of the writes.
 	crossed []fingerprint
-	// written are contents that an earlier run may have left in place of the entry, see replay.go.
+	// written are contents that an earlier run may have left in place of the entry, see restart_replay.go.
 	written []fingerprint
 
-	findings *Findings // where Node.Scan counts the key; nil: no scan that a caller waits for found it
+	findings *Findings // counts the key's outcome for a scan that a user has requested; nil: no such scan found the key
 }
 
-// scanResult is what scans said of an unsettled key.
+// scanResult is what scans have shown about an unsettled key.
 type scanResult uint8
 
 const (
-	scanNone    scanResult = iota // nothing
+	scanNone    scanResult = iota // no scan has found a difference
 	scanDiffers                   // kernel and store differ
-	scanDrained                   // likewise, after many keys had been deleted at once
+	scanDrained                   // kernel and store differ, after many keys were deleted at once
 )
 
 // scanRead is what a scan read at a key.
 type scanRead struct {
 	content fingerprint
-	at      int64 // boot
+	at      int64 // boot time: when the scan read the key
 }
 
-// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the
-// earliest first. A key is in it once. unsettledKey.due may be later than dueLookup.due.
+// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the earliest first. Each key occurs
+// once, so unsettledKey.due may have become later than its dueLookup.due.
 type lookupQueue []dueLookup
 
 type dueLookup struct {
@@ -94,7 +93,7 @@ func (q *lookupQueue) Pop() any {
 	last := len(*q) - 1
 	(*q)[last] = dueLookup{}
 	*q = (*q)[:last]
-	return nil // see pop
+	return nil // lookupQueue.pop has read the key already, which saves an allocation.
 }
 
 // push and pop are heap.Push and heap.Pop without an allocation.
@@ -109,11 +108,11 @@ func (q *lookupQueue) pop() (key string) {
 	return key
 }
 
-// touchTimes counts keys by the touchInterval of their unsettledKey.touched. So the oldest change without a value is
-// known without a pass over all keys.
+// touchTimes counts the unsettled keys by the interval in which unsettledKey.touched lies. It gives the age of the oldest
+// change without a value, without a pass over all keys.
 type touchTimes map[int64]int
 
-// count adds n keys that were touched at some time (boot); 0 is no time.
+// count adds n keys, or subtracts them if n is negative, for the boot time touched. It ignores the time 0.
 func (t touchTimes) count(touched int64, n int) {
 	if interval := touched / touchInterval; touched != 0 {
 		if t[interval] += n; t[interval] <= 0 {
@@ -122,7 +121,7 @@ func (t touchTimes) count(touched int64, n int) {
 	}
 }
 
-// age returns how old the oldest change is at least, or 0.
+// age returns a lower bound of the age of the oldest change without a value, or 0 if there is none.
 func (t touchTimes) age(now int64) (oldest time.Duration) {
 	for interval := range t {
 		oldest = max(oldest, time.Duration(now-(interval+1)*touchInterval))
@@ -130,31 +129,31 @@ func (t touchTimes) age(now int64) (oldest time.Duration) {
 	return oldest
 }
 
-// Unsettled has the keys that are unsettled, and when to look each of them up. It decides nothing about
-// what a lookup reads.
+// Unsettled holds the unsettled keys, and schedules their lookups. Map.Settle decides what the result of a lookup means.
 //
-// There are few, and the store may not know them. So they are kept by key.
+// Unsettled keys are few, and the store may not know them. So they are indexed by key, not by slot.
 type Unsettled struct {
 	conns    *Conns
 	keys     map[string]*unsettledKey
-	parked   int // This many of the keys are parked.
+	parked   int // This many of the keys are parked: they wait in LastLookups, without a scheduled lookup.
 	touches  touchTimes
-	since    int64       // boot: since when there have been any
+	since    int64       // boot time: since when any key has been unsettled, without a break
 	lookups  lookupQueue // keys to look up
-	lookedUp []dueLookup // keys that were looked up, at these times, and wait for Map.Settle
-	spared   []string    // keys whose entries are about to come back, and some of which they have
-	drained  int64       // boot: when Drained was last called
+	lookedUp []dueLookup // keys that were looked up and wait for Map.Settle, each with the time of its lookup
+	spared   []string    // deleted keys that have turned out to be in use, see spare; some may be settled already
+	drained  int64       // boot time: when Drained was last called
 
-	// Every change made before upto (boot) was passed to Map.Record. So a later record is newer
-	// than any event before upto. Its order to an event after upto is unknown.
+	// watermark is the boot time before which Map.Record has received every change. So any further record is newer than each
+	// event before the watermark. Its order to an event after the watermark is unknown.
 	watermark int64
 }
 
-// Len returns how many keys are unsettled, without parked ones. A busy map always has parked keys, and nothing needs to wait for them.
+// Len returns how many keys are unsettled, without parked ones. A busy map always has parked keys, and nothing needs to wait
+// for them.
 func (s *Unsettled) Len() int { return len(s.keys) - s.parked }
 
-// HidesChanges reports whether an unsettled key may have a change that other members do not know. An element that
-// only waits for its delete has none, and it can wait for many seconds.
+// HidesChanges reports whether an unsettled key may have a change that other members do not know. An element that only waits
+// for its delete has no such change, and can wait for many seconds.
 func (s *Unsettled) HidesChanges() bool {
 	if s.Len() == 0 {
 		return false
@@ -167,7 +166,7 @@ func (s *Unsettled) HidesChanges() bool {
 	return false
 }
 
-// unpark makes a parked key an ordinary unsettled one at now (boot).
+// unpark turns a parked key, which has no lookup scheduled, into an ordinary unsettled key.
 func (s *Unsettled) unpark(u *unsettledKey, now int64) {
 	if !u.parked {
 		return
@@ -179,7 +178,7 @@ func (s *Unsettled) unpark(u *unsettledKey, now int64) {
 	s.parked--
 }
 
-// find returns what is known of an unsettled key; nil: it is settled.
+// find returns the state of an unsettled key, or nil if the key is settled.
 func (s *Unsettled) find(key []byte) *unsettledKey {
 	if len(s.keys) == 0 {
 		return nil
@@ -187,21 +186,20 @@ func (s *Unsettled) find(key []byte) *unsettledKey {
 	return s.keys[string(key)]
 }
 
-// clear settles all keys.
+// clear forgets all unsettled keys, without deciding anything about them.
 func (s *Unsettled) clear() {
 	s.keys, s.touches, s.lookups, s.lookedUp = make(map[string]*unsettledKey), make(touchTimes), nil, nil
 	s.parked = 0
 }
 
-// remove settles one key.
+// remove forgets one unsettled key, which then counts as settled.
 func (s *Unsettled) remove(key string, u *unsettledKey) {
 	s.unpark(u, s.since)
 	delete(s.keys, key)
 	s.touches.count(u.touched, -1)
 }
 
-// schedule makes key due for a lookup at a time (boot), and drops what an earlier
-// lookup read.
+// schedule makes a key due for a lookup at the boot time due, and discards the result of an earlier lookup.
 func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	s.unpark(u, due)
 	u.lookup, u.due = nil, due
@@ -211,8 +209,7 @@ func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	}
 }
 
-// again schedules another lookup of key if it is unsettled: what an earlier one read
-// may be outdated.
+// again schedules another lookup if the key is unsettled, because an event has made the earlier lookup outdated.
 func (s *Unsettled) again(key []byte, now int64) {
 	if len(s.keys) == 0 {
 		return
@@ -241,9 +238,8 @@ func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 	return u
 }
 
-// touch makes key unsettled because a record named it without its value. Unlike other
-// records, this one does not schedule another lookup: a key that is written all the time
-// would never be read.
+// touch makes a key unsettled because a record has named it without its value. Unlike other records, this one does not postpone
+// the lookup: a key that is written all the time would never be read.
 func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 	u := s.add(key, now)
 	s.touches.count(u.touched, -1)
@@ -261,17 +257,17 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 		key := s.lookups.pop()
 		u := s.keys[key]
 		if u == nil {
-			continue // settled by Confirm, or by what a scan read
+			continue // Confirm has settled the key, or a scan has.
 		}
 		u.scheduled = false
 		if u.lookup != nil {
-			continue // a scan has read it
+			continue // A scan's read stands in for the lookup.
 		}
 		if u.due > now {
 			s.schedule(key, u, u.due)
 			continue
 		}
-		if u.touched != 0 && u.touched >= s.watermark { // that write may still be in flight
+		if u.touched != 0 && u.touched >= s.watermark { // The recorded write may still be in progress.
 			s.schedule(key, u, now+lookupDelay)
 			continue
 		}
@@ -284,9 +280,9 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 	return keys
 }
 
-// LookedUp takes what a lookup read that had begun by some time (boot). key is one of
-// DueLookups. If the CPUs of a per-CPU map have different values, kernel is that of the first
-// one, and others has those of the others. The Map keeps all of that.
+// LookedUp takes the result of a lookup that had begun by the boot time at. key is from DueLookups. If the CPUs of a per-CPU
+// map have different values, kernel is the value of the first CPU, and others has the rest. The Map retains the memory of all
+// contents.
 func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Content) {
 	u := s.keys[key]
 	u.lookup, u.lookupAt, u.cpus = &kernel, at, nil
@@ -304,16 +300,16 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 	s.schedule(key, u, now+rereadDelay)
 }
 
-// backdateAfterStall dates the doubt back to the watermark if the capture has stalled, because an entry that waits for a
-// lookup may then be much older than the doubt about its key.
+// backdateAfterStall makes PendingFor count from the watermark if the capture has stalled. An entry that waits for a lookup may
+// then be much older than the moment at which its key became unsettled.
 func (s *Unsettled) backdateAfterStall(now int64) {
 	if now-s.watermark > stalledWatermark {
 		s.since = min(s.since, s.watermark)
 	}
 }
 
-// Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
-// lookup. A change without a value waits from when a program made it. Doubt is 0 if no key is unsettled.
+// PendingFor returns how long unsettled keys have waited for the watermark or for their lookup, or 0 if no key is unsettled. A
+// change without a value counts from the moment at which the program made it.
 func (s *Unsettled) PendingFor(now int64) time.Duration {
 	if s.Len() == 0 {
 		return 0
@@ -328,7 +324,7 @@ func (s *Unsettled) Behind(now int64) time.Duration {
 		switch u := s.keys[next.key]; {
 		case u == nil: // the key is settled
 			s.lookups.pop()
-		case u.due > next.due: // others may be due before it
+		case u.due > next.due: // The key was postponed, so other keys may be due before it.
 			next.due = u.due
 			heap.Fix(&s.lookups, 0)
 		default:
@@ -341,8 +337,8 @@ func (s *Unsettled) Behind(now int64) time.Duration {
 // Settling reports whether keys were looked up and wait for Settle.
 func (s *Unsettled) Settling() bool { return len(s.lookedUp) > 0 }
 
-// Drained notes that many keys were deleted at once by now (boot). No record says which: those that a
-// scan misses, also one that is reading the kernel map.
+// Drained notes that many keys have been deleted at once, without a record of which ones. A key that a scan misses then counts
+// as deleted, not as evicted, also if that scan is already running.
 func (s *Unsettled) Drained(now int64) {
 	s.drained = now
 	for _, u := range s.keys {
@@ -352,9 +348,8 @@ func (s *Unsettled) Drained(now int64) {
 	}
 }
 
-// pass notes that Map.Record was given every change from before upto (boot). It calls settle for the
-// keys whose lookup began before upto.
-// Before that, it calls prefetch with the next keys.
+// pass advances the watermark, and calls settle for each key whose lookup began before it. It calls prefetch with the upcoming
+// keys first.
 func (s *Unsettled) pass(watermark int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
 	s.watermark = watermark
 	waiting := s.lookedUp[:0]
@@ -364,7 +359,7 @@ func (s *Unsettled) pass(watermark int64, prefetch func([]dueLookup), settle fun
 		}
 		if l.due >= watermark {
 			waiting = append(waiting, l)
-		} else if u := s.keys[l.key]; u != nil && u.lookup != nil && u.lookupAt < watermark { // else settled, or looked up again
+		} else if u := s.keys[l.key]; u != nil && u.lookup != nil && u.lookupAt < watermark { // Otherwise the key is settled, or was looked up again.
 			settle(l.key, u)
 		}
 	}

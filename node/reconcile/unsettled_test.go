@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLookupAfterTrustedScan: a key whose look a scan gave is looked at again when
-// something happens to it before it is settled.
+// TestLookupAfterTrustedScan checks that a key for which a scan stood in for the lookup is looked up again if it changes before
+// it is settled.
 func TestLookupAfterTrustedScan(t *testing.T) {
 	m := newMap(Options{})
 	now, key := int64(time.Hour), string(number(1))
@@ -32,7 +32,7 @@ func TestLookupAfterTrustedScan(t *testing.T) {
 	}
 }
 
-// TestBehind: a key that is written all the time does not hide one that waits.
+// TestBehind checks that a key which is written all the time does not hide another key's late lookup from Unsettled.Behind.
 func TestBehind(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -48,8 +48,8 @@ func TestBehind(t *testing.T) {
 	}
 }
 
-// TestPendingFor: on an idle host, the kernel was last asked for all changes a second ago. A key that is
-// unsettled from now on has not been in doubt for that long.
+// TestPendingFor covers an idle host, whose watermark is a second old. A key that becomes unsettled now must not count as
+// pending for that second.
 func TestPendingFor(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -65,8 +65,8 @@ func TestPendingFor(t *testing.T) {
 	}
 }
 
-// TestLookupOnce: two programs write two keys at the same time, again and again. What the kernel
-// holds is read once for each key, not once for each write.
+// TestLookupOnce lets two programs write two keys concurrently, again and again. The kernel map must be read once for each key,
+// not once for each write.
 func TestLookupOnce(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -80,7 +80,7 @@ func TestLookupOnce(t *testing.T) {
 	}
 }
 
-// TestPendingForLateRecord: after a stall, the agent reads an old record without a value. The change is in no entry
+// TestPendingForLateRecord lets the agent read an old record without a value after a stall. The change must count as pending
 // until its key is settled, whichever step the key has reached and whatever other keys wait.
 func TestPendingForLateRecord(t *testing.T) {
 	m := newMap(Options{})
@@ -108,8 +108,8 @@ func TestPendingForLateRecord(t *testing.T) {
 	}
 }
 
-// TestPendingForPostponedWrite: after a stall, an old entry can wait for a lookup that cannot be settled yet. The key has only just
-// become unsettled, but the kernel map has lacked the entry for long.
+// TestPendingForPostponedWrite covers an old entry that waits for a lookup after a stall. The key has only just become
+// unsettled, but the kernel map has lacked the entry for long.
 func TestPendingForPostponedWrite(t *testing.T) {
 	m, now := newMap(Options{}), agingStart+int64(time.Minute)
 	m.Settle(agingStart, agingStart, nil)
@@ -122,7 +122,8 @@ func TestPendingForPostponedWrite(t *testing.T) {
 	}
 }
 
-// A host that captures by scan has no records, so its watermark is some seconds old although nothing stalls.
+// TestIdleWatermarkIsNoStall covers a host that captures by scan. It has no records, so its watermark is some seconds old
+// although nothing stalls.
 func TestIdleWatermarkIsNoStall(t *testing.T) {
 	m, now := newMap(Options{}), agingStart+int64(IdleWatermark+time.Second)
 	m.Settle(agingStart, agingStart, nil)

@@ -23,7 +23,7 @@ func (c Content) Clone() Content {
 	return Content{c.Present, bytes.Clone(c.Value)}
 }
 
-// contentOf returns what a kernel map holds for a key after e was written to it.
+// contentOf returns what a kernel map holds for a key once e has been written to it.
 func contentOf(e crdt.Entry) Content {
 	return Content{Present: !e.Deleted, Value: e.Value}
 }
@@ -34,7 +34,8 @@ func contentOf(e crdt.Entry) Content {
 // content.
 type fingerprint uint64
 
-// The bits of allFlags, above these two, are 0 in every fingerprint; waitCell uses them.
+// These are the two lowest bits of a fingerprint. The bits of allFlags, above them, are 0 in every fingerprint, so that
+// waitCell can use them.
 const (
 	presence fingerprint = 1 // set in the fingerprint of each value
 	absence  fingerprint = 2 // the fingerprint of a key that is not there
@@ -47,46 +48,49 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 	return fingerprint(maphash.Bytes(seed, c.Value))&^(fingerprint(allFlags)|absence) | presence
 }
 
-// Values says what counts of the values in a map. The zero Values: all bytes do, and each write
-// is a change.
+// Values says which bytes of a map's values are relevant. With the zero Values, all bytes are, and each write is a change.
 //
-// Two contents can differ and still be the same: then one is no change of the other. Of two that are
-// the same, the kernel map may still have to get the newer one: then it does not hold both.
+// There are two comparisons. Same asks whether going from one content to another is a change that must be replicated. holds
+// asks whether the kernel map needs a write to get there. Two values that differ only in the time of the last packet are the
+// same, but the kernel map must still get the newer one.
 type Values struct {
-	// IsBlank reports whether the local fields of a value are as the agent inserts them. nil: they always are.
+	// IsBlank reports whether the local fields of a value are still as the agent inserts them. If IsBlank is nil, they always
+	// are.
 	IsBlank func(value []byte) bool
 
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
 	later     func(a, b []byte) (int64, time.Duration)
-	refreshed bool // Options.Refresh is set
+	refreshed bool // Options.Refresh is not 0
 	seed      maphash.Seed
-	scratch   [2][]byte // for reduce
+	scratch   [2][]byte // buffers for reduce
 }
 
-// SetNormal says what counts of a value, because a kernel map cannot hold all that an entry
-// says, or holds more than other members want to know. normal appends it to dst. Two values
-// are the same if normal makes the same bytes of them, and a program that writes the same
-// value again changes nothing. nil: all bytes count, and each write is a change.
+// SetNormal says which bytes of a value are relevant. A kernel map may be unable to hold all that an entry says, or may hold
+// more than other members need.
 //
-// steady is for Options.Refresh: it leaves out what changes whenever a program uses the
-// element. Two values that differ in nothing else are the same, too, but the kernel map must
-// still get the newer one. nil: normal leaves out all of that.
+// normal appends the relevant bytes of a value to dst. Two values are the same if normal gives the same bytes for both, and a
+// program that writes the same value again changes nothing. If normal is nil, all bytes are relevant, and each write is a
+// change.
 //
-// later comes with steady. It returns the latest time (wall) in one value that is later than the same one
-// in another, and by how much, or 0 if there is none. The other one may be nil: it has no times.
+// steady is like normal, for Options.Refresh, but also leaves out what changes whenever a program uses the element. Two values
+// that differ only there are the same, too, but the kernel map must still get the newer one. steady is nil if normal leaves all
+// of that out.
 //
-// Call it before the first event, or before Map.Rebind or Found.Reopened.
+// later comes with steady. Among the time fields in which a is later than b, it returns the latest wall time and its lead over
+// b, or 0 if there is no such field. A nil b has no times.
+//
+// Call SetNormal before the first event, or before Map.Rebind or Map.Reopened.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
 	v.normal, v.steady, v.later = normal, steady, later
 }
 
-// Same reports whether two contents are the same: one is no change of the other.
+// Same reports whether two contents are equal in all bytes whose change must be replicated.
 func (v *Values) Same(a, b Content) bool {
 	return v.equalBy(v.counted(), a, b)
 }
 
-// fingerprint returns the same for contents that are the same.
+// fingerprint returns a fingerprint that is equal for two contents if Same is true of them.
 func (v *Values) fingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.counted(), c, 0)}.fingerprint(v.seed)
 }
@@ -96,20 +100,21 @@ func (v *Values) holds(a, b Content) bool {
 	return v.equalBy(v.normal, a, b)
 }
 
-// equalBy reports whether two contents reduce to the same. Scans mostly compare equal bytes, which need no reducing.
+// equalBy reports whether two contents are equal after the function to has reduced them. Scans mostly compare equal bytes,
+// which need no reducing.
 func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
 	return a.Equal(b) || to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
 }
 
-// heldFingerprint returns the same for contents of which one needs no write after the other.
+// heldFingerprint returns a fingerprint that is equal for two contents if holds is true of them.
 func (v *Values) heldFingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.normal, c, 0)}.fingerprint(v.seed)
 }
 
-// whole returns the same for equal contents only.
+// whole returns a fingerprint of all bytes of a content, relevant or not.
 func (v *Values) whole(c Content) fingerprint { return c.fingerprint(v.seed) }
 
-// counted returns what reduces a value to what counts as a change.
+// counted returns the function that reduces a value to the bytes whose change must be replicated, or nil for all bytes.
 func (v *Values) counted() func(dst, value []byte) []byte {
 	if v.steady != nil && v.refreshed {
 		return v.steady
@@ -117,7 +122,8 @@ func (v *Values) counted() func(dst, value []byte) []byte {
 	return v.normal
 }
 
-// reduce returns what counts of a value, in one of the scratch buffers.
+// reduce applies the function to, if there is one, to a content's value. The result lies in the scratch buffer with the given
+// index.
 func (v *Values) reduce(to func(dst, value []byte) []byte, c Content, scratch int) []byte {
 	if to == nil || !c.Present {
 		return c.Value
@@ -126,7 +132,7 @@ func (v *Values) reduce(to func(dst, value []byte) []byte, c Content, scratch in
 	return v.scratch[scratch]
 }
 
-// latest returns the latest time (wall) in a value; 0: it has none.
+// latest returns the latest wall time in the time fields of a value, or 0 if it has none.
 func (v *Values) latest(value []byte) int64 {
 	if v.later == nil {
 		return 0
@@ -135,7 +141,7 @@ func (v *Values) latest(value []byte) int64 {
 	return at
 }
 
-// lead returns by how much the latest time in a is later than the same time in b, or 0.
+// lead returns by how much the latest time field of a is later than the same field of b, or 0.
 func (v *Values) lead(a, b []byte) time.Duration {
 	if v.later == nil {
 		return 0
@@ -144,12 +150,12 @@ func (v *Values) lead(a, b []byte) time.Duration {
 	return by
 }
 
-// isZero reports whether nothing that counts is in a value.
+// isZero reports whether a content is absent, or all its relevant bytes are zero.
 func (v *Values) isZero(c Content) bool {
 	return !c.Present || !slices.ContainsFunc(v.reduce(v.counted(), c, 0), func(b byte) bool { return b != 0 })
 }
 
-// count returns how many contents have a fingerprint.
+// count returns how many of the contents have the fingerprint f.
 func (v *Values) count(contents []Content, f fingerprint) (n int) {
 	for _, c := range contents {
 		if v.fingerprint(c) == f {
@@ -159,6 +165,6 @@ func (v *Values) count(contents []Content, f fingerprint) (n int) {
 	return n
 }
 
-// untimed reports whether use of an element shows in its local fields only: there are no
-// times. What other hosts have in these says nothing here, so scans must remember them.
+// untimed reports whether the values have no time fields, so that a use shows only in their local fields. Local fields are not
+// replicated, so each scan must remember them for the next one.
 func (v *Values) untimed() bool { return v.refreshed && v.steady == nil }
