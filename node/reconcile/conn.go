@@ -213,11 +213,17 @@ func (a arrival) isBackdated() bool { return a.how == endExpired || a.how == end
 // deletes by proxy.
 func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joining bool, now int64) bool {
 	m := cs.m
-	cs.Stale.compare(*cur, *e)
-	if cs.Preexisting.contests(slot, *cur, *e, from, joining, now) || cs.refuses(slot, *cur, *e, from, now) {
+	// Each call's guard repeats a condition of the callee, so that a plain update copies no entry.
+	if e.Version.Member == m.member {
+		cs.Stale.compare(*cur, *e)
+	}
+	if (isPreexisting(cur.Version) || isPreexisting(e.Version)) && cs.Preexisting.contests(slot, *cur, *e, from, joining, now) {
 		return true
 	}
-	if cs.Preexisting.startedWith(slot, *cur) || (cs.Owners.owns(*cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted {
+	if e.Deleted && cs.refuses(slot, *cur, *e, from, now) {
+		return true
+	}
+	if m.options.impliesExpiry() && (cs.Preexisting.startedWith(slot, *cur) || (cs.Owners.owns(*cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted) {
 		cs.ImpliedExpiry.replacing(*cur, *e, &m.Values)
 	}
 	return false
