@@ -139,7 +139,7 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 	}
 	now := bd.clock.time().UnixNano()
 	b.State.Stamps.SetImportTime(crdt.Found(now))
-	b.State.Leftovers.SetPinned(hostmap.PinnedAt(kernel))
+	b.State.Conns.Stale.SetPinned(hostmap.PinnedAt(kernel))
 	bd.maps.add(b)
 	bd.addCounts(b, b.Translation().Numbers())
 	b.State.Store.Progress().Begin(now)
@@ -303,7 +303,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		f(&b.Map)
 	}
 	if same {
-		b.State.Found.Reopened()
+		b.State.Reopened()
 	} else {
 		bd.rebind(b)
 	}
@@ -332,8 +332,8 @@ func (bd *binder) rebind(b *binding) {
 		// The store has all that the cluster knows, so these keys are new.
 		importTime = b.State.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
 	}
-	b.State.Room.SetSize(b.Shape)
-	b.State.Leftovers.SetPinned(hostmap.PinnedAt(b.Kernel))
+	b.State.Capacity.SetSize(b.Shape)
+	b.State.Conns.Stale.SetPinned(hostmap.PinnedAt(b.Kernel))
 	b.State.Rebind(importTime)
 }
 

@@ -80,7 +80,7 @@ func gossipMap(b *binding) gossip.Map {
 
 // needsIteration reports whether a map has keys to look up, or entries to write again.
 func (b *binding) needsIteration() bool {
-	return b.Kernel != nil && (b.State.Unsettled.Len() > 0 || b.State.Backlog.Retrying() || b.State.Endings.Due())
+	return b.Kernel != nil && (b.State.Unsettled.Len() > 0 || b.State.Backlog.Retrying() || b.State.Conns.LastLookups.Due())
 }
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package

@@ -25,7 +25,7 @@ func (bd *binder) measure(b *binding) gossip.Room {
 		bd.log.Warn("map holds fewer entries than its max_entries", "map", b.Name, "why", capacity.Reason)
 	}
 	b.capacity = capacity
-	b.State.Room.SetCapacity(capacity.Elements, capacity.Writable)
+	b.State.Capacity.SetLimits(capacity.Elements, capacity.Writable)
 	r := gossip.Room{MaxEntries: capacity.Elements}
 	if _, reason := b.State.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
 		r.Waiting = b.State.Backlog.Refused()
@@ -64,7 +64,7 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 			report.Written = min(report.Written, present)
 			entries, _ := b.State.Store.Len()
 			// Entries beyond the largest map of all members are old, and no host has them.
-			if needed := min(len(held), entries, b.State.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
+			if needed := min(len(held), entries, b.State.LRU.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
 				report.Error = fmt.Sprintf("the kernel evicted %d of %d entries: %s", needed-present, needed, b.tooSmall())
 			}
 		})

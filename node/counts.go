@@ -129,7 +129,7 @@ func (x *countsFeature) exchange(c *counts) {
 		wall := x.host.Wall(x.host.Now()) // before the read: what an entry lacks is counted after its time
 		t.Exchange(ops)
 		c.err = nil
-		idle := b.State.Leftovers.Applies() && t.Windows() == nil && x.isIdle()
+		idle := b.State.Conns.Stale.Applies() && t.Windows() == nil && x.isIdle()
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
@@ -141,7 +141,7 @@ func (x *countsFeature) exchange(c *counts) {
 			}
 			sent := c.sums.Exchanged(ops[i], idle, wall)
 			if slot, known := b.State.Store.Find(ops[i].Key); known && (c.sums.NoneOwn(ops[i]) || !sent) {
-				b.State.Uses.Altered(slot)
+				b.State.Conns.Uses.Altered(slot)
 			}
 		}
 		x.execute(c.store)
@@ -155,7 +155,7 @@ func (x *countsFeature) exchange(c *counts) {
 // isIdle reports whether programs of this host have written or used no element of any map.
 func (x *countsFeature) isIdle() bool {
 	for b := range x.maps.withKernel() {
-		if b.State.Uses.Latest() != 0 {
+		if b.State.Conns.Uses.Latest() != 0 {
 			return false
 		}
 	}

@@ -261,7 +261,7 @@ func (b *binding) meta(boot string) mapMeta {
 		// its own, the next run would take what it lacks for deleted.
 		return *b.saved
 	}
-	if b.Stage != feature.Live || b.moving || !b.State.Standby.Vouches() && !b.State.Standby.Outgoing() {
+	if b.Stage != feature.Live || b.moving || !b.State.Standby.TrustsRemovals() && !b.State.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
 	var tables []hostmap.SavedTable
@@ -269,13 +269,13 @@ func (b *binding) meta(boot string) mapMeta {
 		tables = b.Translation().SaveTables()
 	}
 	showedUse := ""
-	if b.State.Signs.Last() != 0 {
+	if b.State.Conns.Activity.Last() != 0 {
 		showedUse = option.ActivityOptions(b.MapConfig)
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.State.Standby.From(),
-		AgentTimers: b.State.Remnants.Adopts(), Changing: b.State.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.Cache.Horizon()}
+		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
 // CheckStateDir returns an error if a Node could not use the directory. It does not create
@@ -366,14 +366,14 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
 		if b.since = d.clock.time().UnixNano(); same {
 			for e := range saved.Entries(*was.Entries) {
-				b.State.Found.Recall(e.Entry)
+				b.State.Conns.Preexisting.Recall(e.Entry)
 			}
 		}
 		return nil
 	}
 	b.State.BeginRestore(same, was.Progress.Floor, b.Translation().WrittenEarlier()...)
 	if behind, is := d.behind[b.Name]; is {
-		b.State.Found.RestoreBehind(behind)
+		b.State.RestoreBehind(behind)
 	}
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0
@@ -400,19 +400,19 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		d.replays = true
 	}
 	if was.ShowedUse == option.ActivityOptions(b.MapConfig) {
-		b.State.Signs.RecallUse(d.clock.now())
+		b.State.Conns.Activity.RecallUse(d.clock.now())
 	} else if was.ShowedUse == "" {
-		b.State.Signs.RecallNoUse()
+		b.State.Conns.Activity.RecallNoUse()
 	}
 	if was.AgentTimers && same {
-		b.State.Remnants.RecallAdopts()
+		b.State.Conns.ImpliedExpiry.RecallAdopts()
 	}
 	if was.Changing {
-		b.State.Signs.RecallChange(d.clock.now())
+		b.State.Conns.Activity.RecallChange(d.clock.now())
 	}
-	b.State.Cache.ResumeHorizon(was.Horizon)
+	b.State.LRU.Cache.ResumeHorizon(was.Horizon)
 	if !was.EvictedNone {
-		b.State.Room.MayHaveEvicted()
+		b.State.Capacity.MayHaveEvicted()
 	}
 	b.State.Store.Resume(was.Progress, b.State.Busy)
 	if err := with.hlc.Resume(highest, d.clock.time().UnixNano()); err != nil {

@@ -64,7 +64,7 @@ type mapMeta struct {
 	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these option.ActivityOptions; empty: none has
 	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
 
-	AgentTimers bool `json:"agent_timers,omitempty"` // reconcile.Remnants.Adopts
+	AgentTimers bool `json:"agent_timers,omitempty"` // reconcile.ImpliedExpiry.Adopts
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow

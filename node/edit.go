@@ -129,7 +129,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		}
 		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
 		m.Renews = b.State.List.ExpiresUnowned()
-		m.Options, m.DeletesCount = b.MapOptions, b.State.Operator.DeletesCount()
+		m.Options, m.DeletesCount = b.MapOptions, b.State.EditDeletesCount()
 		if filled, why := n.cluster.Filled(mapName); !filled {
 			m.Unfilled = why
 		}

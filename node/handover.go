@@ -15,7 +15,7 @@ import (
 )
 
 // A handover is a planned move from the outgoing host to the incoming one. This file has the command, which runs on the
-// outgoing host; handover_partner.go has what the two agents do for each other; node/reconcile/handover.go says what
+// outgoing host; handover_partner.go has what the two agents do for each other; node/reconcile/standby_handover.go says what
 // happens to keys meanwhile.
 //
 // The outgoing host goes on standby in the last step, and an incoming host goes back on standby when it sees that
@@ -267,7 +267,7 @@ func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
 }
 
 // transfer runs a reconcile.Transfer for each of some maps, step by step.
-func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Referents) *reconcile.Transfer, names ...string) (err error) {
+func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Links) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer
 	for err == nil && len(names) > 0 {

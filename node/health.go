@@ -116,13 +116,13 @@ func (h *health) missing(b *binding) gossip.Missing {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
 	o := b.survey.Obstacles(b.State)
-	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Found.Disputes() + b.State.Leftovers.Withheld()}
-	if recent, excess := b.State.Cache.Missing(); b.State.Standby.On() { // it evicts them when it takes over
+	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Conns.Stale.Withheld()}
+	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() { // it evicts them when it takes over
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {
 		m.Evicted = max(recent, excess)
 	}
-	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.Doubt(h.clock.now()) > doubtLimit {
+	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.PendingFor(h.clock.now()) > doubtLimit {
 		m.Waiting += b.State.Unsettled.Len()
 	}
 	if b.Stage == feature.Bound || b.Stage == feature.Importing { // a new kernel map is filled once its changes are captured

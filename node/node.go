@@ -285,7 +285,7 @@ func (n *Node) leave() {
 	}
 	_ = n.loop.Call(ctx, func() {
 		for _, b := range n.maps.all {
-			b.State.Endings.Hurry()
+			b.State.Conns.LastLookups.Hurry()
 		}
 	})
 	_ = n.loop.Call(ctx, func() {

@@ -63,7 +63,7 @@ type progress struct {
 // resume keeps the promise that the earlier run has made for a map.
 func (pr *progress) resume(b *binding) {
 	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
-	b.State.Stamps.Promise(pr.promise)
+	b.State.Stamps.SetWatermark(pr.promise)
 }
 
 // leave notes that this member blocks no tombstone any more, except as askToWait says. Every change must have been merged.
@@ -73,7 +73,7 @@ func (pr *progress) leave(forGood bool) {
 	for b := range pr.maps.stores() {
 		p := b.State.Store.Progress()
 		p.Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
-		b.State.Stamps.Promise(pr.promise)
+		b.State.Stamps.SetWatermark(pr.promise)
 		p.Remove(pr.self, pr.promise)
 		pr.askToWait(b)
 	}
@@ -137,7 +137,7 @@ func (pr *progress) update() {
 }
 
 // crowded reports whether the map has too many tombstones to wait for absent members.
-func (b *binding) crowded() bool { return b.churns() || b.State.Cache.Crowded() }
+func (b *binding) crowded() bool { return b.churns() || b.State.LRU.Cache.Crowded() }
 
 // churns reports whether programs delete so much that tombstones would take most of the memory.
 func (b *binding) churns() bool {
@@ -182,7 +182,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	p.SetStep(min(pr.cluster.MarkStep(), age/markSteps, pr.forgetAfter/markSteps))
 	p.Update(pr.self, wall, pr.promise, heard, pr.forgetAfter, waits)
 	pr.askToWait(b)
-	b.State.Stamps.Promise(pr.promise)
+	b.State.Stamps.SetWatermark(pr.promise)
 	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
 	for member, has := range p.Stateless(wall, pr.forgetAfter) {
 		if _, there := alive[member]; !crowded || there || member == pr.self {
@@ -196,7 +196,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
 		b.State.Store.RaiseFloor(floor, pr.busy(&b.Map))
-		b.State.Stamps.Promise(pr.promise)
+		b.State.Stamps.SetWatermark(pr.promise)
 	}
 	b.State.Store.Collect(pr.busy(&b.Map))
 }
@@ -212,9 +212,9 @@ func (pr *progress) busy(b *feature.Map) func(crdt.Slot) bool {
 func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
 	p := b.State.Store.Progress()
 	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
-	if floor := min(stable, b.State.Cache.DroppedUpTo()); floor > p.Floor() {
+	if floor := min(stable, b.State.LRU.Cache.DroppedUpTo()); floor > p.Floor() {
 		b.State.Store.RaiseFloor(floor, pr.busy(b))
-		b.State.Stamps.Promise(pr.promise)
+		b.State.Stamps.SetWatermark(pr.promise)
 	}
 }
 
@@ -249,13 +249,13 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 	}
 	pr.warnOfForgotten(b, r)
 	b.State.Store.Learn(r, complete, wall, pr.busy(&b.Map))
-	b.State.Stamps.Promise(pr.promise)
+	b.State.Stamps.SetWatermark(pr.promise)
 }
 
 // warnOfForgotten warns once if this run began with elements and without state, and a report's floor has passed the
 // last promise of the earlier run. The floor does that only when no member waits for this one.
 func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
-	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.FoundElements() {
+	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.HasPreexisting() {
 		return
 	}
 	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {

@@ -117,7 +117,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
 		return m
 	}
-	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.State.Standby.On(), b.State.Cache.Demand(b.State.Cache.Capacity())
+	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.State.Standby.On(), b.State.LRU.Cache.Demand(b.State.LRU.Cache.Capacity())
 	capacity := b.capacity
 	if !b.Shape.Evicts() {
 		capacity = capacity.Without(b.Translation().Subset())
@@ -144,8 +144,10 @@ type mapReader struct {
 	now    time.Time
 }
 
-func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.State.Cache.IsOld(slot, e) }
-func (r *mapReader) IsOver(slot crdt.Slot) bool              { return r.b.State.Deadlines.IsOver(slot) }
+func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool {
+	return r.b.State.LRU.Cache.IsOld(slot, e)
+}
+func (r *mapReader) IsOver(slot crdt.Slot) bool { return r.b.State.Conns.Deadlines.IsOver(slot) }
 func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) {
 	return r.b.State.Backlog.Lacks(slot)
 }
@@ -160,7 +162,7 @@ func (r *mapReader) Has(e crdt.Entry) bool {
 }
 
 func (r *mapReader) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
-	return r.b.State.Cache.MayEvict(slot, e)
+	return r.b.State.LRU.Cache.MayEvict(slot, e)
 }
 
 func (r *mapReader) Translate(e crdt.Entry) (keyErr, valueErr error) {

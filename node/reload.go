@@ -258,7 +258,7 @@ func (bd *binder) reread(b *binding, before *option.Parsed) {
 	}
 	b.scan.EndScans()
 	b.Scans.Count = 0
-	b.State.Found.Reconfigured(bd.rules(before), imported, bd.clock.now())
+	b.State.Reconfigured(bd.rules(before), imported, bd.clock.now())
 }
 
 // reopen closes the kernel map of b, and opens the target with the present options. After an error, bindDue tries again.
@@ -288,7 +288,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 			if err := bd.scanner.Flush(handOver, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
-			_ = bd.loop.Call(ctx, func() { b.State.Endings.Hurry() })
+			_ = bd.loop.Call(ctx, func() { b.State.Conns.LastLookups.Hurry() })
 		}
 		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
 			return
@@ -339,7 +339,7 @@ func (bd *binder) forget(b *binding) {
 		next := bd.addLate(c, b.next)
 		if next.since = bd.clock.time().UnixNano(); next.Shape.ID == b.Shape.ID {
 			for e := range b.State.Store.All() {
-				next.State.Found.Recall(e)
+				next.State.Conns.Preexisting.Recall(e)
 			}
 		}
 	case wanted:

@@ -70,7 +70,7 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 	rp.clock.read()
 	now := rp.clock.now()
 	// If the clocks were set back, this member's own stamps may be ahead of them.
-	wall := max(rp.clock.wall(now), b.State.Stamps.Promised())
+	wall := max(rp.clock.wall(now), b.State.Stamps.Watermark())
 	b.State.Store.SetMerging(from.Merging)
 	defer b.State.Store.SetMerging(false)
 	for i := range entries {
@@ -87,7 +87,7 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 		slot, won, err := b.State.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
 			if len(b.futures) == 0 { // else the key may be unknown only because its newer entry was refused
-				deleted = append(deleted, b.State.TombstoneFor(*e, wall))
+				deleted = append(deleted, b.State.LRU.TombstoneFor(*e, wall))
 			}
 			continue
 		}

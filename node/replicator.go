@@ -159,10 +159,10 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 				}
 			}
 		}
-		if len(r.Ending) > 0 {
+		if len(r.LastLookup) > 0 {
 			now := rp.clock.now()
-			for i, found := range rp.lookUpAll(b, r.Ending) {
-				b.State.Endings.LookedUp(r.Ending[i], found, now)
+			for i, found := range rp.lookUpAll(b, r.LastLookup) {
+				b.State.Conns.LastLookups.LookedUp(r.LastLookup[i], found, now)
 			}
 		}
 		rp.disk.save(b, r.Save)
@@ -254,7 +254,7 @@ func retryRefused(_ context.Context, b *feature.Map, now int64) {
 // this moment; takeBatches settles the keys with it.
 func (rp *replicator) lookUpDue() {
 	for b := range rp.maps.withKernel() {
-		b.State.Endings.Admit(feature.LookupLimit)
+		b.State.Conns.LastLookups.Admit(feature.LookupLimit)
 		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
 		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come

@@ -56,7 +56,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	var report ScanReport
 	open, since := -1, int64(0)
 	err = n.loop.WaitUntil(ctx, func() bool {
-		b.State.Backlog.Tally(f)
+		b.State.Backlog.CountWritten(f)
 		now := n.clock.now()
 		if f.Open != open {
 			open, since = f.Open, now

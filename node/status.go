@@ -87,7 +87,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.State.Store.Digest().String(), Bound: b.gone == nil && b.Stage == feature.Live,
-		Role: n.maps.role(b.MapConfig), Held: b.State.Backlog.Held(), LastScan: b.scan.LastScan, Unsettled: b.State.Unsettled.Len(), Doubt: b.State.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.State.Backlog.Evicted() + b.State.Cache.FallbackExcess(),
+		Role: n.maps.role(b.MapConfig), Held: b.State.Backlog.Held(), LastScan: b.scan.LastScan, Unsettled: b.State.Unsettled.Len(), Doubt: b.State.Unsettled.PendingFor(n.clock.now()).Seconds(), Evicted: b.State.Backlog.Evicted() + b.State.LRU.Cache.FallbackExcess(),
 	}
 	s.Layouts = inspect.Layouts(n.cluster.Layouts(b.Name))
 	mode, why := n.capture.modeOf(b)
@@ -98,12 +98,12 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
 	s.Entries, s.Tombstones = b.State.Store.Len()
-	s.Entries += b.counts.withoutEntry() - b.State.Deadlines.Lapsed()
+	s.Entries += b.counts.withoutEntry() - b.State.Conns.Deadlines.Lapsed()
 	wall, p := n.clock.wall(n.clock.now()), b.State.Store.Progress()
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
-	s.UndoingFor = b.State.Undone.Owner(n.clock.now())
+	s.UndoingFor = b.State.Conns.Undone.Owner(n.clock.now())
 	s.Purged, s.MissesRenewals = n.lists.maps[&b.Map].purged, n.lists.maps[&b.Map].missesRenewals
 	if d := b.DeclaredKey(); d.Implied {
 		s.ProfileKey = d.Kind
@@ -173,9 +173,9 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 				waits = append(waits, fmt.Sprintf("map %s: its pin has just changed", b.Name))
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
-			case b.State.Found.Watching() > 0:
-				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.State.Found.Watching()))
-			case b.State.Leftovers.Undecided():
+			case b.State.Conns.Preexisting.Watching() > 0:
+				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.State.Conns.Preexisting.Watching()))
+			case b.State.Conns.Stale.Undecided():
 				waits = append(waits, fmt.Sprintf("map %s: some connections may have ended; the agent checks which host carries the traffic", b.Name))
 			case joined:
 				filling = append(filling, b.Name)

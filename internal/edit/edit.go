@@ -222,7 +222,7 @@ func (m *Map) checkCapacity(ctx context.Context, l *list) error {
 		err = m.Call(ctx, func(it Iteration) {
 			for end := min(next+chunkKeys, l.len()); next < end && free >= 0; next++ {
 				l.prefetch(it.State, next)
-				if it.State.Operator.Preview(l.key(next), l.content(next)) == reconcile.EffectAdded {
+				if it.State.PreviewEdit(l.key(next), l.content(next)) == reconcile.EffectAdded {
 					free--
 				}
 			}

@@ -72,13 +72,13 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 
 func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
 	if w.report.DryRun {
-		count(&w.report, it.State.Operator.Preview(key, c))
+		count(&w.report, it.State.PreviewEdit(key, c))
 		return
 	}
-	if w.onlyRenews && it.State.Operator.Preview(key, c) != reconcile.EffectRenewed {
+	if w.onlyRenews && it.State.PreviewEdit(key, c) != reconcile.EffectRenewed {
 		return
 	}
-	slot, effect, err := it.State.Operator.Write(key, c, it.Wall, it.Now)
+	slot, effect, err := it.State.Edit(key, c, it.Wall, it.Now)
 	if err != nil {
 		w.err = err
 		return

@@ -45,10 +45,10 @@ func (h *Holder) Begin() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
 			h.follow(slot)
-		case known && h.isPartner(e) && !h.From.State.Found.HasNoCopy(slot): // Without a copy, an element with this key is private.
+		case known && h.isPartner(e) && !h.From.State.HasNoCopy(slot): // Without a copy, an element with this key is private.
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
-		case known && e.Deleted && h.From.State.Found.MayHaveCopy(slot):
+		case known && e.Deleted && h.From.State.MayHaveCopy(slot):
 			h.holdEnded(slot, e)
 		}
 	}
@@ -59,7 +59,7 @@ func (h *Holder) Begin() {
 // copy. The value of a dropped entry is not saved, so any element with its key counts as the copy.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
-	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.Found.IsCopy(slot, value) {
+	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.IsCopy(slot, value) {
 		h.subset.release(own)
 		return
 	}
@@ -102,7 +102,7 @@ func (h *Holder) Maintain() {
 func (h *Holder) Reveal(now func() int64) (some bool) {
 	for _, p := range h.partners {
 		if value, err := h.To.Lookup(p.Key); err == nil && !h.subset.Holds(p.Key, value) {
-			h.To.State.Found.Reveal(p.Key, value, p.Version, now())
+			h.To.State.Reveal(p.Key, value, p.Version, now())
 			some = true
 		}
 	}
@@ -120,7 +120,7 @@ func (h *Holder) follow(slot crdt.Slot) {
 	case !known:
 	case h.Link != nil:
 		next = h.holdPartner(e)
-	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.Found.MayHaveCopy(slot): // The kernel map is unchanged.
+	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.MayHaveCopy(slot): // The kernel map is unchanged.
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
 		}

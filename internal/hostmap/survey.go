@@ -57,7 +57,7 @@ func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
 // reveal the blocked entries.
 func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 	o := s.last
-	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-state.Backlog.Moot()) // The walk of a large map takes minutes.
+	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-state.Backlog.Ignorable()) // The walk of a large map takes minutes.
 	if !state.Standby.On() {
 		o.Blocked = Count{}
 	}

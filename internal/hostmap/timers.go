@@ -42,7 +42,7 @@ func (t *Timers) Armed() (func(key []byte) bool, error) {
 // FindStopped notes in r the scanned elements whose timers are stopped, and returns their keys. armed is from Timers.Armed.
 func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key []byte) bool, now int64) (stopped [][]byte) {
 	for i := range c.Len {
-		if own, err := m.HostKey(c.Key(i)); err == nil && !armed(own) && r.Found.NoteStopped(c.Key(i), now) {
+		if own, err := m.HostKey(c.Key(i)); err == nil && !armed(own) && r.Conns.Preexisting.NoteStopped(c.Key(i), now) {
 			stopped = append(stopped, bytes.Clone(c.Key(i)))
 		}
 	}
@@ -58,7 +58,7 @@ func (m *Translated) ConfirmStopped(r *reconcile.Map, stopped [][]byte) {
 	armed, unread := m.timers.Armed()
 	for _, key := range stopped {
 		if own, err := m.HostKey(key); unread != nil || err != nil || armed(own) {
-			r.Found.NoteRunning(key)
+			r.Conns.Preexisting.NoteRunning(key)
 		}
 	}
 }

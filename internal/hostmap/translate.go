@@ -32,7 +32,7 @@ type Translated struct {
 	noInPlace    error // the result of mapwatch.Map.InPlace; nil without local and count fields
 	counters     []schema.Counter
 	tally        mapwatch.Tally                    // nil: there are no counters
-	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites, which Apply calls; may be nil
+	overwrites   func(key, value []byte, at int64) // reconcile.Conns.Overwrites, which Apply calls; may be nil
 	now          func() int64                      // the boot clock
 	timers       *Timers                           // nil if the agent manages no timers
 	timedValue   *layout.Layout                    // see impliedTimerValue
@@ -148,15 +148,15 @@ func (m *Translated) String() string {
 
 func (m *Translated) Instruct(r *reconcile.Map) {
 	if m.subset != nil {
-		r.Room.Private = m.subset.Private
+		r.Capacity.Private = m.subset.Private
 	}
 	if r.Numbers.Names = nil; m.HasNames() {
 		r.Numbers.Names = names{m}
 	}
 	value := &m.schema.Value
 	r.Values.IsBlank = value.IsBlank
-	if r.Deadlines.Of = nil; schema.HasDeadline(value) {
-		r.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
+	if r.Conns.Deadlines.Of = nil; schema.HasDeadline(value) {
+		r.Conns.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
 	}
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
@@ -168,7 +168,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 		return
 	}
 	if m.keepsLater && m.Map.Shape().CPUs == 0 {
-		m.overwrites = r.Overwrites
+		m.overwrites = r.Conns.Overwrites
 	}
 	r.Values.SetNormal(normal,
 		func(dst, v []byte) []byte { return value.Steady(dst, v, m.Host()) },

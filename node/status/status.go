@@ -185,7 +185,7 @@ type Counters struct {
 }
 
 // Role says what this host does with a map that has apply=takeover. What that means for its
-// keys is in node/reconcile/takeover.go.
+// keys is in node/reconcile/standby.go.
 type Role string
 
 const (

@@ -33,8 +33,8 @@ func (f *quickScans) Subscribe(on *feature.Hooks) { on.Executed.Add(f.noteInsert
 
 // noteInserts starts or speeds up the quick scans of a map to which a program has added keys.
 func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
-	inserted := func(k reconcile.YoungKey) bool { return k.Birth == reconcile.Inserted }
-	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) {
+	inserted := func(k reconcile.RecentKey) bool { return k.Origin == reconcile.Inserted }
+	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Recent, inserted) {
 		return
 	}
 	m := f.sc.byView[view]
@@ -140,7 +140,7 @@ func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*h
 		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, onlyChanged(inserts[i], func(e elements) (left error) {
 			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
 			err := lease.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
-				if !lease.Map.State.Young.Scanned(e.keys, e.values, e.n, e.readAt, now) {
+				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, now) {
 					left = errLeftKeys
 				}
 			})

@@ -29,7 +29,7 @@ type rereads struct {
 
 // youngKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the keys
 // that it receives, but must read all keys that its program inserts after a failover.
-type recentKeys [reconcile.Births]rereadSchedule
+type recentKeys [reconcile.Origins]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
 	reset := func(m *feature.Map) { delete(f.ofMap, m) }
@@ -40,7 +40,7 @@ func (f *rereads) Subscribe(on *feature.Hooks) {
 
 // add schedules the young keys of an iteration.
 func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
-	if len(r.Young) == 0 || len(r.Young) >= bulkKeys || m.Stage != feature.Live {
+	if len(r.Recent) == 0 || len(r.Recent) >= bulkKeys || m.Stage != feature.Live {
 		return
 	}
 	recent := f.ofMap[m]
@@ -50,9 +50,9 @@ func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	}
 	now := f.host.Now()
 	old := f.host.Wall(now) - int64(lastReadAge+f.sc.MaxClockSkew)
-	for _, k := range r.Young {
-		if k.Birth != reconcile.Received || m.State.Store.VersionAt(k.Slot).Time.Wall > old {
-			recent[k.Birth].Add(k.Slot, now)
+	for _, k := range r.Recent {
+		if k.Origin != reconcile.Received || m.State.Store.VersionAt(k.Slot).Time.Wall > old {
+			recent[k.Origin].Add(k.Slot, now)
 		}
 	}
 	f.schedule(recent, now)
@@ -105,7 +105,7 @@ func (f *rereads) round() {
 func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
 	keys, living := make([]string, 0, len(due)), due[:0]
 	for _, k := range due {
-		if key := m.State.Young.Key(k.Slot); key != nil {
+		if key := m.State.RecentKey(k.Slot); key != nil {
 			keys, living = append(keys, string(key)), append(living, k)
 		}
 	}
@@ -113,7 +113,7 @@ func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some 
 		if found == nil {
 			found, _ = m.Kernel.Contents([]byte(keys[i])) // The next scan reports an unreadable map.
 		}
-		changed := m.State.Young.Reread(living[i].Slot, found, now)
+		changed := m.State.Reread(living[i].Slot, found, now)
 		m.delays.hooked.Observe(schedule.Read(living[i], changed, now), now)
 		some = some || changed
 	}

@@ -57,7 +57,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, m.Drained, lease, vouched = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.Vouches()
+		drained, m.Drained, lease, vouched = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
 		m.scanBegan, m.equal, is.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
@@ -121,7 +121,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		}
 	}
 	for done := false; !done; {
-		if err := still(func() { now := sc.host.Now(); done = m.State.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
+		if err := still(func() { now := sc.host.Now(); done = m.State.Conns.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
 			return err
 		}
 	}
@@ -136,7 +136,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		if settled && s.Equal() == entries && read == entries && is.store == m.State.Store.Digest() {
 			m.equal = &is
 		}
-		if !vouched && m.State.Standby.Vouches() {
+		if !vouched && m.State.Standby.TrustsRemovals() {
 			sc.SaveState() // the next run can believe the kernel map
 		}
 		for _, f := range features {
@@ -155,7 +155,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool, now int64) {
 	m.State.Scanned(s, e.keys, e.values, e.n, importing, e.readAt, now)
 	sc.SyncClocks()
-	m.State.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
+	m.State.Conns.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
 }
 
 // settleSoon asks for the records that a map needs in order to settle the keys that it has looked up.

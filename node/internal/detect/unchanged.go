@@ -36,7 +36,7 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
 		_, ages := m.ScanLimit()
-		more := m.Drained || !m.State.Standby.Vouches() || ages // to do than to compare
+		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages // to do than to compare
 		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
 			was, lease = m.equal, m.Lease(sc.host.Loop.Call)
 		}

@@ -26,7 +26,7 @@ func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
 	switch mode := sc.Capture.Mode(m.Map); {
 	case !t.HasTimes(), t.ManagedTimers() != nil, len(m.Kernel.Watched()) != 1, m.Into != "":
 		return false // The bytes of one element do not show each use.
-	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, m.recovering, m.Drained, !m.State.Standby.Vouches():
+	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, m.recovering, m.Drained, !m.State.Standby.TrustsRemovals():
 		return false // Keys may be missing without a record.
 	case m.Scans.Count < advisor.SampledScans:
 		return false // The first scans provide the advisor's samples.

@@ -15,7 +15,7 @@ import (
 
 // MapOptions.Expire deletes entries at their age, unless there is evidence that the elements are connections and nothing
 // shows their use. The configuration cannot tell that for sure: a program may write its elements anew, or never change a
-// time in them. So the agent starts, and goes by what it sees: reconcile.Signs.
+// time in them. So the agent starts, and goes by what it sees: reconcile.Activity.
 //
 // HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
 // blocklists, and Expire ends connections at their age.
@@ -82,8 +82,8 @@ func isList(m *feature.Map) bool {
 func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	at := int64(0)
 	for _, other := range a.host.Maps() {
-		if other.State.Signs.Changed() > at && a.areBeside(m, other) {
-			latest, at = other, other.State.Signs.Changed()
+		if other.State.Conns.Activity.Changed() > at && a.areBeside(m, other) {
+			latest, at = other, other.State.Conns.Activity.Changed()
 		}
 	}
 	return latest
@@ -91,36 +91,36 @@ func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 
 // updateBeside tells a map when the maps beside it last changed.
 func (a *activity) updateBeside(m *feature.Map) {
-	if m.Expire == 0 || m.State.Signs.Last() != 0 {
+	if m.Expire == 0 || m.State.Conns.Activity.Last() != 0 {
 		return
 	}
 	at := int64(0)
 	if other := a.changedBeside(m); other != nil {
-		at = other.State.Signs.Changed()
+		at = other.State.Conns.Activity.Changed()
 	}
-	m.State.Signs.SetBeside(at)
-	m.State.Signs.SetUnlinked(m.Group == "" && !slices.ContainsFunc(a.host.Maps(), func(other *feature.Map) bool {
-		return (other.DeclaresActivity() || !other.State.Signs.WasUnused()) && a.areBeside(m, other)
+	m.State.Conns.Activity.SetBeside(at)
+	m.State.Conns.Activity.SetUnlinked(m.Group == "" && !slices.ContainsFunc(a.host.Maps(), func(other *feature.Map) bool {
+		return (other.DeclaresActivity() || !other.State.Conns.Activity.WasUnused()) && a.areBeside(m, other)
 	}))
 }
 
 // expireProblem says why entries stay that are old enough to expire, or returns "".
 func (a *activity) expireProblem(m *feature.Map) string {
 	switch now := a.host.Now(); {
-	case m.State.Signs.Holds(now):
+	case m.State.Conns.Activity.BlocksExpiry(now):
 		evidence := a.host.Targets().ConnectionEvidence(&m.Parsed, a.hasTimer)
 		if other := a.changedBeside(m); other != nil {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		if m.State.Signs.Mute() { // these show no packet, so the advice must not rely on them
+		if m.State.Conns.Activity.HidesUse() { // these show no packet, so the advice must not rely on them
 			declared.Refresh, declared.FieldList = 0, nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
-	case m.State.Uses.ExpireWaits(now):
+	case m.State.Conns.Uses.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
 			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", m.Expire)
-	case m.State.Signs.Orphans(now):
+	case m.State.Conns.Activity.Orphans(now):
 		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
 	return ""

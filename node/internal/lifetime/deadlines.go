@@ -14,7 +14,7 @@ const (
 	sweepPause = 9    // The next sweep waits so many times as long as the last one has occupied the event loop.
 )
 
-// deadlines is the feature that keeps expired connections from being restored. The rules are in node/reconcile/deadlines.go.
+// deadlines is the feature that keeps expired connections from being restored. The rules are in node/reconcile/conn_deadlines.go.
 type deadlines struct {
 	host feature.Host
 
@@ -28,7 +28,7 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	on.Finished.Add(f.restore)
 	on.Maintain.Add(f.startSweep)
 	on.Scanning.Add(func(m *feature.Map) feature.ScanHooks {
-		if m.State.Deadlines.Refills() {
+		if m.State.Conns.Deadlines.Refills() {
 			f.sweepBeforeRefill(m)
 		}
 		return feature.ScanHooks{}
@@ -62,14 +62,14 @@ func (f *deadlines) restore() bool {
 
 // governed returns the maps whose entries deadlines govern.
 func (f *deadlines) governed() []*feature.Map {
-	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Deadlines.Applies() })
+	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Applies() })
 }
 
 // sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed
 // maps are new: no collector finds kept elements whose keeper is left out.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	maps, now := f.governed(), f.host.Now()
-	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Deadlines.Refills() }) {
+	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Refills() }) {
 		return
 	}
 	for _, m := range maps {
@@ -79,13 +79,13 @@ func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 		}
 	}
 	for _, m := range maps {
-		m.State.Deadlines.EndSweep(now, now)
+		m.State.Conns.Deadlines.EndSweep(now, now)
 	}
 }
 
 // startSweep begins a sweep if b wants one. A sweep serves all maps.
 func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
-	if f.sweeping || now < f.nextSweep || m.Kernel == nil || !m.State.Deadlines.WantsSweep() {
+	if f.sweeping || now < f.nextSweep || m.Kernel == nil || !m.State.Conns.Deadlines.WantsSweep() {
 		return
 	}
 	f.sweeping = true
@@ -102,7 +102,7 @@ func (f *deadlines) sweep(ctx context.Context) error {
 	err := f.host.Loop.Call(ctx, func() {
 		maps, began = f.governed(), f.host.Now()
 		for _, m := range maps {
-			m.State.Deadlines.BeginSweep()
+			m.State.Conns.Deadlines.BeginSweep()
 		}
 	})
 	if err != nil || len(maps) == 0 {
@@ -112,7 +112,7 @@ func (f *deadlines) sweep(ctx context.Context) error {
 		for slot, more := crdt.Slot(0), true; more; slot += sweepSlots {
 			if err := f.host.Loop.Call(ctx, func() {
 				now := f.host.Now()
-				if more = m.Kernel != nil && m.State.Deadlines.Of != nil && slot < m.State.Store.Slots(); more {
+				if more = m.Kernel != nil && m.State.Conns.Deadlines.Of != nil && slot < m.State.Store.Slots(); more {
 					f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
 				}
 				busy += f.host.Now() - now
@@ -124,7 +124,7 @@ func (f *deadlines) sweep(ctx context.Context) error {
 	return f.host.Loop.Call(ctx, func() {
 		for _, m := range maps {
 			if m.Kernel != nil {
-				m.State.Deadlines.EndSweep(began, f.host.Now())
+				m.State.Conns.Deadlines.EndSweep(began, f.host.Now())
 			}
 		}
 		f.nextSweep = f.host.Now() + sweepPause*busy

@@ -12,7 +12,7 @@ import (
 const markSlots = 4096
 
 // remnants is the feature that follows links for implied expiry, so that the elements of a connection end together. The
-// rules are in node/reconcile/remnants.go.
+// rules are in node/reconcile/conn_implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
 	links *linkFollower
@@ -32,7 +32,7 @@ func (f *impliedExpiry) Subscribe(on *feature.Hooks) {
 // release releases what an entry of b refers to, also through other entries.
 func (f *impliedExpiry) release(m *feature.Map, e crdt.Entry, now int64) {
 	for to, key := range f.links.dependents(m, e) {
-		if dependent, follow := to.State.Remnants.Release(key, now); follow {
+		if dependent, follow := to.State.Conns.ImpliedExpiry.Release(key, now); follow {
 			f.release(to, dependent, now)
 		}
 	}
@@ -41,7 +41,7 @@ func (f *impliedExpiry) release(m *feature.Map, e crdt.Entry, now int64) {
 // mark notes what an entry of b that stays refers to, also through other entries.
 func (f *impliedExpiry) mark(m *feature.Map, e crdt.Entry, began, wall, now int64) {
 	for to, key := range f.links.dependents(m, e) {
-		if dependent, follow := to.State.Remnants.Refer(key, began, wall, now); follow {
+		if dependent, follow := to.State.Conns.ImpliedExpiry.Mark(key, began, wall, now); follow {
 			f.mark(to, dependent, began, wall, now)
 		}
 	}
@@ -49,7 +49,7 @@ func (f *impliedExpiry) mark(m *feature.Map, e crdt.Entry, began, wall, now int6
 
 // startSurvey begins a survey if b wants one. A survey serves all maps, and only one runs at a time.
 func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now int64) {
-	if f.marking || !m.State.Remnants.WantsSurvey() {
+	if f.marking || !m.State.Conns.ImpliedExpiry.WantsMarkPhase() {
 		return
 	}
 	var maps []feature.Lease
@@ -66,7 +66,7 @@ func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now 
 				return // the next scan wants another survey
 			}
 			for _, lease := range maps {
-				lease.Map.State.Remnants.Surveyed(now)
+				lease.Map.State.Conns.ImpliedExpiry.Marked(now)
 			}
 		})
 	})
@@ -83,7 +83,7 @@ func (f *impliedExpiry) markAll(ctx context.Context, maps []feature.Lease, began
 					slots = 0
 				}
 				for end := min(slot+markSlots, slots); slot < end; slot++ {
-					if e, root := lease.Map.State.Remnants.IsRoot(slot, wall, now); root {
+					if e, root := lease.Map.State.Conns.ImpliedExpiry.IsRoot(slot, wall, now); root {
 						f.mark(lease.Map, e, began, wall, now)
 					}
 				}

@@ -89,7 +89,7 @@ func (l *Lifetime) Links(m *feature.Map) []Link { return l.links.linksOf(m) }
 func (l *Lifetime) Misled(name string) bool { return l.links.isMisled(name) }
 
 // Dependents returns the function by which package reconcile follows the links of a map.
-func (l *Lifetime) Dependents(m *feature.Map) reconcile.Referents { return l.links.dependentsOf(m) }
+func (l *Lifetime) Dependents(m *feature.Map) reconcile.Links { return l.links.dependentsOf(m) }
 
 // SweepDeadlines finds out which entries belong only to expired connections. It blocks, and must not run on the event loop.
 func (l *Lifetime) SweepDeadlines(ctx context.Context) error { return l.deadlines.sweep(ctx) }

@@ -15,7 +15,7 @@ import (
 
 // A NAT has two or three tables, and the packets of a connection change one of them or none.
 // With MapOptions.Keeps, an element that a program writes or uses keeps the elements that it refers to,
-// whichever host that is on: see reconcile.Map.Keep.
+// whichever host that is on: see reconcile.Conns.Keep.
 
 // keeps is the feature that follows links between maps. It notes each entry that got a new version, and follows
 // its links at the end of the iteration. So maps without links cost nothing.
@@ -75,7 +75,7 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	on.Added.Add(func(m *feature.Map) {
 		linked := &linkedMap{view: m}
 		k.maps, k.byName[m.Name] = append(k.maps, linked), linked
-		m.State.Leftovers.SetReferents(k.dependentsOf(m))
+		m.State.Conns.SetLinks(k.dependentsOf(m))
 	})
 	on.Removed.Add(func(m *feature.Map) {
 		k.maps = slices.DeleteFunc(k.maps, func(linked *linkedMap) bool { return linked.view == m })
@@ -135,7 +135,7 @@ func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*featu
 }
 
 // referentsOf is referents for package reconcile.
-func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Referents {
+func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
 	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
 		return func(yield func(*reconcile.Map, []byte) bool) {
 			k.dependents(m, e)(func(to *feature.Map, key []byte) bool { return yield(to.State, key) })
@@ -172,7 +172,7 @@ func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
 }
 
 func (k *linkFollower) noteUntilTimer(linked *linkedMap, key []byte, wall int64) {
-	if slot, by, used := linked.view.State.InUseUntilTimer(key, wall); used {
+	if slot, by, used := linked.view.State.Conns.InUseUntilTimer(key, wall); used {
 		k.used = append(k.used, use{linkedElement{linked, slot}, by})
 	}
 }
@@ -237,7 +237,7 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			// Without a search, the kept element and its own links would stay unknown until the next scan of its map.
 			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
 			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
-				to.view.State.Found.Search(key, now)
+				to.view.State.Search(key, now)
 			}
 		}
 	}
@@ -245,7 +245,7 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 
 // keepKey keeps one element, and notes it if it keeps others. It returns false if there is no such entry.
 func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
-	slot, there := linked.view.State.Keep(key, by, wall, now)
+	slot, there := linked.view.State.Conns.Keep(key, by, wall, now)
 	if there && len(linked.view.Links) > 0 {
 		k.used = append(k.used, use{linkedElement{linked, slot}, by})
 	}
@@ -267,24 +267,24 @@ func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64)
 func (k *linkFollower) advanceWatermark(now int64) {
 	at, scanned := now, now
 	for _, linked := range k.maps {
-		switch m, linked := linked.view, len(linked.view.Links) > 0; {
+		switch m, isParent := linked.view, len(linked.view.Links) > 0; {
 		case m.Kernel == nil:
-		case linked && m.State.Unsettled.Reviving():
+		case isParent && m.State.Unsettled.Reviving():
 			return
-		case !linked && m.Refresh == 0 && !k.host.Targets().HasBeside(&m.Parsed):
+		case !isParent && m.Refresh == 0 && !k.host.Targets().HasBeside(&m.Parsed):
 		case m.Scans.ReadFrom == 0: // its first scan is not over
 			return
 		default:
 			at = min(at, m.Scans.ReadFrom-int64(m.Refresh))
-			if linked {
+			if isParent {
 				scanned = min(scanned, m.Scans.ReadFrom)
 			}
 		}
 	}
 	for _, linked := range k.maps {
-		linked.view.State.Uses.Heard(at)
-		linked.view.State.Endings.KeepersKnown(scanned, now)
-		linked.view.State.Uses.SetMisled(k.isMisled(linked.view.Name) || linked.view.Expire > 0 && k.hasSilentParent(linked))
+		linked.view.State.Conns.Uses.SetWatermark(at)
+		linked.view.State.Conns.LastLookups.ParentsKnown(scanned, now)
+		linked.view.State.Conns.Uses.SetMisled(k.isMisled(linked.view.Name) || linked.view.Expire > 0 && k.hasSilentParent(linked))
 		k.activity.updateBeside(linked.view)
 	}
 }
@@ -295,7 +295,7 @@ func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
 	for i := 0; i < len(reached); i++ {
 		for _, parent := range k.maps {
 			if parent.view.KeepsMap(reached[i].view.Name) && !slices.Contains(reached, parent) {
-				if parent.view.State.Signs.Mute() {
+				if parent.view.State.Conns.Activity.HidesUse() {
 					return true
 				}
 				reached = append(reached, parent)

@@ -10,7 +10,7 @@ import (
 )
 
 // owners is the feature that tells each map which owners of its entries are absent or gone. What follows from that is in
-// node/reconcile/owners.go.
+// node/reconcile/conn_owners.go.
 type owners struct {
 	host        feature.Host
 	cluster     func() *gossip.Cluster
@@ -27,7 +27,7 @@ func (o owners) Subscribe(on *feature.Hooks) {
 // that this run never met, and those that only other members reach.
 func (o owners) update(m *feature.Map, now int64) {
 	var alive map[string]int64
-	m.State.Owners.Update(func(member string) reconcile.Presence {
+	m.State.Conns.Owners.Update(func(member string) reconcile.Presence {
 		cluster := o.cluster()
 		if cluster == nil {
 			return reconcile.Presence{Unmet: true}

@@ -17,7 +17,7 @@ const (
 )
 
 // foundFeature runs the scans that decide between elements that several hosts had before their agents ran, see
-// reconcile.Found. It logs what the agent does to the elements of loaders and programs.
+// reconcile.Preexisting. It logs what the agent does to the elements of loaders and programs.
 type preexisting struct {
 	host       feature.Host
 	scan       func(context.Context, *feature.Map)
@@ -43,15 +43,15 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	on.Added.Add(func(m *feature.Map) { f.maps[m] = &preexistingMap{} })
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 	on.Handled.Add(func(m *feature.Map) {
-		if m.State.Found.Undecided() && m.State.Unsettled.Len() == 0 {
+		if m.State.Conns.Preexisting.Undecided() && m.State.Unsettled.Len() == 0 {
 			f.resolve(m)
 		}
 	})
 	on.Maintain.Add(func(ctx context.Context, m *feature.Map, now int64) {
-		if m.State.Found.Disputes() > 0 || m.State.Leftovers.Applies() {
+		if m.State.Conns.Preexisting.Disputes() > 0 || m.State.Conns.Stale.Applies() {
 			f.resolve(m) // a busy map always has unsettled keys
 		}
-		if m.State.Found.Undecided() && m.State.Found.Observed(now) {
+		if m.State.Conns.Preexisting.Undecided() && m.State.Conns.Preexisting.Observed(now) {
 			f.scan(ctx, m)
 		}
 		f.report(m, now)
@@ -61,7 +61,7 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 // resolve decides disputes and withheld entries, once after each scan.
 func (f *preexisting) resolve(m *feature.Map) {
 	state := f.maps[m]
-	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Found.Observed(m.Scans.ReadFrom) {
+	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
 		return
 	}
 	state.resolved = m.Scans.ReadFrom
@@ -69,22 +69,22 @@ func (f *preexisting) resolve(m *feature.Map) {
 	for other := range f.maps {
 		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
 	}
-	matters := m.State.Found.Disputes() > 0 || evidence.Withholds() // Add reads a whole store
+	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds() // Add reads a whole store
 	for other := range f.maps {
-		if busy = busy || other.State.Found.Changing(); matters && f.sharedByAll(m, other) {
+		if busy = busy || other.State.Conns.Preexisting.Changing(); matters && f.sharedByAll(m, other) {
 			anywhere.Add(other.State.Store)
 		}
 	}
 	evidence.Decide(anywhere, f.host.Now())
-	if held := m.State.Leftovers.Withheld(); held > 0 && !state.withheld {
+	if held := m.State.Conns.Stale.Withheld(); held > 0 && !state.withheld {
 		state.withheld = true
 		f.host.Log.Info("keeping connections out of the map that may have ended, because their host shows no traffic; a new connection on that host settles it",
 			"map", m.Name, "entries", held)
 	}
-	if m.State.Found.Disputes() == 0 {
+	if m.State.Conns.Preexisting.Disputes() == 0 {
 		return
 	}
-	m.State.Found.Resolve(state.resolved, f.host.Now(), busy, anywhere, func(slot crdt.Slot, from string) {
+	m.State.Conns.Preexisting.Resolve(state.resolved, f.host.Now(), busy, anywhere, func(slot crdt.Slot, from string) {
 		for _, won := range m.Hooks.Won {
 			won(m, slot, feature.Origin{From: from})
 		}
@@ -105,7 +105,7 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 
 // report logs the overrides of a map when their event is over.
 func (f *preexisting) report(m *feature.Map, now int64) {
-	state, o := f.maps[m], m.State.Found.Overrides()
+	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
 	if state == nil {
 		return
 	}
@@ -115,12 +115,12 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		}
 		state.counted, state.latest = o, now
 	}
-	over := now-state.latest >= overrideQuiet && m.Stage == feature.Live && m.State.Found.Watching() == 0 && f.host.Filled(m.Name)
+	over := now-state.latest >= overrideQuiet && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
 	if o != (reconcile.Overrides{}) && (over || now-state.began >= overrideEvery) {
 		f.logPreexisting(m, o)
 		f.logReplaced(m, o.Replaced)
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
-		m.State.Found.Reported()
+		m.State.Conns.Preexisting.Reported()
 	}
 	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) { // a cleanup deletes a few at each run
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
@@ -130,12 +130,12 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 }
 
 func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
-	changed := o.Found.Overwritten + o.Found.Deleted
+	changed := o.Preexisting.Overwritten + o.Preexisting.Deleted
 	if changed == 0 {
-		if o.Found.Added > 0 {
+		if o.Preexisting.Added > 0 {
 			f.host.Log.Info("added entries of the cluster to a map that had elements before the agent started; "+
 				"to remove them from all hosts, use 'mapgossip delete' or 'mapgossip load --replace'",
-				"map", m.Name, "added", o.Found.Added)
+				"map", m.Name, "added", o.Preexisting.Added)
 		}
 		return
 	}
@@ -144,8 +144,8 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 	if f.stateless {
 		text += "; the agent started without --state-dir: give --state-dir DIR, and a restart keeps what programs wrote meanwhile"
 	}
-	f.host.Log.Warn(text, "map", m.Name, "elements", changed, "overwritten", o.Found.Overwritten, "without_evidence", o.Guessed,
-		"deleted", o.Found.Deleted, "added", o.Found.Added)
+	f.host.Log.Warn(text, "map", m.Name, "elements", changed, "overwritten", o.Preexisting.Overwritten, "without_evidence", o.Guessed,
+		"deleted", o.Preexisting.Deleted, "added", o.Preexisting.Added)
 }
 
 func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override) {

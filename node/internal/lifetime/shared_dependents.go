@@ -9,7 +9,7 @@ import (
 )
 
 // removed is the feature that looks for connections that began just before the agent deleted an element that they keep. The
-// rules are in node/reconcile/removed.go.
+// rules are in node/reconcile/conn_deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // boot: the agent has read all inserts from before then
@@ -17,15 +17,15 @@ type sharedDependents struct {
 }
 
 func (f *sharedDependents) Subscribe(on *feature.Hooks) {
-	on.NeedsBarrier.Add(func(m *feature.Map) bool { return m.State.Removed.Len() > 0 })
+	on.NeedsBarrier.Add(func(m *feature.Map) bool { return m.State.Conns.DeletedDependents.Len() > 0 })
 	on.Executed.Add(func(m *feature.Map, _ reconcile.Ready) {
-		f.eachParent(m, func(parent *feature.Map) { f.hurry(parent, m.State.Removed.Latest()) })
+		f.eachParent(m, func(parent *feature.Map) { f.hurry(parent, m.State.Conns.DeletedDependents.Latest()) })
 	})
 	on.Executed.Add(f.followDeletes)
 	on.Checked.Add(func(m *feature.Map) {
 		read := f.host.Now()
 		f.eachParent(m, func(parent *feature.Map) { read = min(read, f.watermark(parent)) })
-		m.State.Removed.Forget(read)
+		m.State.Conns.DeletedDependents.Forget(read)
 	})
 }
 
@@ -45,7 +45,7 @@ func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 
 // eachKeeper calls do with the bound maps that keep elements of b, if any removed element of b is remembered.
 func (f *sharedDependents) eachParent(m *feature.Map, do func(*feature.Map)) {
-	if m.State.Removed.Len() == 0 {
+	if m.State.Conns.DeletedDependents.Len() == 0 {
 		return
 	}
 	for _, parent := range f.host.Maps() {

@@ -93,7 +93,7 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 		case active:
 			t.Due[string(own)] = true
 		case m.Apply == option.ApplyTakeover:
-		case m.State.Owners.Owns(op.Key): // it came back after a reboot
+		case m.State.Conns.Owners.Owns(op.Key): // it came back after a reboot
 			t.Due[string(own)] = true
 		default:
 			stop = append(stop, own)
@@ -145,7 +145,7 @@ func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed 
 	var shared, host [][]byte
 	for i := range keys {
 		key := keyAt(i)
-		if !m.State.AsksTimer(key) {
+		if !m.State.Conns.AsksTimer(key) {
 			continue
 		}
 		if own, err := fields.HostKey(key); err == nil && armed(own) {
@@ -157,7 +157,7 @@ func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed 
 	}
 	running, err := t.Running(host)
 	for _, i := range running {
-		m.State.TimerRuns(shared[i], wall, now)
+		m.State.Conns.TimerRuns(shared[i], wall, now)
 	}
 	t.Unasked = err
 }

@@ -64,11 +64,11 @@ func (c *Cache) Subscribe(on *feature.Hooks) {
 
 // react lets an LRU map deal with the event of this iteration.
 func (c *Cache) react(m *feature.Map) {
-	if m.State.Cache.SurveyDue() { // the entries may be those of a member that has just joined
+	if m.State.LRU.Cache.RankingDue() { // the entries may be those of a member that has just joined
 		c.updatePeers(m, c.Host.Now())
 	}
-	if m.State.Cache.Due() {
-		m.State.Maintain(false, c.Host.Now())
+	if m.State.LRU.Cache.Due() {
+		m.State.LRU.Maintain(false, c.Host.Now())
 	}
 }
 
@@ -81,15 +81,15 @@ func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities
 	// drops back as it holds tombstones back: until there are too many.
 	unmet := c.Unmet(others.Living.Members, now)
 	entries, _ := m.State.Store.Len()
-	capacity := m.State.Cache.Capacity()
+	capacity := m.State.LRU.Cache.Capacity()
 	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+feature.TombstoneLimit(capacity)
 	peers.Earlier = others.Living.Earlier || waits
 	if others.Dead {
 		c.maps[m].missedAt = c.Host.Wall(now)
 	}
 	peers.Unheard = m.State.Store.Progress().Complete(c.Host.Self) < c.maps[m].missedAt
-	m.State.Cache.SetPeers(peers)
-	m.State.Cache.Owns = c.owners(m, others.Nodes)
+	m.State.LRU.Cache.SetPeers(peers)
+	m.State.LRU.Cache.Owns = c.owners(m, others.Nodes)
 	return others, waits
 }
 
@@ -116,8 +116,8 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 	}
 	others, waits := c.updatePeers(m, now)
 	entries, tombstones := m.State.Store.Len()
-	capacity := m.State.Cache.Capacity()
-	m.State.Maintain(true, now)
+	capacity := m.State.LRU.Cache.Capacity()
+	m.State.LRU.Maintain(true, now)
 
 	switch a := &c.maps[m].query; {
 	case !others.Living.Earlier || waits || entries < 2*capacity-capacity/8:
@@ -138,7 +138,7 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 
 // dropUnheld begins to drop the old entries that no member of an earlier release has in its kernel map. It does not block.
 func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
-	surplus := m.State.Surplus()
+	surplus := m.State.LRU.Surplus()
 	a := &c.maps[m].query
 	a.running = true
 	c.Host.Loop.Go(func() {
@@ -150,7 +150,7 @@ func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 			_ = c.Host.Loop.Call(ctx, func() { // it fails if the Node stops
 				now := c.Host.Now()
 				for _, e := range some {
-					m.State.Drop(e, now)
+					m.State.LRU.Drop(e, now)
 				}
 			})
 		}
