@@ -12,6 +12,9 @@ import (
 func TestManualConfigs(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	must(t, err)
+	reference, err := filepath.Glob("../../docs/reference/*.md")
+	must(t, err)
+	pages = append(pages, reference...)
 	keyring := writeFile(t, keyLine, 0o600)
 	examples := 0
 	for _, page := range pages {

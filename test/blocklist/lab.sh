@@ -110,6 +110,7 @@ bad_day() {
 
 after() {
 	case $1 in
+	Install) ;; # This script has installed the program and the key.
 	"Start the filter and the agents")
 		both answers 203.0.113.{7,8,21,22,99}
 		both drops 203.0.113.5 ;;

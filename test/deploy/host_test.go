@@ -70,7 +70,7 @@ func TestHost(t *testing.T) {
 	_, commands, _ := strings.Cut(read(t, "deploy/systemd/README.md"), "```\n")
 	commands, _, _ = strings.Cut(commands, "```")
 	put("root/install.sh", strings.Replace(commands, "../agent.yaml", "agent.yaml", 1), 0o644)
-	_, priority, _ := strings.Cut(read(t, "docs/deploy.md"), "```ini\n")
+	_, priority, _ := strings.Cut(read(t, "docs/reference/resources.md"), "```ini\n")
 	priority, _, _ = strings.Cut(priority, "```")
 	put("root/real-time.conf", priority, 0o644)
 	_, image, _ := strings.Cut(read(t, "deploy/Dockerfile"), "FROM scratch\n")

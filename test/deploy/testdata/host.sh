@@ -94,7 +94,7 @@ mkdir -p /etc/systemd/system/mapgossip.service.d
 cp real-time.conf /etc/systemd/system/mapgossip.service.d/test.conf # only_capabilities replaces it
 systemctl daemon-reload
 systemctl restart mapgossip
-expect 'with the drop-in of docs/deploy.md, all threads have real-time priority' '^RR$' policies
+expect 'with the drop-in of docs/reference/resources.md, all threads have real-time priority' '^RR$' policies
 write flows 77
 expect 'and a write is captured' '^4d000000 ' mapgossip dump flows
 
