@@ -58,5 +58,8 @@ func TestReadmeTranscript(t *testing.T) {
 }
 
 func TestReadmeThreeHosts(t *testing.T) {
+	if _, err := exec.LookPath("xdp-filter"); err != nil {
+		need.Skip(t, "needs xdp-filter, of the package xdp-tools")
+	}
 	t.Log(run(t, "test/readme/testdata/steps.sh", append([]string{"bin/mapgossip"}, blocks(t, "sh", 3)...)...))
 }

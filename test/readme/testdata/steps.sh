@@ -20,15 +20,14 @@ done
 on lb-1 "$2"
 for host in lb-2 lb-3; do cp -p /run/lb-1/mapgossip/keyring /run/$host/mapgossip; done
 
-shells=()
-for host in "${hosts[@]}"; do
-	on "$host" "$3" &
-	shells+=($!)
-done
-for shell in "${shells[@]}"; do wait "$shell"; done
+for host in "${hosts[@]}"; do on "$host" "$3"; done
 
-on lb-3 "$4"
+on lb-3 "$4" | tee /run/answer
+if grep -q 'what to do' /run/answer; then
+	echo "status has a complaint" >&2
+	exit 1
+fi
 for host in "${hosts[@]}"; do
-	await on "$host" "bpftool map lookup pinned /sys/fs/bpf/blocklist key 203 0 113 7"
-	on "$host" "mapgossip dump blocklist | grep cb007107"
+	on "$host" "xdp-filter status | grep -wF 203.0.113.7"
+	on "$host" "mapgossip dump filter_ipv4 | grep -wF 203.0.113.7"
 done
