@@ -70,11 +70,12 @@ func runStatus(ctx context.Context, c *call) error {
 
 // detail says what status shows beyond the essentials.
 type detail struct {
-	columns, reasons bool
-	leastMembers     int // leastMembers is the value of --members, or 0.
+	columns      bool // columns shows all columns and rows, and the lines "ready" and "healthy" also if they say yes.
+	reasons      bool // reasons shows full reasons, and the line "fit" also if it says yes.
+	leastMembers int  // leastMembers is the value of --members, or 0.
 }
 
-// statusDetail keeps all columns for a pipe or a file, because released scripts find columns by their heads.
+// statusDetail keeps all columns and lines for a pipe or a file, because released scripts search for them.
 func (c *call) statusDetail() detail {
 	wide := c.Text("wide") == "true"
 	return detail{columns: wide || !c.flags.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
@@ -112,7 +113,9 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	_, unmatched := finding.OfStatus(s.Status, now).OfKind(finding.EmptyPattern).Verdict(finding.OutOfSync)
 	more(unmatched)
 	more(byCause(lagging(s.Members, now)))
-	line("ready", p.yesNo(s.Ready))
+	if with.columns || !s.Ready {
+		line("ready", p.yesNo(s.Ready))
+	}
 	more(s.NotReady)
 	more(filling)
 	if len(s.Conflicts) > 0 {
@@ -124,10 +127,16 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	reasons := without(s.Unhealthy, slices.Concat(s.Conflicts, s.Splits, s.NotReady))
 	if !s.Healthy && len(reasons) == 0 {
 		line("healthy", p.bad("no")+", see above")
-	} else {
+	} else if with.columns || !s.Healthy {
 		line("healthy", p.yesNo(s.Healthy))
 	}
 	more(reasons)
+	switch fit, _ := finding.Fit(s.Status, nil); {
+	case fit && with.reasons:
+		line("fit", p.good("yes")+": this host could take over from another one")
+	case !fit && (with.reasons || !with.columns): // A pipe has only the released lines, unless it asks for --wide.
+		line("fit", p.bad("no")+": this host could not take over from another one ('mapgossip status --self' says why)")
+	}
 	capture, others := captureWords(s.Status, with.reasons)
 	line("capture", capture)
 	if missed := missedRuns(s.Maps); missed > 0 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -173,6 +174,33 @@ func TestCaptureReason(t *testing.T) {
 		}
 		if got, _ := captureWords(s, true); !strings.HasSuffix(got, test.wideEnd) {
 			t.Errorf("--wide: got %q, want the end %q", got, test.wideEnd)
+		}
+	}
+}
+
+// The short screen has a verdict about this host only if that verdict is no. A pipe keeps the released lines.
+func TestStatusVerdicts(t *testing.T) {
+	verdict := regexp.MustCompile(`(?m)^(ready|healthy|fit) +(yes|no)`)
+	unready := fake.Well()
+	unready.Ready, unready.NotReady = false, []string{"map flows: not filled"}
+	for _, test := range []struct {
+		state      node.Status
+		args, want string
+	}{
+		{fake.Well(), "status --wide=false", ""},
+		{fake.Well(), "status", "ready yes, healthy yes"},
+		{fake.Well(), "status --wide", "ready yes, healthy yes, fit yes"},
+		{unready, "status --wide=false", "ready no, fit no"},
+		{unready, "status", "ready no, healthy yes"},
+		{fake.Sick(), "status --wide=false", "ready no, healthy no, fit no"},
+	} {
+		screen := invoke(t, []string{"MAPGOSSIP_HTTP=" + agentAt(t, newMux(fake.Node{State: test.state}))}, strings.Fields(test.args)...).stdout
+		var shown []string
+		for _, found := range verdict.FindAllStringSubmatch(screen, -1) {
+			shown = append(shown, found[1]+" "+found[2])
+		}
+		if got := strings.Join(shown, ", "); got != test.want {
+			t.Errorf("%s shows %q, want %q:\n%s", test.args, got, test.want, screen)
 		}
 	}
 }
