@@ -155,7 +155,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 		f.RolloutHold = n.disk.rollout.reason
 		f.Maps, f.Unmatched = n.mapStatuses(), n.patterns.unmatched()
 		if n.capture.attaching() {
-			waits = append(waits, "the kernel has not attached the capture yet")
+			waits = append(waits, status.Attaching)
 		}
 		for _, a := range n.maps.absent {
 			if !errors.Is(a.why, mapwatch.ErrNotFound) {

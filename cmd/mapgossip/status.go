@@ -413,8 +413,12 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 		return phrase.Because(reason)
 	}
 	best = cmp.Or(s.Capture, "none") + why(s.Capture, s.CaptureReason)
-	if s.Capture == "" && s.CaptureReason == "" {
-		best = "none: no map is there"
+	switch {
+	case s.Capture != "" || s.CaptureReason != "":
+	case slices.Contains(s.NotReady, status.Attaching):
+		best = "none yet: the kernel is still attaching the hooks"
+	default:
+		best = "none: the agent has not opened any map"
 	}
 	above += "\n" + s.CaptureReason
 	for _, m := range s.Maps {

@@ -204,3 +204,16 @@ func TestStatusVerdicts(t *testing.T) {
 		}
 	}
 }
+
+// While the kernel attaches the hooks, status does not claim that the maps are missing.
+func TestStatusWhileHooksAttach(t *testing.T) {
+	s := fake.Well()
+	s.Capture, s.CaptureReason, s.Maps[0].Capture = "", "", ""
+	s.Ready, s.NotReady = false, []string{"the kernel has not attached the capture yet"} // Released agents send this text.
+	if got, _ := captureWords(s, false); got != "none yet: the kernel is still attaching the hooks" {
+		t.Error(got)
+	}
+	if got, _ := captureWords(node.Status{}, false); got != "none: the agent has not opened any map" {
+		t.Error(got)
+	}
+}
