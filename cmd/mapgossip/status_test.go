@@ -2,10 +2,12 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -215,5 +217,27 @@ func TestStatusWhileHooksAttach(t *testing.T) {
 	}
 	if got, _ := captureWords(node.Status{}, false); got != "none: the agent has not opened any map" {
 		t.Error(got)
+	}
+}
+
+// Ctrl-C prints the last status, also if it interrupts a query.
+func TestStatusInterruptedInQuery(t *testing.T) {
+	for flag, want := range map[string]string{"--wide": "in sync   no: ", "--self": "is not fit"} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		var asked atomic.Int64
+		at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if asked.Add(1) == 1 {
+				newMux(fake.Node{State: fake.Sick()}).ServeHTTP(w, r)
+				return
+			}
+			interrupt()
+			<-r.Context().Done()
+		}))
+		var stdout, stderr strings.Builder
+		code := run(ctx, []string{"status", flag, "--wait", "10m", "--http", at}, nil, &stdout, &stderr)
+		if code != exitFailed || !strings.Contains(stdout.String(), want) || stderr.Len() > 0 {
+			t.Errorf("%s: exit code %d, output:\n%s%s", flag, code, &stdout, &stderr)
+		}
+		interrupt()
 	}
 }

@@ -20,6 +20,7 @@ const firstPause, statusPause = 20 * time.Millisecond, 500 * time.Millisecond
 
 // status polls the agent until obstacles returns nothing, or --wait is over. A terminal shows the first obstacle
 // meanwhile. With fresh, a member is in sync only by a comparison that began after this call.
+// If ctx ends, status returns the result of the last complete query.
 func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
 	began := time.Now()
 	if c.deadline.IsZero() {
@@ -30,6 +31,7 @@ func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status
 	defer progress(c.stderr, c.wait > 0 && onTerminal(c.stderr), func(passed time.Duration) string {
 		return elapsed("waiting, because " + abridged(*obstacle.Load()))(passed)
 	})()
+	var previous *api.Answer[api.Status] // previous is nil unless the last query was answered.
 	for pause := firstPause; ; pause = min(2*pause, statusPause) {
 		ask := c.agent.Status
 		if fresh {
@@ -38,7 +40,11 @@ func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status
 			}
 		}
 		a, err := ask(ctx)
-		if err == nil {
+		if err != nil && ctx.Err() != nil && previous != nil {
+			return *previous, nil
+		}
+		if previous = nil; err == nil {
+			previous = &a
 			found := obstacles(a.Value)
 			if len(found) == 0 {
 				return a, nil
