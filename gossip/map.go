@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // localMap is one replicated map of this member.
@@ -251,7 +252,7 @@ func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 		}
 	}
 	if have < want {
-		return fmt.Errorf("drop map %s: only %d of %d members have all that this one knows of it: %w", m.Name, have, want, errors.Join(append(failures, context.Cause(ctx))...))
+		return fmt.Errorf("drop map %s: all that this member knows of the map has reached only %d of %s: %w", m.Name, have, phrase.Count(want, "member"), errors.Join(append(failures, context.Cause(ctx))...))
 	}
 	return nil
 }

@@ -170,7 +170,7 @@ func TestDropWithoutHeirs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
-		if err := b.Drop(ctx, "flows"); err == nil || !strings.Contains(err.Error(), "0 of 1 members") || time.Since(begin) > 2*time.Second {
+		if err := b.Drop(ctx, "flows"); err == nil || !strings.Contains(err.Error(), "0 of 1 member:") || time.Since(begin) > 2*time.Second {
 			t.Errorf("after %v: %v", time.Since(begin), err)
 		}
 		if ok, _ := b.Filled("flows"); ok {

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 const (
@@ -59,7 +60,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 		worker.Pause(ctx, linger)
 	}
 	if have := staying(handed); have < want {
-		return fmt.Errorf("leave cluster: only %d of %d members have all that this one knows; the others find out by anti-entropy if they can", have, want)
+		return fmt.Errorf("leave cluster: all that this member knows has reached only %d of %s; the others find out by anti-entropy if they can", have, phrase.Count(want, "member"))
 	}
 	return nil
 }

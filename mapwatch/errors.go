@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/selinux"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
@@ -26,7 +27,7 @@ func (m *hostMap) explain(verb string, err error) error {
 	case errors.Is(err, unix.E2BIG) && s.IsArray():
 		return fmt.Errorf("%s map %s: %w: an array of max_entries = %d has no element of that index; load it with a greater max_entries", verb, s.Target, ErrFull, s.MaxEntries)
 	case errors.Is(err, unix.E2BIG), errors.Is(err, unix.ENOSPC):
-		return fmt.Errorf("%s map %s: %w: it holds max_entries = %d elements; delete some or load it with a greater max_entries", verb, s.Target, ErrFull, s.MaxEntries)
+		return fmt.Errorf("%s map %s: %w: it holds max_entries = %s; delete some or load it with a greater max_entries", verb, s.Target, ErrFull, phrase.Count(s.MaxEntries, "element"))
 	case errors.Is(err, unix.EPERM):
 		return m.explainPermission(verb)
 	case errors.Is(err, errUnstable):

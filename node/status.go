@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -174,7 +175,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
 			case b.State.Conns.Preexisting.Watching() > 0:
-				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.State.Conns.Preexisting.Watching()))
+				waits = append(waits, fmt.Sprintf("map %s: other members disagree on %s; the agent checks what programs use", b.Name, phrase.Count(b.State.Conns.Preexisting.Watching(), "element")))
 			case b.State.Conns.Stale.Undecided():
 				waits = append(waits, fmt.Sprintf("map %s: some connections may have ended; the agent checks which host carries the traffic", b.Name))
 			case joined:

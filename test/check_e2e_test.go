@@ -27,7 +27,7 @@ const (
 	checkNoUser  = `warning +no program uses map check: load yours`
 	checkNoList  = `warning +it is not known which other maps the programs use: list the programs of this host: .*`
 	checkNoCode  = `warning +map check: it is not known what programs store in it: .*`
-	checkWaits   = `result +the agent would start, and wait for 1 of 1 maps, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
+	checkWaits   = `result +the agent would start, and wait for 1 of 1 map, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
 	checkFails   = `result +the agent would not start: see the errors`
 	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; load the program that owns the map`
 )

@@ -55,7 +55,7 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 		if of.filters() {
 			return elapsed("searching " + of.mapName)(passed)
 		}
-		return share(done.Load(), total, "entries")
+		return share(done.Load(), total)
 	})()
 	out := bufio.NewWriterSize(c.stdout, outputBytes)
 	t := columns{w: out, hold: columnsHeld}

@@ -67,7 +67,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 		if r == nil {
 			return elapsed("checking " + file.Name())(passed)
 		}
-		return fmt.Sprintf("%s, %d deleted", share(int64(r.Added+r.Renewed+r.Changed), int64(r.Keys), "entries"), r.Deleted)
+		return fmt.Sprintf("%s, %d deleted", share(int64(r.Added+r.Renewed+r.Changed), int64(r.Keys)), r.Deleted)
 	})
 	a, err := c.agent.Load(ctx, name, input, o)
 	stop()

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
@@ -123,7 +124,8 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	if gone {
 		when = fmt.Sprintf("%s is gone. Of what has reached this host, ", r.Host)
 	}
-	result := fmt.Sprintf("%d of %d %s would go on", r.GoOn, r.Total, r.Counted)
+	one := strings.NewReplacer("connections", "connection", "entries", "entry", " and ", " or ").Replace(r.Counted)
+	result := fmt.Sprintf("%d of %s would go on", r.GoOn, phrase.Agree(r.Total, one, r.Counted))
 	if r.Total == 0 {
 		result = "nothing would end: it has no " + strings.Replace(r.Counted, " and ", " or ", 1)
 	}

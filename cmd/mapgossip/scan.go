@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -28,8 +29,8 @@ func writeScan(w io.Writer, r node.ScanReport, p palette) {
 		return
 	}
 	fmt.Fprintf(w, "%s\n", p.doubt(api.Count(int(r.Differed), "key")+" differed"))
-	fmt.Fprintf(w, "  %d were changes that no hook had reported: they spread\n", r.Stamped)
-	fmt.Fprintf(w, "  %d were written into the kernel map\n", r.Written)
+	fmt.Fprintf(w, "  %s that no hook had reported, and that the other members now get\n", phrase.Agree(r.Stamped, "was a change", "were changes"))
+	fmt.Fprintf(w, "  %s written into the kernel map\n", phrase.Agree(r.Written, "was", "were"))
 	if rest := int64(r.Differed) - int64(r.Stamped) - int64(r.Written); rest > 0 {
 		fmt.Fprintf(w, "  %d: still pending, or changed again during the scan\n", rest)
 	}

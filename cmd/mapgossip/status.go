@@ -140,7 +140,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	capture, others := captureWords(s.Status, with.reasons)
 	line("capture", capture)
 	if missed := missedRuns(s.Maps); missed > 0 {
-		more([]string{fmt.Sprintf("the kernel skipped the hooks at %d changes since the start; scans found what changed", missed)})
+		more([]string{fmt.Sprintf("the kernel skipped the hooks at %s since the start; scans found what changed", phrase.Agree(missed, "change", "changes"))})
 	}
 	more(others)
 	if s.Address != "" { // agents of earlier versions do not say it
@@ -390,7 +390,7 @@ func fillWords(maps []node.MapStatus, views []node.View) (texts []string) {
 	}
 	for _, m := range maps {
 		if m.Entries < most[m.Name] {
-			texts = append(texts, fmt.Sprintf("map %s: filling: %s", m.Name, share(int64(m.Entries), int64(most[m.Name]), "entries")))
+			texts = append(texts, fmt.Sprintf("map %s: filling: %s", m.Name, share(int64(m.Entries), int64(most[m.Name]))))
 		}
 	}
 	return texts

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // palette colours words on a terminal. The zero value leaves them as they are.
@@ -153,10 +154,10 @@ func elapsed(doing string) func(time.Duration) string {
 	return func(d time.Duration) string { return doing + ", " + api.Rounded(d.Truncate(time.Second)) }
 }
 
-// share says how many of roughly total there are.
-func share(n, total int64, noun string) string {
+// share says that n of roughly total entries are done.
+func share(n, total int64) string {
 	if total <= 0 || n > total {
-		return fmt.Sprintf("%d %s", n, noun)
+		return phrase.Agree(n, "entry", "entries")
 	}
-	return fmt.Sprintf("%d of %d %s (%d%%)", n, total, noun, n*100/total)
+	return fmt.Sprintf("%d of %s (%d%%)", n, phrase.Agree(total, "entry", "entries"), n*100/total)
 }

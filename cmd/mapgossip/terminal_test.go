@@ -93,7 +93,7 @@ func TestProgress(t *testing.T) {
 			t.Errorf("%q, want %q", &shown, want)
 		}
 	})
-	for want, got := range map[string]string{"5 of 20 entries (25%)": share(5, 20, "entries"), "21 entries": share(21, 20, "entries"), "3 entries": share(3, 0, "entries")} {
+	for want, got := range map[string]string{"5 of 20 entries (25%)": share(5, 20), "1 entry": share(1, 0), "0 of 1 entry (0%)": share(0, 1), "21 entries": share(21, 20), "3 entries": share(3, 0)} {
 		if got != want {
 			t.Errorf("%s, want %s", got, want)
 		}

@@ -137,7 +137,7 @@ func TestWatchHostByHooks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := "mapgossip: /pins/flows: hash, id 1, key 2 bytes, value 1 bytes, at most 8 entries\nmapgossip: captured by " + string(mode) + reason + "\n"
+		want := "mapgossip: /pins/flows: hash, id 1, key 2 bytes, value 1 byte, at most 8 entries\nmapgossip: captured by " + string(mode) + reason + "\n"
 		if stderr != want {
 			t.Errorf("%s: stderr %q, want %q", mode, stderr, want)
 		}

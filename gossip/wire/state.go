@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -55,7 +56,7 @@ func (m Map) SameShape(o Map) bool {
 
 // Shape describes the map without its name, for people.
 func (m Map) Shape() string {
-	return fmt.Sprintf("%s, key %d bytes, value %d bytes", m.Type, m.KeyBytes, m.ValueBytes)
+	return strings.ReplaceAll(fmt.Sprintf("%s, key %d bytes, value %d bytes", m.Type, m.KeyBytes, m.ValueBytes), " 1 bytes", " 1 byte")
 }
 
 // shape writes the name, type and sizes of a Map, in 4 fields.

@@ -237,7 +237,7 @@ func (r checkResult) String() string {
 		text = "the agent would start"
 	}
 	if r.waiting > 0 {
-		text += fmt.Sprintf(", and wait for %d of %d maps", r.waiting, r.maps)
+		text += fmt.Sprintf(", and wait for %d of %s", r.waiting, api.Count(r.maps, "map"))
 	}
 	if r.unwritable > 0 {
 		text += ", but cannot write to " + api.Count(r.unwritable, "map")

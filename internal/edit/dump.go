@@ -9,6 +9,7 @@ import (
 	"regexp"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
@@ -95,7 +96,7 @@ func (l *list) decode(keyText, valueText string, keyBytes, valueBytes int) (key,
 	key, keyErr := hex.DecodeString(keyText)
 	value, valueErr := hex.DecodeString(valueText)
 	if keyErr != nil || valueErr != nil || len(key) != keyBytes || len(value) != valueBytes {
-		return nil, nil, fmt.Errorf("want a key of %d and a value of %d bytes in hex: check that the dump is of this map", keyBytes, valueBytes)
+		return nil, nil, fmt.Errorf("want a key of %d and a value of %s in hex: check that the dump is of this map", keyBytes, phrase.Count(valueBytes, "byte"))
 	}
 	l.format.Shape.Canonicalize(key)
 	return key, value, keytext.CheckRange(key, &l.format.Shape)

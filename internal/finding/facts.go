@@ -146,7 +146,7 @@ func (c *collector) localMap(m status.MapStatus) {
 		c.add(LimitedCapacity(m.Name, m.CapacityReason))
 	}
 	if m.Unresolved > 0 {
-		note(MapFault, fmt.Sprintf(": %d entries wait for rows that may be out of use: %s", m.Unresolved, m.MissingRow),
+		note(MapFault, fmt.Sprintf(": %s that may be out of use: %s", phrase.Agree(m.Unresolved, "entry waits for a row", "entries wait for rows"), m.MissingRow),
 			"add the row on this host; if it was removed for good, let its entries expire or delete them on their owner")
 	}
 	severity := c.Readiness[m.Name]
@@ -186,11 +186,7 @@ func (c *collector) localMap(m status.MapStatus) {
 			Remedy:   fmt.Sprintf("'mapgossip suggest %s' says why, and what to configure", m.Target)})
 	}
 	if n := m.Counters.FutureTimes; n > 0 {
-		entries := fmt.Sprintf("%d entries were", n)
-		if n == 1 {
-			entries = "1 entry was"
-		}
-		note(Clock, ": "+entries+" refused because of times too far in the future", "fix the clock of the member that sends them, or raise --max-clock-skew")
+		note(Clock, ": "+phrase.Agree(n, "entry was", "entries were")+" refused because of times too far in the future", "fix the clock of the member that sends them, or raise --max-clock-skew")
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -402,5 +403,5 @@ func (m *Copies) Close() error { return errors.Join(m.from.close(), m.into.close
 
 // describe returns a map's type, key size and value size for error messages.
 func describe(s mapwatch.Shape) string {
-	return fmt.Sprintf("%s, key %d bytes, value %d bytes", s.Type, s.KeyBytes, s.ValueBytes)
+	return fmt.Sprintf("%s, key %s, value %s", s.Type, phrase.Count(s.KeyBytes, "byte"), phrase.Count(s.ValueBytes, "byte"))
 }

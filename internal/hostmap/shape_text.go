@@ -3,6 +3,7 @@ package hostmap
 import (
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -12,5 +13,6 @@ func ShapeText(m mapwatch.Shape) string {
 	if m.CPUs > 0 {
 		cpus = fmt.Sprintf(" for each of %d CPUs", m.CPUs)
 	}
-	return fmt.Sprintf("%s, id %d, key %d bytes, value %d bytes%s, at most %d entries", m.Type, m.ID, m.KeyBytes, m.ValueBytes, cpus, m.MaxEntries)
+	return fmt.Sprintf("%s, id %d, key %s, value %s%s, at most %s", m.Type, m.ID, phrase.Count(m.KeyBytes, "byte"), phrase.Count(m.ValueBytes, "byte"), cpus,
+		phrase.Agree(m.MaxEntries, "entry", "entries"))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -105,7 +106,7 @@ func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	values, err := Parse(text, mapwatch.Shape{KeyBytes: size}, by)
 	switch {
 	case strings.TrimSpace(text) == "":
-		return nil, fmt.Errorf("it is empty: give its fields, or %d bytes in hex", size)
+		return nil, fmt.Errorf("it is empty: give its fields, or %s in hex", phrase.Count(size, "byte"))
 	case err != nil:
 		return nil, withoutErrKey(err)
 	case values.Exact() == nil && strings.Contains(text, "/"):

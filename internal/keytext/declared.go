@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -46,7 +47,7 @@ func (d Declaration) Fits(shape *mapwatch.Shape) error {
 	if fits[strings.TrimSuffix(d.Kind, "-host-order")] {
 		return nil
 	}
-	return fmt.Errorf("key=%s does not suit a map of type %s with keys of %d bytes: correct the option, or remove it", d.Kind, shape.Type, size)
+	return fmt.Errorf("key=%s does not suit a map of type %s with keys of %s: correct the option, or remove it", d.Kind, shape.Type, phrase.Count(size, "byte"))
 }
 
 func (d Declaration) isPort() bool { return d.Kind == Port || d.Kind == PortHostOrder }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -88,13 +89,13 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	case !by.Known() && p.trie:
 		return fmt.Errorf("%w: want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", ErrKey, p.bytes)
 	case !by.Known():
-		return fmt.Errorf("%w: want %d bytes in hex, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, p.bytes)
+		return fmt.Errorf("%w: want %s in hex, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, phrase.Count(p.bytes, "byte"))
 	case err == nil:
-		err = fmt.Errorf("it makes %d bytes", len(typed))
+		err = fmt.Errorf("it makes %s", phrase.Count(len(typed), "byte"))
 	default:
 		err = errors.Unwrap(err) // The caller quotes the text, so the wrapper that quotes it is dropped.
 	}
-	return fmt.Errorf("%w: %w; %d bytes in hex will do, too", ErrKey, err, p.bytes)
+	return fmt.Errorf("%w: %w; %s in hex will do, too", ErrKey, err, phrase.Count(p.bytes, "byte"))
 }
 
 // add adds a reading, unless it is a duplicate.

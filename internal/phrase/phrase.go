@@ -59,11 +59,14 @@ func distance(a, b string) int {
 }
 
 // Count formats a number with its noun: 1 delete, 3 deletes.
-func Count(n int, noun string) string {
+func Count(n int, noun string) string { return Agree(n, noun, noun+"s") }
+
+// Agree formats a number with the words that agree with it: 1 entry waits, 3 entries wait.
+func Agree[N int | int64 | uint64](n N, singular, plural string) string {
 	if n == 1 {
-		return "1 " + noun
+		return "1 " + singular
 	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	return fmt.Sprintf("%d %s", n, plural)
 }
 
 // Rounded formats a duration as precisely as people need it: 850µs, 1.2ms, 12ms, 3.4s,

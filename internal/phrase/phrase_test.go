@@ -30,3 +30,11 @@ func TestRounded(t *testing.T) {
 		}
 	}
 }
+
+func TestAgree(t *testing.T) {
+	for n, want := range []string{"0 entries wait", "1 entry waits", "2 entries wait"} {
+		if got := Agree(n, "entry waits", "entries wait"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -282,7 +283,7 @@ func (p *Part) fits(f *field) error {
 }
 
 func (f *field) describe() string {
-	return strings.TrimSpace(fmt.Sprintf("%s of %d bytes", cmp.Or(f.number.Type, f.number.Kind), f.bytes))
+	return strings.TrimSpace(fmt.Sprintf("%s of %s", cmp.Or(f.number.Type, f.number.Kind), phrase.Count(f.bytes, "byte")))
 }
 
 // condition compiles the test name=value, whose struct member must be in the part p. A name that ends in "!" negates the test.

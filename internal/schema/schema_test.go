@@ -50,7 +50,7 @@ func TestCompileErrors(t *testing.T) {
 		{"value[8:12]", "time", bare, "4 bytes count ns for 4s only and then begin again"},
 		{"value[8:12]", "time jiffies", bare, "make it local"},
 		{"value[8:11]", "time", bare, "a time is a number of 4 or 8 bytes; this is bytes of 3 bytes"},
-		{"value.type", "interface", conn, "an interface index is a number of 2, 4 or 8 bytes; this is enum kind of 1 bytes"},
+		{"value.type", "interface", conn, "an interface index is a number of 2, 4 or 8 bytes; this is enum kind of 1 byte"},
 		{"key.addr", "local", conn, "in a key, only interface, hardware address and number are possible"},
 		{"value.last_seen", "time when key.addr=1", conn, "a field of the value can depend on the value only"},
 		{"value.last_seen", "time when type=NAP", conn, "none of DIRECT, NAT"},

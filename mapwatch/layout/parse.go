@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // Parse reads field=value,field=value. A field of a field is a.b=1; an array is
@@ -379,7 +381,7 @@ func (p *parser) elements(l *Layout, name string, s span) error {
 			return nil
 		}
 		if i >= l.Count {
-			return fmt.Errorf("it has %d elements", l.Count)
+			return fmt.Errorf("it has %s", phrase.Count(l.Count, "element"))
 		}
 		element := span{s.bytes[i*size:][:size], s.written[i*size:][:size], s.given[i*size:][:size]}
 		if err := p.value(l.Element, name, element); err != nil {
@@ -400,7 +402,7 @@ func parseHex(token string, bytes int) ([]byte, error) {
 		return nil, fmt.Errorf("%s is not hex", cut(token))
 	}
 	if bytes >= 0 && len(b) != bytes {
-		return nil, fmt.Errorf("%d bytes, want %d", len(b), bytes)
+		return nil, fmt.Errorf("%s, want %d", phrase.Count(len(b), "byte"), bytes)
 	}
 	return b, nil
 }
@@ -487,11 +489,11 @@ func (l *Layout) wanted(n notation) string {
 	case mac:
 		return "an address such as 02:00:00:00:00:01"
 	case text:
-		return fmt.Sprintf("text in quotes, up to %d bytes", l.Bytes)
+		return fmt.Sprintf("text in quotes, up to %s", phrase.Count(l.Bytes, "byte"))
 	case plain:
-		return fmt.Sprintf("[value, …], or %d bytes in hex", l.Bytes)
+		return fmt.Sprintf("[value, …], or %s in hex", phrase.Count(l.Bytes, "byte"))
 	}
-	return fmt.Sprintf("%d bytes in hex", l.Bytes)
+	return fmt.Sprintf("%s in hex", phrase.Count(l.Bytes, "byte"))
 }
 
 // putText writes a quoted text, followed by zeros.
@@ -504,7 +506,7 @@ func (s span) putText(l *Layout, token string) error {
 		return fmt.Errorf("%s is text, which it is not", cut(token))
 	}
 	if len(content) > l.Bytes {
-		return fmt.Errorf("%s has %d bytes, it takes %d", cut(token), len(content), l.Bytes)
+		return fmt.Errorf("%s has %s, it takes %d", cut(token), phrase.Count(len(content), "byte"), l.Bytes)
 	}
 	b := make([]byte, l.Bytes)
 	copy(b, content)

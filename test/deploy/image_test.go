@@ -72,7 +72,7 @@ func TestImageRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, code := run("agent", "--map", "/flows", "--state-dir", "/state", "--bind", "127.0.0.1:0", "--http", "", "--check")
-	if code != 0 || !strings.Contains(out, "the agent would start, and wait for 1 of 1 maps") {
+	if code != 0 || !strings.Contains(out, "the agent would start, and wait for 1 of 1 map,") {
 		t.Errorf("agent --check: code %d, %s", code, out)
 	}
 }

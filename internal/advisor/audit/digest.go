@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/throttle"
@@ -194,7 +195,7 @@ func (m meaning) difference(here, there Digest) string {
 	if m.inKeys {
 		keyForms = keyForms[1:]
 	}
-	why := fmt.Sprintf("its keys differ (%d elements here, %d there)", here.Elements, there.Elements)
+	why := fmt.Sprintf("its keys differ (%s here, %d there)", phrase.Count(here.Elements, "element"), there.Elements)
 	for _, key := range keyForms {
 		if *here.sum(0, key, raw) != *there.sum(0, key, raw) {
 			continue

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -247,7 +248,7 @@ func (r *run) explain(t *tally, why cause) string {
 		if m.WritableReason != "" {
 			return fmt.Sprintf("map %s has no room for them: %s", m.Name, m.WritableReason)
 		}
-		return fmt.Sprintf("map %s has no room for them: it holds %d elements here and %d on %s: make it larger", m.Name, m.Shape.MaxEntries, t.member.Room[m.Name].MaxEntries, t.Host)
+		return fmt.Sprintf("map %s has no room for them: it holds %s here and %d on %s: make it larger", m.Name, phrase.Count(m.Shape.MaxEntries, "element"), t.member.Room[m.Name].MaxEntries, t.Host)
 	case KindRefused:
 		return fmt.Sprintf("map %s does not take them: %s", m.Name, why.detail)
 	case KindRemoved:
