@@ -11,13 +11,13 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
-// Here a member finds out at which address others reach it: from the way to its seeds, and
+// Here a member finds out at which address others reach it: from the route to its seeds, and
 // from where members connect. transport.Choose weighs that.
 
 // Address is where other members dial this one.
 type Address struct {
 	Addr string // IP:port
-	From string // where it comes from, such as "the way to seed lb-1"
+	From string // where it comes from, such as "source of the route to seed lb-1"
 }
 
 // Address returns where other members dial this one. Before Run it resolves the names of the
@@ -207,11 +207,11 @@ func (aw *addressWatcher) witnesses() (seen []transport.Witness) {
 		}
 	}
 	for _, d := range seeds {
-		way(transport.ToSeed, "the way to seed ", d)
+		way(transport.ToSeed, "source of the route to seed ", d)
 	}
 	reached := aw.host.ReachedAt()
 	for _, m := range members[:min(len(members), maxWitnesses)] {
-		way(transport.ToMember, "the way to member ", m)
+		way(transport.ToMember, "source of the route to member ", m)
 		for _, at := range slices.Compact(slices.SortedFunc(slices.Values(reached[m.addr]), netip.Addr.Compare)) {
 			seen = append(seen, transport.Witness{Basis: transport.FromMember, Addr: at, Why: "member " + m.name + " reaches this host there"})
 		}

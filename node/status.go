@@ -245,7 +245,7 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 }
 
 // Address returns where the other members dial this one, IP:port, and where that comes from,
-// such as "the way to seed lb-1". Before Run it resolves the names of the seeds, for a second at
+// such as "source of the route to seed lb-1". Before Run it resolves the names of the seeds, for a second at
 // most.
 func (n *Node) Address() (addr, from string) {
 	a := n.cluster.Address()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // call is one run of a command: its flags, with the environment behind them, and where
@@ -110,7 +111,7 @@ func (c *call) argumentsFit() error {
 	case blank:
 		return fmt.Errorf("%s: an argument is empty; 'mapgossip %s --help' says what it takes", c.flags.Name(), c.flags.Name())
 	}
-	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.flags.Name(), len(c.command.takes), strings.Join(c.command.takes, " and "), c.flags.Name())
+	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.flags.Name(), len(c.command.takes), phrase.Some(c.command.takes), c.flags.Name())
 }
 
 // show prints an agent's answer: the JSON as it came, or what table prints of the value in

@@ -131,6 +131,12 @@ func unknownCommand(name string) error {
 	if strings.HasPrefix(name, "-") {
 		return config.Usage(fmt.Errorf("flag %s comes before any command: write mapgossip COMMAND [flags]; 'mapgossip help' lists the commands", name))
 	}
+	switch name {
+	case "reload":
+		return config.Usage(errors.New("there is no command reload: run 'systemctl reload mapgossip', or send SIGHUP to the agent"))
+	case "start", "stop", "restart":
+		return config.Usage(fmt.Errorf("there is no command %s: run 'systemctl %[1]s mapgossip'; without systemd, 'mapgossip agent' runs until SIGTERM", name))
+	}
 	if guess := phrase.Similar(name, append(known, "help")); guess != "" {
 		return config.Usage(fmt.Errorf("unknown command %q: did you mean %s?", name, guess))
 	}

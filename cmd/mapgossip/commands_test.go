@@ -227,7 +227,7 @@ func TestAnswersCannotMoveTheCursor(t *testing.T) {
 func TestMerge(t *testing.T) {
 	at := agentAt(t, answers{"POST /v1/clusters/lb-9:99/merge": `{"merged":"lb-9:99"}`})
 	wantResult(t, invoke(t, nil, "merge", "lb-9:99", "--http", at),
-		result{0, "this cluster and the one of lb-9:99 are one now: 'mapgossip members' lists all\n", ""})
+		result{0, "this agent and lb-9:99 are in the same cluster: 'mapgossip members' lists its members\n", ""})
 	at = agentAt(t, newMux(fake.Node{}))
 	wantResult(t, invoke(t, nil, "merge", "lb-9", "--http", at),
 		result{1, "", "mapgossip: this agent does not merge clusters\n"})

@@ -158,7 +158,7 @@ func kernelWord(e node.Entry, p palette) string {
 	case e.Evicted && !k.Present:
 		return p.doubt("evicted it to make room; it stays out until the key is written again")
 	case !k.Present && (e.Deleted || !known(e)):
-		return p.good("the same")
+		return p.good("the same: this host's kernel map does not have the key")
 	case !k.Present:
 		return p.bad("does not have the key; a scan repairs it")
 	case !known(e):
@@ -166,9 +166,9 @@ func kernelWord(e node.Entry, p palette) string {
 	case e.Deleted:
 		return p.bad("has the key; a scan repairs it")
 	case k.Value == e.Value:
-		return p.good("the same")
+		return p.good("the same value is in this host's kernel map")
 	case k.Alike:
-		return p.good("the same, but for fields that may differ between hosts")
+		return p.good("the same value is in this host's kernel map, except for fields that may differ between hosts")
 	}
 	return p.bad("has another value; a scan repairs it")
 }

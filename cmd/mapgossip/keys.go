@@ -112,7 +112,11 @@ func newKey(file string) ([]byte, error) {
 }
 
 func writeKeys(w io.Writer, members []node.MemberKeys, changed bool, p palette) {
-	t := table{p.heading("MEMBER", "ENCRYPTS WITH", "HAS TOO", "IN ITS FILE")}
+	otherKeys := "HAS TOO" // A pipe keeps this heading, because released scripts find the column by it.
+	if onTerminal(w) {
+		otherKeys = "OTHER KEYS"
+	}
+	t := table{p.heading("MEMBER", "ENCRYPTS WITH", otherKeys, "IN ITS FILE")}
 	for _, m := range members {
 		node := m.Node
 		if m.Self {

@@ -25,3 +25,12 @@ func TestKeysNameDownMembers(t *testing.T) {
 		}
 	}
 }
+
+// A terminal gets the plain heading. The golden files hold that of a pipe.
+func TestKeysHeadingOnTerminal(t *testing.T) {
+	tty, shown := terminal(t)
+	writeKeys(tty, nil, false, false)
+	if text := shown(); !strings.Contains(text, "OTHER KEYS") {
+		t.Error(text)
+	}
+}

@@ -157,6 +157,8 @@ func TestUnknownCommand(t *testing.T) {
 		{"memebrs", "mapgossip: unknown command \"memebrs\": did you mean members?\n"},
 		{"stats", "mapgossip: unknown command \"stats\": did you mean status?\n"},
 		{"map", "mapgossip: unknown command \"map\": did you mean maps?\n"},
+		{"reload", "mapgossip: there is no command reload: run 'systemctl reload mapgossip', or send SIGHUP to the agent\n"},
+		{"stop", "mapgossip: there is no command stop: run 'systemctl stop mapgossip'; without systemd, 'mapgossip agent' runs until SIGTERM\n"},
 		{"frobnicate", "mapgossip: unknown command \"frobnicate\": " + all},
 		{"x", "mapgossip: unknown command \"x\": " + all},
 		{"--map", "mapgossip: flag --map comes before any command: write mapgossip COMMAND [flags]; 'mapgossip help' lists the commands\n"},

@@ -71,12 +71,13 @@ func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, 
 
 // memberCells returns a member's row, from NODE to VERSION.
 func memberCells(m node.Member, now time.Time, p palette) []string {
+	version := cmp.Or(m.Version, "unknown") // A program that embeds a member need not set a version.
 	if m.Self {
 		word := "-"
 		if !m.InSync {
 			word = syncWord(m, p)
 		}
-		return []string{m.Node + " (self)", p.state(m.State), m.Addr, word, "-", "-", "-", m.Version}
+		return []string{m.Node + " (self)", p.state(m.State), m.Addr, word, "-", "-", "-", version}
 	}
 	clock := "-"
 	if !m.LastSync.IsZero() {
@@ -86,7 +87,7 @@ func memberCells(m node.Member, now time.Time, p palette) []string {
 	if m.RTTMS > 0 {
 		rtt = api.Rounded(api.Milliseconds(m.RTTMS))
 	}
-	return []string{m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, m.Version}
+	return []string{m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, version}
 }
 
 // memberGroup has the members that get a row, and the number of similar members that share one further row.

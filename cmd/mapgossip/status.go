@@ -318,9 +318,9 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 	case len(s.Unmatched) > 0 && len(s.Maps) == 0:
 		verdict = "no: this member replicates no map"
 	case alive == 0 && s.InSync:
-		verdict = "yes, but alone: no other member is alive"
+		verdict = "yes, but no other member is alive, so only this host has the entries"
 	case alive == 0:
-		verdict = "no, and alone: no other member is alive"
+		verdict = "no, and no other member is alive"
 	case s.InSync:
 		verdict = fmt.Sprintf("yes, with %s, last exchange %s", api.Count(alive, "other member"), ago(latest, now))
 	case behind > 0:

@@ -241,3 +241,12 @@ func TestStatusInterruptedInQuery(t *testing.T) {
 		interrupt()
 	}
 }
+
+// An empty cell would shift the later columns for a script.
+func TestMembersWithoutVersion(t *testing.T) {
+	var b strings.Builder
+	writeMembers(&b, []node.Member{{Node: "lb-1", Self: true}, {Node: "lb-2"}}, time.Now(), true, false)
+	if strings.Count(b.String(), "unknown") != 2 {
+		t.Error(b.String())
+	}
+}

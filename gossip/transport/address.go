@@ -49,14 +49,14 @@ const (
 type Witness struct {
 	Basis Basis
 	Addr  netip.Addr
-	Why   string // such as "the way to seed lb-1"; each one has one vote for an address
+	Why   string // such as "source of the route to seed lb-1"; each one has one vote for an address
 }
 
 // Choice is an address of this host, and where it comes from.
 type Choice struct {
 	Addr  netip.Addr
 	Basis Basis
-	Why   string // such as "the way to seed lb-1"
+	Why   string // such as "source of the route to seed lb-1"
 }
 
 // Choose returns the address that other members are to dial. addrs are those of this host.

@@ -19,7 +19,7 @@ type Status struct {
 	Cluster       string       `json:"cluster"`
 	Version       string       `json:"version"`
 	Address       string       `json:"address"`      // IP:port at which the other members dial this one
-	AddressFrom   string       `json:"address_from"` // where that comes from, such as "the way to seed lb-1" or "--advertise"
+	AddressFrom   string       `json:"address_from"` // where that comes from, such as "source of the route to seed lb-1" or "--advertise"
 	Ways          []Way        `json:"ways"`         // what is wrong between this member and others
 	Started       time.Time    `json:"started"`
 	Capture       string       `json:"capture"`
