@@ -57,7 +57,7 @@ func clientFlags(flags *pflag.FlagSet) {
 	outputFlag(flags)
 }
 
-// parse reads the flags and checks the number of arguments. It returns pflag.ErrHelp for --help.
+// parse reads the flags. It returns pflag.ErrHelp for --help, and leaves invalid values for check to report.
 func (c *call) parse(args []string) error {
 	if c.command.name == "agent" {
 		return c.ParseAgent(args)
@@ -91,10 +91,31 @@ func (c *call) parse(args []string) error {
 	} else if c.flags.Lookup("output") != nil {
 		c.format = c.OneOf("output", "table", "json")
 	}
-	if err := c.argumentsFit(); err != nil {
+	return nil
+}
+
+// check reports a wrong number of arguments, and invalid values of flags. It may query the agent for a missing NAME.
+func (c *call) check(ctx context.Context) error {
+	if c.command.name == "agent" { // The agent reports all its invalid settings together.
+		return nil
+	}
+	if err := c.argumentsFit(); err != nil && !c.addOnlyMap(ctx) {
 		return config.Usage(err)
 	}
 	return config.Usage(c.Err())
+}
+
+// addOnlyMap supplies a missing argument NAME if the agent has exactly one map, and reports whether it did.
+func (c *call) addOnlyMap(ctx context.Context) bool {
+	args, takes := c.flags.Args(), c.command.takes
+	if len(args) != len(takes)-1 || !strings.HasPrefix(takes[0], "NAME") || slices.Contains(args, "") || c.Err() != nil {
+		return false
+	}
+	names := mapNames(ctx, c.agent)
+	if len(names) != 1 || c.flags.Arg(0) == names[0] { // After the map's own name, it is another argument that is missing.
+		return false
+	}
+	return c.flags.Parse(slices.Concat([]string{"--"}, names, args)) == nil
 }
 
 func (c *call) argumentsFit() error {

@@ -93,6 +93,9 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 			return exitOK
 		}
 		if err == nil {
+			err = c.check(ctx)
+		}
+		if err == nil {
 			err = command.run(ctx, c)
 		}
 		if name == "agent" { // A failed agent must exit, and be restarted, even if nobody reads its log.

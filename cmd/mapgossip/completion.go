@@ -94,7 +94,7 @@ func candidates(ctx context.Context, before []string, word string, env config.En
 		call.flags.VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
 		return flags
 	}
-	_ = call.parse(before) // arguments may be missing
+	_ = call.parse(before) // A flag may be incomplete.
 	if call.Err() != nil {
 		return nil
 	}

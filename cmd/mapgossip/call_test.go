@@ -1,0 +1,60 @@
+package main
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// A command without NAME sends the same requests as with the name of the agent's only map.
+func TestOnlyMapIsDefault(t *testing.T) {
+	requests := func(args ...string) (sent []string) {
+		seen := make(chan string, 100)
+		at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.Contains(r.URL.Path, "/maps/") {
+				seen <- r.Method + " " + r.URL.RequestURI()
+			}
+			newMux(fake.Node{State: fake.Well()}).ServeHTTP(w, r)
+		}))
+		if r := invoke(t, []string{"MAPGOSSIP_HTTP=" + at}, args...); r.code == exitUsage {
+			t.Errorf("%q: %+v", args, r)
+		}
+		for len(seen) > 0 {
+			sent = append(sent, <-seen)
+		}
+		return sent
+	}
+	list := writeFile(t, "00\n", 0o600)
+	for _, args := range [][]string{{"dump"}, {"scan"}, {"get", "00"}, {"delete", "-1"}, {"put", "00", "01"}, {"load", list, "--value", "01"}} {
+		got, want := requests(args...), requests(slices.Insert(slices.Clone(args), 1, "flows")...)
+		if len(want) == 0 || !slices.Equal(got, want) {
+			t.Errorf("%q sends %q, want %q", args, got, want)
+		}
+	}
+}
+
+// A missing argument stays a usage error if the agent has several maps, or if the missing argument is not NAME.
+func TestOnlyMapIsNotGuessed(t *testing.T) {
+	two := fake.Well()
+	two.Maps = append(two.Maps, node.MapStatus{Name: "acl"})
+	for _, test := range []struct {
+		state node.Status
+		args  []string
+	}{
+		{two, []string{"delete", "00"}},
+		{fake.Well(), []string{"delete", "flows"}},
+		{fake.Well(), []string{"put", "flows", "00"}},
+		{fake.Well(), []string{"delete", ""}},
+		{fake.Well(), []string{"put", "00"}},
+		{fake.Well(), []string{"merge"}},
+	} {
+		at := agentAt(t, newMux(fake.Node{State: test.state}))
+		if r := invoke(t, []string{"MAPGOSSIP_HTTP=" + at}, test.args...); r.code != exitUsage {
+			t.Errorf("%q: %+v", test.args, r)
+		}
+	}
+}
