@@ -3,6 +3,7 @@ package config
 import (
 	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -76,5 +77,27 @@ func TestDurationsTakeDays(t *testing.T) {
 	}
 	if o, err = Load([]string{"--map", "/sys/fs/bpf/flows,idle-timeout=2d"}, nil); err != nil || o.Config.Maps[0].IdleTimeout != 48*time.Hour {
 		t.Errorf("%+v, %v", o.Config.Maps, err)
+	}
+}
+
+// The standard file is read only by a --check that names neither a file nor a map.
+func TestCheckReadsStandardFile(t *testing.T) {
+	standard, other := writeFile(t, exampleMaps, 0o600), writeFile(t, exampleMaps, 0o600)
+	for _, test := range []struct {
+		standard, args, want string
+		valid                bool
+	}{
+		{standard, "--check", standard, true},
+		{standard, "--check --config " + other, other, true},
+		{standard, "--check --map a=id:1", "", true},
+		{standard, "", "", false},
+		{standard + ".absent", "--check", "", false},
+	} {
+		c := newAgentSource(nil)
+		c.checkByDefault = test.standard
+		must(t, c.ParseAgent(strings.Fields(test.args)))
+		if o, err := c.Options(); o.File != test.want || (err == nil) != test.valid {
+			t.Errorf("%+v: file %q, error %v", test, o.File, err)
+		}
 	}
 }

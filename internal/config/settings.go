@@ -309,7 +309,8 @@ The program has the agent's user, privileges and sandbox.
 			help: `open the maps, attach capture, bind and release the ports, resolve the seeds, print the
 result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
 Where the systemd unit is installed, this happens with the capabilities that it gives.
-Resources that a running agent holds, such as the port, are no error.`,
+Resources that a running agent holds, such as the port, are no error.
+Without --config and --map, it checks ` + standardFile + `.`,
 		},
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +16,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
+
+// standardFile is the configuration file that the packages install and the systemd unit names.
+const standardFile = "/etc/mapgossip/agent.yaml"
 
 // Source looks up the flags of one command: on the command line, then in the environment, and for the
 // agent in the configuration file. All flags but switches are strings, so that Source can collect every
@@ -28,14 +33,15 @@ type Source struct {
 	faults   []error
 	warnings []error
 
-	mapsOptional bool // mapsOptional accepts a file without maps, for a program that adds its own.
+	mapsOptional   bool   // mapsOptional accepts a file without maps, for a program that adds its own.
+	checkByDefault string // checkByDefault is the file that --check reads if it has nothing else to check.
 }
 
 // NewSource returns a Source for a flag set that is named after its command. It silences the flag set's own output.
 func NewSource(flags *pflag.FlagSet, env Environment) *Source {
 	flags.SetOutput(io.Discard)
 	flags.Usage = func() {}
-	return &Source{flags: flags, env: env, fromEnv: make(map[string]bool), fromFile: make(map[string]bool)}
+	return &Source{flags: flags, env: env, fromEnv: make(map[string]bool), fromFile: make(map[string]bool), checkByDefault: standardFile}
 }
 
 func newAgentSource(env Environment) *Source {
@@ -105,7 +111,16 @@ func (c *Source) Getenv(name string) string { return c.env[name] }
 func (c *Source) readFile() (err error) {
 	path := c.Text("config")
 	if path == "" {
-		return nil
+		if c.Text("check") != "true" || len(c.List("map")) > 0 {
+			return nil
+		}
+		if _, err := os.Stat(c.checkByDefault); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		path = c.checkByDefault
+		if err := c.flags.Set("config", path); err != nil {
+			return err
+		}
 	}
 	if c.file, err = readConfigFile(path); err != nil {
 		return err
