@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
+	"slices"
 	"strings"
 	"sync"
 
@@ -52,7 +54,7 @@ func (s *Server) allow(level access.Level, h http.HandlerFunc) http.HandlerFunc 
 			}
 		}
 		caller := sync.OnceValue(func() access.Caller { return callerOf(r) })
-		err := s.policy.Load().Check(level, caller)
+		err := s.admit(s.policy.Load(), level, r, caller)
 		if level.LocalOnly() && r.Method != http.MethodGet {
 			s.logCommand(r, level, caller(), err == nil)
 		}
@@ -62,6 +64,42 @@ func (s *Server) allow(level access.Level, h http.HandlerFunc) http.HandlerFunc 
 		}
 		h(w, r)
 	}
+}
+
+// admit applies the policy to a request. If the request is admitted because of its user, it must also name this host:
+// any site can make its own name resolve to this host, and so borrow the user of a browser here (DNS rebinding).
+func (s *Server) admit(policy *access.Policy, level access.Level, r *http.Request, identify func() access.Caller) error {
+	byUser := false
+	err := policy.Check(level, func() access.Caller {
+		byUser = true
+		return identify()
+	})
+	if err == nil && byUser && !overUnix(r) && !s.isOwnHost(withoutPort(r.Host)) {
+		return fmt.Errorf("the request is for host %q, and operators must use an address of this host, or its host name", r.Host)
+	}
+	return err
+}
+
+// isOwnHost reports whether host is an IP address, or a name that no other site controls: localhost, this
+// host's name with or without its domain, or the name in --http.
+func (s *Server) isOwnHost(host string) bool {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+	full, _ := os.Hostname() // Without a host name, the other names remain.
+	short, _, _ := strings.Cut(full, ".")
+	host = strings.TrimSuffix(host, ".")
+	return host != "" && slices.ContainsFunc([]string{clientHost, "localhost", full, short, withoutPort(s.config.Load().HTTP)}, func(own string) bool {
+		return strings.EqualFold(host, own)
+	})
+}
+
+// withoutPort returns the host in HOST[:PORT], without the brackets of an IPv6 address.
+func withoutPort(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(address, "["), "]")
 }
 
 func (s *Server) logCommand(r *http.Request, level access.Level, caller access.Caller, allowed bool) {
@@ -84,7 +122,7 @@ func (s *Server) recheck(level access.Level, r *http.Request) func() error {
 	var err error
 	return func() error {
 		if policy := s.policy.Load(); policy != checked {
-			checked, err = policy, policy.Check(level, func() access.Caller { return callerOf(r) })
+			checked, err = policy, s.admit(policy, level, r, func() access.Caller { return callerOf(r) })
 		}
 		return err
 	}
@@ -147,14 +185,11 @@ func fromLoopback(r *http.Request) bool {
 
 // forThisHost returns an error if the request names a host other than loopback.
 func forThisHost(r *http.Request) error {
-	host := r.Host
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
+	host := withoutPort(r.Host)
 	if host == clientHost || host == "localhost" {
 		return nil
 	}
-	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"))
+	addr, err := netip.ParseAddr(host)
 	if err != nil || !addr.Unmap().IsLoopback() {
 		return fmt.Errorf("the request is for host %q: ask for localhost", r.Host)
 	}
