@@ -128,13 +128,22 @@ func (s *Server) recheck(level access.Level, r *http.Request) func() error {
 	}
 }
 
-// accessAdvice warns if every user of this host can command the agent.
-func (s *Server) accessAdvice() []string {
+// configAdviser is a Node whose program has a configuration file, and knows whether that file is in force.
+type configAdviser interface {
+	ConfigAdvice() []string
+}
+
+// accessAdvice returns the advice on the agent's own settings: whether its file is in force, and whether every user of
+// this host can command the agent.
+func (s *Server) accessAdvice() (advice []string) {
+	if n, can := s.node.(configAdviser); can {
+		advice = n.ConfigAdvice()
+	}
 	config := s.config.Load()
 	if at, _ := ParseEndpoint(config.HTTP); at.Network == "tcp" && len(config.Operators) == 0 {
-		return []string{access.OpenWarning}
+		advice = append(advice, access.OpenWarning)
 	}
-	return nil
+	return advice
 }
 
 // connKey is the context key of a request's connection.

@@ -37,6 +37,18 @@ func (p *process) hangUp(t *testing.T, says string) {
 	})
 }
 
+// wantConfigAdvice waits until status says that of the configuration file, or for "" until status does not name the file.
+func (p *process) wantConfigAdvice(t *testing.T, text string) {
+	t.Helper()
+	eventually(t, p.name+" knows whether its file is in force", func() error {
+		r := invoke(t, nil, "status", "--http", p.http.String())
+		if r.stdout == "" || !strings.Contains(r.stdout, text) || strings.Contains(r.stdout, "the configuration file") != (text != "") {
+			return fmt.Errorf("want %q: %+v", text, r)
+		}
+		return nil
+	})
+}
+
 const (
 	reloaded = "configuration reloaded"
 	refused  = "nothing is reloaded"
@@ -56,7 +68,12 @@ func TestReload(t *testing.T) {
 	a := startAgent(t, "a", "--config", file)
 	a.wantStatus(t, "runs alone", func(s node.Status) bool { return s.Ready && len(s.Members) == 1 })
 
+	a.wantConfigAdvice(t, "")
+	rewriteFile(t, file, text+"log-level: debug\n")
+	a.wantConfigAdvice(t, file+" has changed since the agent loaded it: run")
+
 	a.reload(t, file, text+"    direction: up\nlog-levle: debug\n", refused)
+	a.wantConfigAdvice(t, "the last reload failed")
 	for _, want := range []string{file + `:4: map flows: direction`, file + `:5: unknown setting`, `did you mean log-level?`} {
 		a.wantLog(t, want)
 	}
@@ -66,6 +83,7 @@ func TestReload(t *testing.T) {
 
 	a.reload(t, file, text+"  - target: "+dir+"/acl\njoin: ["+other.bind+"]\nlog-level: debug\nforget-after: 30h\nmetrics: 127.0.0.1:0\nmax-clock-skew: 5000ms\n", reloaded)
 	a.wantLog(t, `settings="forget-after, metrics"`)
+	a.wantConfigAdvice(t, "(forget-after, metrics): restart")
 	a.wantLog(t, "level=DEBUG")
 	for _, m := range []*ebpf.Map{flows, theirACL} {
 		if err := m.Put(uint32(1), uint64(7)); err != nil {
@@ -82,6 +100,7 @@ func TestReload(t *testing.T) {
 	}
 
 	a.reload(t, file, text+"join: ["+other.bind+"]\n", reloaded)
+	a.wantConfigAdvice(t, "")
 	a.wantStatus(t, "has one map again", func(s node.Status) bool { return len(s.Maps) == 1 && s.Maps[0].Name == "flows" })
 	for _, p := range []*process{a, other} {
 		p.signal(t, syscall.SIGTERM)

@@ -49,7 +49,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	} else if len(all) > 0 {
 		log.Info("settings come from the environment, which wins over the configuration file", "file", o.File, "from_environment", strings.Join(all, " "))
 	}
-	reloader := &reloader{source: source, level: level, log: log, keyring: keyringFile{log: log, path: o.KeyringFile, known: o.Config.Keyring}}
+	reloader := &reloader{source: source, level: level, log: log, file: newConfigFile(o), keyring: keyringFile{log: log, path: o.KeyringFile, known: o.Config.Keyring}}
 	if o.KeyringFile != "" {
 		warnOpenKeyring(log, o.KeyringFile)
 		o.Config.KeepKeyring = reloader.keyring.write
@@ -83,7 +83,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	if ctx.Err() != nil { // A stop signal arrived while node.New was attaching the capture programs.
 		return nil
 	}
-	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
+	server := api.NewServer(advisedNode{n, reloader.file}, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
 	stopHTTP, err := startHTTP(server, o)
 	if err != nil {
 		return err

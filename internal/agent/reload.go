@@ -25,6 +25,7 @@ const reloadTimeout = 20 * time.Second
 // reloader applies the configuration file and the keyring again on SIGHUP.
 type reloader struct {
 	source  *config.Source // source has the original command line and environment.
+	file    *configFile
 	keyring keyringFile
 	level   *slog.LevelVar
 	log     *slog.Logger
@@ -55,12 +56,14 @@ func (r *reloader) reload(ctx context.Context) {
 		err = r.apply(ctx, next.Config)
 	}
 	if err != nil {
+		r.file.noteRefusal()
 		for _, fault := range config.Sentences(err) {
 			r.log.Error("nothing is reloaded: what was in force stays in force", "error", fault)
 		}
 		return
 	}
 	r.options = next
+	r.file.noteReload(next.FileSum, restart)
 	r.keyring.note(next.KeyringFile, next.Config.Keyring)
 	r.level.Set(next.LogLevel)
 	r.events.setProgram(next.OnEvent)
@@ -103,7 +106,7 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		restart = next.NeedRestart(read)
 		next.Config.Maps, next.Config.Join, next.LogLevel = read.Config.Maps, read.Config.Join, read.LogLevel
 		next.OnEvent, next.Config.Local = read.OnEvent, read.Config.Local
-		next.Operators = read.Operators
+		next.Operators, next.FileSum = read.Operators, read.FileSum
 		warnUnknownOperators(r.log, next)
 		if (read.KeyringFile == "") == (next.KeyringFile == "") {
 			next.KeyringFile, next.Config.Keyring = read.KeyringFile, read.Config.Keyring

@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -23,10 +24,20 @@ const (
 // Source.Options validates them.
 type File struct {
 	path     string
+	sum      FileSum
 	lines    int         // lines is the number of lines in the file.
 	Settings []fileValue // Settings has all values except the maps, in the file's order.
 	Maps     []fileMap
 	Faults   []error // Each fault is a fileFault, and so names its line.
+}
+
+// FileSum identifies the text of a configuration file.
+type FileSum [sha256.Size]byte
+
+// ReadFileSum returns the sum of a configuration file's present text, to compare with Options.FileSum.
+func ReadFileSum(path string) (FileSum, error) {
+	text, err := textfile.Read(path, maxConfigBytes)
+	return sha256.Sum256(text), err
 }
 
 // fileValue is the value of a setting, or one item of a list, with its line number.
@@ -46,7 +57,7 @@ func readConfigFile(path string) (*File, error) {
 
 // ParseFile parses the text of a configuration file, and collects its errors in Faults. The path appears only in messages.
 func ParseFile(path string, text []byte) *File {
-	f := &File{path: path, lines: len(bytes.Split(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")))}
+	f := &File{path: path, sum: sha256.Sum256(text), lines: len(bytes.Split(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")))}
 	if f.checkPastedText(text); len(f.Faults) > 0 {
 		return f // The YAML parser would report the same lines less clearly.
 	}

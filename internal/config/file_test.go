@@ -73,7 +73,7 @@ maps:
 	want := parsed(t, nil, "--node", "1e3", "--cluster", "yes", "--zone", "2", "--join", "lb-0", "--join", "[2001:db8::1]:99", "--bind", "192.0.2.1:8000",
 		"--advertise", "198.51.100.1", "--keyring", keyring, "--http", "", "--metrics", ":7948", "--capture", "scan", "--scan-interval", "500ms",
 		"--state-dir", "/var/lib/mapgossip", "--log-level", "debug", "--map", "flows=name:flows,direction=send,events=update", "--map", "x=id:1")
-	want.File = file
+	want.File, want.FileSum = file, got.FileSum
 	want.Config.Maps[1] = node.MapConfig{Name: "acl", Target: "/sys/fs/bpf/a,b=c", MapOptions: node.MapOptions{Direction: node.DirectionSend, Types: "/nat.o",
 		Fields: "key.ifindex: interface\nvalue[8:16]: time jiffies/256\nvalue.legs[0].port: local initial when type=NAT,proto=6\n"}}
 	if !reflect.DeepEqual(got, want) {

@@ -29,6 +29,7 @@ type Options struct {
 	HTTP        api.Endpoint // HTTP is where the API listens. The zero value turns the API off.
 	Metrics     api.Endpoint // Metrics is a second listener, for metrics and probes only. It may be off too.
 	File        string       // File is the path of the configuration file, or "".
+	FileSum     FileSum      // FileSum identifies the text that File had when it was read.
 	KeyringFile string       // KeyringFile is the path from which Config.Keyring was read, or "".
 	OnEvent     string       // OnEvent is the path of the program that handles events, or "".
 	Operators   []string     // Operators may command the agent. Each is USER or group:GROUP.
@@ -42,6 +43,9 @@ type Options struct {
 // or socket.
 func (c *Source) Options() (Options, error) {
 	o := Options{Config: node.DefaultConfig()}
+	if c.file != nil {
+		o.FileSum = c.file.sum
+	}
 	settings := o.settings()
 	for _, s := range settings {
 		switch {

@@ -1,0 +1,107 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// configReadWait is how long a status waits for the configuration file. Health checks query the status, and a
+// stalled disk must not fail them.
+const configReadWait = 100 * time.Millisecond
+
+// configFile tracks whether the configuration file is in force. Safe for concurrent use.
+type configFile struct {
+	path string // path is "" without --config.
+
+	mu      sync.Mutex     // mu is never held during a read of the file, whose disk may hang.
+	loaded  config.FileSum // loaded identifies the text of the start, or of the last successful reload.
+	restart []string       // restart names the settings in that text which need a restart.
+	refused bool           // refused means that the last reload has failed.
+	present config.FileSum // present identifies the text that the last complete read has found.
+	missing bool           // missing means that the last complete read has found no file.
+	// reading is nil unless a read is in progress. It is closed when that read ends, or after configReadWait.
+	reading <-chan struct{}
+}
+
+func newConfigFile(o config.Options) *configFile {
+	return &configFile{path: o.File, loaded: o.FileSum, present: o.FileSum}
+}
+
+// noteReload records a successful reload.
+func (f *configFile) noteReload(sum config.FileSum, restart []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.loaded, f.present, f.restart, f.refused, f.missing = sum, sum, restart, false, false
+}
+
+// noteRefusal records a failed reload.
+func (f *configFile) noteRefusal() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.refused = true
+}
+
+// ConfigAdvice says how to put the file in force, or returns nil if it is in force. While the disk stalls, the
+// advice rests on the last complete read. It quotes nothing from the file, because every user may read the status.
+func (f *configFile) ConfigAdvice() []string {
+	if f.path == "" {
+		return nil
+	}
+	<-f.startRead()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var text string
+	switch {
+	case f.missing:
+		text = "is gone: restore it, or the agent cannot start again"
+	case f.present != f.loaded && f.refused:
+		text = "has changed since the agent loaded it, and the last reload failed: correct what the agent's log names, and reload again"
+	case f.present != f.loaded:
+		text = "has changed since the agent loaded it: run 'systemctl reload mapgossip', or send SIGHUP to the agent"
+	case len(f.restart) > 0:
+		text = fmt.Sprintf("has changes that a reload cannot apply (%s): restart the agent", strings.Join(f.restart, ", "))
+	default:
+		return nil
+	}
+	return []string{"the configuration file " + f.path + " " + text}
+}
+
+// startRead reads the file in the background, unless a read is in progress. It returns configFile.reading.
+func (f *configFile) startRead() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.reading != nil {
+		return f.reading
+	}
+	ctx, done := context.WithTimeout(context.Background(), configReadWait)
+	f.reading = ctx.Done()
+	go func(sum config.FileSum) {
+		defer done()
+		stat, err := os.Stat(f.path)
+		// A pipe can be read only once. Like an unreadable file, it counts as unchanged.
+		if err == nil && stat.Mode().IsRegular() {
+			if read, err := config.ReadFileSum(f.path); err == nil {
+				sum = read
+			}
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.present, f.missing, f.reading = sum, errors.Is(err, fs.ErrNotExist), nil
+	}(f.loaded)
+	return f.reading
+}
+
+// advisedNode is the Node that the HTTP server gets. The server adds ConfigAdvice to the advice in /v1/status.
+type advisedNode struct {
+	*node.Node
+	*configFile
+}
