@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/cilium/ebpf"
@@ -66,6 +67,8 @@ func explainRefusalOn(arch string, version uint32, action string, err error) err
 	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) && !errors.As(err, &verifier):
 		missing, capErr := sys.MissingCapabilities()
 		return explainEPERM(action, missing, capErr)
+	case lacksSymbol(err) && !oldARM:
+		return fmt.Errorf("%s: %w: this kernel has no symbol for a function that needs a hook, probably because clang's link-time optimization renamed it (CONFIG_LTO_CLANG); use capture mode scan or another kernel: %w", action, err, bpfmap.ErrUnsupported)
 	case errors.As(err, &verifier) && !oldARM:
 		return fmt.Errorf("%s: the kernel's verifier refused them, which is a fault of mapgossip on this kernel: %w; use capture mode scan and report it: %w", action, err, bpfmap.ErrUnsupported)
 	case errors.Is(err, unix.EBUSY) || errors.Is(err, unix.E2BIG):
@@ -77,6 +80,16 @@ func explainRefusalOn(arch string, version uint32, action string, err error) err
 	default:
 		return fmt.Errorf("%s: %w: this kernel has no trampolines for BPF programs (CONFIG_BPF_JIT and CONFIG_DYNAMIC_FTRACE_WITH_DIRECT_CALLS give them); use capture mode scan: %w", action, err, bpfmap.ErrUnsupported)
 	}
+}
+
+// lacksSymbol reports whether the kernel could not find the function to hook. ThinLTO appends ".llvm.HASH" to the
+// symbols of some static functions, while BTF keeps the plain name. bpf_check_attach_target in kernel/bpf/verifier.c
+// then returns ENOENT. The verifier has other causes of ENOENT, so its log decides if there is one.
+func lacksSymbol(err error) bool {
+	if verifier, is := errors.AsType[*ebpf.VerifierError](err); is {
+		return slices.ContainsFunc(verifier.Log, func(line string) bool { return strings.HasPrefix(line, "The address of function ") })
+	}
+	return errors.Is(err, unix.ENOENT)
 }
 
 // explainEPERM explains an EPERM for a process that lacks these capabilities.

@@ -22,6 +22,9 @@ func TestExplainRefusal(t *testing.T) {
 	}{
 		{fmt.Errorf("program update_fexit: load program: %w", unix.EPERM), bpfmap.ErrPermission, "EPERM"},
 		{fmt.Errorf("load program: %w", &ebpf.VerifierError{Cause: unix.EACCES}), bpfmap.ErrUnsupported, "verifier refused"},
+		{fmt.Errorf("load program: %w", &ebpf.VerifierError{Cause: unix.ENOENT, Log: []string{"The address of function htab_map_update_elem cannot be found"}}),
+			bpfmap.ErrUnsupported, "CONFIG_LTO_CLANG"},
+		{fmt.Errorf("attach: %w", unix.ENOENT), bpfmap.ErrUnsupported, "CONFIG_LTO_CLANG"},
 		{fmt.Errorf("attach: %w", unix.EBUSY), bpfmap.ErrUnsupported, "other tools"},
 		{fmt.Errorf("attach: %w", unix.E2BIG), bpfmap.ErrUnsupported, "other tools"},
 		{fmt.Errorf("create map: %w", unix.ENOMEM), bpfmap.ErrUnsupported, "smaller ring"},
