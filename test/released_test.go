@@ -181,6 +181,9 @@ func commandLine(_ testing.TB, files map[string]string) (lines []string) {
 			continue
 		}
 		name = strings.TrimSuffix(name, ".txt")
+		if name == "options" { // Releases have the options of a map in the page of the agent, indented below --map.
+			name, text = "agent", strings.ReplaceAll(text, "\n  ", "\n        ")
+		}
 		add := func(what, pattern string) {
 			for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 				lines = append(lines, name+": "+what+" "+strings.Join(match[1:], ""))

@@ -113,8 +113,11 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 //go:embed help/*.txt
 var pages embed.FS
 
-// helpPage returns the page of a command, the first page for "", or "" for an unknown
-// command.
+// optionsTopic names the help page about the options of a map. No command has this name.
+const optionsTopic = "options"
+
+// helpPage returns the page of a command or of optionsTopic. It returns the first page for "", and "" for an
+// unknown topic.
 func helpPage(topic string) string {
 	if topic == "" || topic == "help" {
 		topic = "mapgossip"
@@ -137,6 +140,8 @@ func unknownCommand(name string) error {
 	switch name {
 	case "reload":
 		return config.Usage(errors.New("there is no command reload: run 'systemctl reload mapgossip', or send SIGHUP to the agent"))
+	case optionsTopic:
+		return config.Usage(errors.New("there is no command options: 'mapgossip help options' explains the options of a map"))
 	case "start", "stop", "restart":
 		return config.Usage(fmt.Errorf("there is no command %s: run 'systemctl %[1]s mapgossip'; without systemd, 'mapgossip agent' runs until SIGTERM", name))
 	}

@@ -77,8 +77,10 @@ func candidates(ctx context.Context, before []string, word string, env config.En
 	switch {
 	case len(before) == 0 && strings.HasPrefix(word, "-"):
 		return []string{"--help", "--version"}
-	case len(before) == 0, before[0] == "help":
+	case len(before) == 0:
 		return known
+	case before[0] == "help":
+		return append(known, optionsTopic)
 	case !slices.Contains(known, before[0]):
 		return nil
 	}

@@ -22,6 +22,7 @@ func TestComplete(t *testing.T) {
 		{"s|", "status scan sync standby suggest"},
 		{"-|", "--help --version"},
 		{"help ke|", "keys keygen"},
+		{"help op|", "options"},
 		{"frobnicate |", ""},
 		{"get |", "flows acl"},
 		{"get f|", "flows"},

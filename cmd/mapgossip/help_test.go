@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mapgossip/mapgossip/node"
 )
 
 // TestHelpPages: help prints the pages in help/, and they have exactly the commands,
@@ -51,10 +53,39 @@ func TestHelpPages(t *testing.T) {
 		for name := range entries {
 			t.Errorf("%s: the help has --%s, the program does not", c.name, name)
 		}
-		for i, line := range strings.Split(page, "\n") {
+	}
+}
+
+// Each page fits 100 columns, and its examples use the paths of the packages.
+func TestHelpLines(t *testing.T) {
+	files, err := pages.ReadDir("help")
+	if err != nil {
+		t.Fatal(err)
+	}
+	otherPath := regexp.MustCompile(`/(etc|run|var/lib)/mapgossip\.\w`)
+	for _, file := range files {
+		for i, line := range strings.Split(helpPage(strings.TrimSuffix(file.Name(), ".txt")), "\n") {
 			if len(line) > 100 {
-				t.Errorf("%s: line %d of its help has %d columns, want 100 at most", c.name, i+1, len(line))
+				t.Errorf("%s:%d has %d columns, want 100 at most", file.Name(), i+1, len(line))
 			}
+			if otherPath.MatchString(line) {
+				t.Errorf("%s:%d has a path outside the directories of the packages", file.Name(), i+1)
+			}
+		}
+	}
+}
+
+// The options of a map have a page of their own, to which the first page and that of the agent lead.
+func TestHelpOptions(t *testing.T) {
+	r := invoke(t, nil, "help", "options")
+	for _, o := range node.Options() {
+		if label := " " + o.Name + "=" + o.Value + " "; !strings.Contains(r.stdout, label) || strings.Contains(helpPage("agent"), label) {
+			t.Errorf("want option %s in 'help options', and not in 'help agent'", o.Name)
+		}
+	}
+	for _, topic := range []string{"", "agent"} {
+		if !strings.Contains(helpPage(topic), "'mapgossip help options'") {
+			t.Errorf("help %s does not lead to the options", topic)
 		}
 	}
 }

@@ -22,9 +22,10 @@ type setting struct {
 	name      string
 	value     string // value is the placeholder in the help, such as FILE. It is empty for a boolean flag.
 	byDefault string
-	help      string // In help and example, {default} expands to byDefault, and {options} to the list of map options.
+	help      string // In help and example, {default} expands to byDefault. In example, {options} expands to the options of a map.
 	example   string // example is the text for deploy/agent.yaml. A setting without an example is refused in the file.
 
+	rare     bool     // rare moves the setting to the end of the help, because few clusters need it.
 	list     bool     // list means that the flag may be repeated.
 	choices  []string // choices lists the valid values, if they are a fixed set.
 	path     bool     // path makes the shell complete the value as a file name.
@@ -39,8 +40,8 @@ type setting struct {
 	show func(*api.Config)
 }
 
-// settings lists all settings of the agent, in the order of the help page. Each setting stores its value in
-// o.
+// settings lists all settings of the agent, in the order of deploy/agent.yaml. Each setting stores its
+// value in o.
 func (o *Options) settings() []setting {
 	config := &o.Config
 	return []setting{
@@ -49,15 +50,7 @@ func (o *Options) settings() []setting {
 			path: true, text: &o.File, show: func(c *api.Config) { c.File = o.File },
 			help: `YAML with the names of these flags, without --. Lists are lists: join, and maps for --map,
 whose items have target, name and the options of a map as keys. What the command line or the
-environment sets is not taken from the file. (default: none)
-Only the file has these keys of a map:
-fields  what differs between hosts, such as value.last_seen: time. Kinds: time [UNIT],
-        interface, hardware address and number in TABLE by BYTES are translated,
-        local [initial] stays on each host, count is the sum of what the programs of all
-        hosts add. All members need the same fields. With deadline after a time, the
-        agent does not restore a connection once that time has passed.
-types   an object file, compiled with -g, that has the types of the map. Needed for names of
-        fields if the agent cannot read the map's own types.`,
+environment sets is not taken from the file. (default: none)`,
 		},
 		{
 			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
@@ -79,11 +72,9 @@ types   an object file, compiled with -g, that has the types of the map. Needed 
 				}
 			},
 			help: `required, repeatable. NAME is the map's name in the cluster. TARGET is a pin path
-(/sys/fs/bpf/flows), id:42, or name:flows, which must name only one map of this kernel.
-A pin path alone takes its last element as NAME. A pattern such as '/sys/fs/bpf/lb/*' stands
-for each map in that directory, also later ones. If OUTER is a map with maps in it, such as
-one for each CPU, OUTER/* stands for all of these as one map. Options:
-{options}
+(/sys/fs/bpf/blocklist), id:42, or name:blocklist, which only one map may have as its name.
+A pin path alone takes its last element as NAME. 'mapgossip help options' has the options of
+a map, and the targets that stand for several maps.
 The agent waits for a map that does not exist yet. If a loader replaces a map, the agent
 binds the new one and fills it.`,
 			example: `# What to replicate. The name is that of the map in the cluster, by default the last part of
@@ -100,7 +91,7 @@ maps:
 {options}`,
 		},
 		{
-			name: "local", value: "TARGET",
+			name: "local", value: "TARGET", rare: true,
 			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Local = c.local(s.name) },
 			show: func(c *api.Config) { c.Local = append([]string{}, config.Local...) },
 			help: `repeatable: a map of which each host needs only its own elements, such as a cache, so that
@@ -133,7 +124,7 @@ join: [lb-1.example, lb-2.example]`,
 			example: `#cluster: {default}`,
 		},
 		{
-			name: "zone", value: "NAME",
+			name: "zone", value: "NAME", rare: true,
 			text: &config.Zone, show: func(c *api.Config) { c.Zone = config.Zone },
 			help: `where this host is, such as a data centre. A change crosses the link to another zone once,
 and not once for each member there. (default: all members are in one zone)`,
@@ -211,7 +202,7 @@ hosts; :7948 is port 7948 of all addresses (default: off)`,
 metrics: :7948`,
 		},
 		{
-			section: "Capture and replication", name: "capture", value: "MODE", byDefault: string(mapwatch.ModeAuto),
+			section: "Capture and replication", name: "capture", value: "MODE", byDefault: string(mapwatch.ModeAuto), rare: true,
 			choices: []string{"auto", "fexit", "fentry", "scan"},
 			text:    (*string)(&config.Capture), show: func(c *api.Config) { c.Capture = config.Capture },
 			help: `how the agent sees changes: fexit, fentry (hooks in the kernel), scan (compare the whole map
@@ -219,7 +210,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 			example: `#capture: {default}`,
 		},
 		{
-			name: "scan-interval", value: "DURATION",
+			name: "scan-interval", value: "DURATION", rare: true,
 			duration: &config.ScanInterval, show: func(c *api.Config) {
 				c.ScanInterval = config.ScanInterval.String()
 				if config.ScanInterval == 0 {
@@ -231,20 +222,20 @@ periodically) or auto, the best that this host allows (default {default})`,
 			example: `#scan-interval: 30s`,
 		},
 		{
-			name: "sync-interval", value: "DURATION", byDefault: phrase.Duration(node.DefaultSyncInterval),
+			name: "sync-interval", value: "DURATION", byDefault: phrase.Duration(node.DefaultSyncInterval), rare: true,
 			duration: &config.SyncInterval, show: func(c *api.Config) { c.SyncInterval = config.SyncInterval.String() },
 			help: `between anti-entropy exchanges, which repair lost updates; at least 10ms
 (default {default})`,
 			example: `#sync-interval: {default}`,
 		},
 		{
-			name: "max-clock-skew", value: "DURATION", byDefault: phrase.Duration(node.DefaultMaxClockSkew),
+			name: "max-clock-skew", value: "DURATION", byDefault: phrase.Duration(node.DefaultMaxClockSkew), rare: true,
 			duration: &config.MaxClockSkew, show: func(c *api.Config) { c.MaxClockSkew = config.MaxClockSkew.String() },
 			help:    `a change from further in the future than this has to wait (default {default})`,
 			example: `#max-clock-skew: {default}`,
 		},
 		{
-			section: "State and retention", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
+			section: "State", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge), rare: true,
 			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
 			help: `how long a delete is remembered at least; after that, until all members have it
 (default {default}). A map with very many deletes forgets them after 10s.
@@ -252,7 +243,7 @@ Give all members the same.`,
 			example: `#tombstone-min-age: {default}`,
 		},
 		{
-			name: "forget-after", value: "DURATION", byDefault: phrase.Duration(node.DefaultForgetAfter),
+			name: "forget-after", value: "DURATION", byDefault: phrase.Duration(node.DefaultForgetAfter), rare: true,
 			duration: &config.ForgetAfter, show: func(c *api.Config) { c.ForgetAfter = config.ForgetAfter.String() },
 			help: `a member dead for this long is not missed, and no delete waits for it (default {default});
 'mapgossip remove NODE' has the same effect at once`,
@@ -268,7 +259,7 @@ counts as the oldest, and loses to every entry of the cluster.)`,
 state-dir: /var/lib/mapgossip`,
 		},
 		{
-			name: "capture-pins", value: "DIR",
+			name: "capture-pins", value: "DIR", rare: true,
 			path: true, text: &config.CapturePins, show: func(c *api.Config) { c.CapturePins = config.CapturePins },
 			help: `a directory of a bpffs in which the capture programs and their ring stay while the agent is
 down, so that an upgrade loses no change; 'rm -r DIR' ends that. (default: none)`,

@@ -11,50 +11,76 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// TestSettings: help/agent.txt and deploy/agent.yaml have each setting as the table has it. What
-// stands before and after the settings there is written by hand.
+// help/agent.txt and deploy/agent.yaml have each setting as the table has it. The text before and after the
+// settings in these files is written by hand.
 func TestSettings(t *testing.T) {
-	var help, file strings.Builder
-	for i, s := range new(Options).settings() {
-		if s.section != "" && i > 0 {
-			help.WriteString("\n")
-		}
+	var common, rare, file strings.Builder
+	heading := "" // heading waits for the first common setting of its section.
+	for _, s := range new(Options).settings() {
 		if s.section != "" {
-			help.WriteString(s.section + "\n")
+			heading = "\n" + s.section + "\n"
+		}
+		help := &rare
+		if !s.rare {
+			help = &common
+			help.WriteString(heading)
+			heading = ""
 		}
 		help.WriteString(strings.TrimRight("  --"+s.name+" "+s.value, " ") + "\n")
-		for line := range strings.SplitSeq(s.inText(s.help, optionsInHelp()), "\n") {
+		for line := range strings.SplitSeq(s.inText(s.help), "\n") {
 			help.WriteString("        " + line + "\n")
 		}
 		if s.example == "" {
 			continue
 		}
-		if s.section != "" || strings.HasPrefix(s.example, "# ") { // a paragraph
+		if s.section != "" || strings.HasPrefix(s.example, "# ") { // The example begins a paragraph.
 			file.WriteString("\n")
 		}
-		file.WriteString(s.inText(s.example, optionsInFile()) + "\n")
+		file.WriteString(s.inText(s.example) + "\n")
 	}
-	between(t, "../../cmd/mapgossip/help/agent.txt", "\nConfiguration file\n", "  --help\n", "\n"+help.String())
+	const page, rareHeading = "../../cmd/mapgossip/help/agent.txt", "\nFlags that few clusters need\n"
+	between(t, page, "\nConfiguration file\n", "  --help\n", common.String())
+	between(t, page, rareHeading, "\nDurations have", rareHeading+rare.String())
 	between(t, "../../deploy/agent.yaml", "\n\n", "", "\n"+file.String())
 }
 
-// inText returns a text of s with its default, and with the options of a map.
-func (s setting) inText(text, options string) string {
-	return strings.NewReplacer("{default}", s.byDefault, "{options}", options).Replace(text)
+// inText expands the placeholders in a text of s.
+func (s setting) inText(text string) string {
+	return strings.NewReplacer("{default}", s.byDefault, "{options}", optionsInFile()).Replace(text)
 }
 
-func optionsInHelp() string {
-	var lines []string
+// help/options.txt has each option of a map once, under the heading of the task that needs it.
+func TestSettingsOfMaps(t *testing.T) {
+	left := make(map[string]node.Option)
 	for _, o := range node.Options() {
-		for i, line := range strings.Split(o.Help, "\n") {
-			name := ""
-			if i == 0 {
-				name = o.Name + "=" + o.Value
+		left[o.Name] = o
+	}
+	var help strings.Builder
+	for _, group := range []struct{ heading, names string }{
+		{"For a list", "key expire profile"},
+		{"For connections that must survive a failover", "idle-timeout keeps free group apply"},
+		{"To share less", "direction events only members exclude"},
+		{"For special types of maps", "percpu evict into"},
+		{"Rarely needed, because the idle timeout implies them", "deletes refresh timer"},
+	} {
+		help.WriteString("\n" + group.heading + "\n")
+		for name := range strings.FieldsSeq(group.names) {
+			o, found := left[name]
+			if !found {
+				t.Fatalf("%s is no option, or is in two groups", name)
 			}
-			lines = append(lines, fmt.Sprintf("%-28s %s", name, line))
+			delete(left, name)
+			label := o.Name + "=" + o.Value
+			for line := range strings.SplitSeq(o.Help, "\n") {
+				fmt.Fprintf(&help, "  %-28s %s\n", label, line)
+				label = ""
+			}
 		}
 	}
-	return strings.Join(lines, "\n")
+	for name := range left {
+		t.Errorf("option %s is in no group", name)
+	}
+	between(t, "../../cmd/mapgossip/help/options.txt", "\nFor a list\n", "\nOnly in the configuration file\n", help.String())
 }
 
 func optionsInFile() string {
