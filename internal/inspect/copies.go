@@ -10,29 +10,29 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Copy is what one member has of a key. The JSON names are a contract.
+// Copy is one member's entry for a key. The JSON names are a contract.
 type Copy struct {
 	Node  string `json:"node"`
 	Self  bool   `json:"self"`
-	Error string `json:"error"` // why the member did not answer
-	Entry *Entry `json:"entry"` // null: the member does not have the key
+	Error string `json:"error"` // Error says why the member gave no usable answer.
+	Entry *Entry `json:"entry"` // Entry is nil if the member does not have the key.
 }
 
-// A Lookup is what this member has of a key, and what its kernel map holds, at one moment.
+// A Lookup is a snapshot of one key on this member: its entry in the store, and its element in the kernel map.
 type Lookup struct {
 	Map      string
-	Key      []byte         // in shared form
-	Shape    mapwatch.Shape // in shared form
-	Kernel   hostmap.Map    // nil: there is none
+	Key      []byte         // Key is in shared form, the host-independent form that members exchange.
+	Shape    mapwatch.Shape // Shape has the sizes of the shared form.
+	Kernel   hostmap.Map    // Kernel is nil while no kernel map is open.
 	Declared keytext.Declaration
 	Own      gossip.Copy
 }
 
-// Entry returns nil if neither the store nor the kernel map has the key.
+// Entry formats the snapshot. It returns nil if neither the store nor the kernel map has the key.
 func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
 
-// Copies returns the Copy of this member, whose node ID is self, and then one for each answer. layouts are those of
-// gossip.Cluster.Layouts.
+// Copies returns the Copy of this member, whose node ID is self, and then a Copy for each other member's answer.
+// layouts is the result of gossip.Cluster.Layouts for this map.
 func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []Copy {
 	p := l.printer()
 	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
@@ -55,7 +55,7 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 			return slices.Contains(o.Members, a.Node) && !slices.Contains(o.Members, self)
 		})
 		if c.Entry != nil && differs {
-			c.Entry.ValueAges = "" // with other fields, its times are on another clock
+			c.Entry.ValueAges = "" // That member declares other fields, so its times may be on another clock.
 		}
 		all = append(all, c)
 	}
@@ -68,7 +68,7 @@ func (l Lookup) printer() *printer {
 	return p
 }
 
-// fits returns an error if what a member answered does not have the map's sizes.
+// fits returns an error if a value in another member's answer does not have the size of this map's values.
 func fits(shape mapwatch.Shape, h gossip.Copy) error {
 	if e := h.Entry; h.Known && (e.Deleted && len(e.Value) > 0 || !e.Deleted && len(e.Value) != shape.ValueBytes) {
 		return fmt.Errorf("it has a value of %d bytes, this member's map has values of %d", len(e.Value), shape.ValueBytes)

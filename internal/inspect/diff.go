@@ -14,14 +14,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Difference is a key of which two members have different entries, or whose entry one of
-// the two kernel maps lacks (Entry.Pending, Entry.Evicted). The JSON names are a contract.
+// Difference is a key for which two members have different entries, or whose entry is missing from
+// one member's kernel map (Entry.Pending, Entry.Evicted). The JSON names are a contract.
 type Difference struct {
 	Key     string `json:"key"`
 	KeyText string `json:"key_text"`
-	Here    *Entry `json:"here"`  // null: this member has none
-	There   *Entry `json:"there"` // null: the other member has none
-	Newer   string `json:"newer"` // here or there: the entry that will win; empty if they are the same
+	Here    *Entry `json:"here"`  // Here is nil if this member has no entry.
+	There   *Entry `json:"there"` // There is nil if the other member has no entry.
+	Newer   string `json:"newer"` // Newer names the entry that will win: "here" or "there", or "" if both are equal.
 }
 
 var errAnotherMap = errors.New("the map was replaced by one of another shape; compare again")
@@ -29,8 +29,8 @@ var errAnotherMap = errors.New("the map was replaced by one of another shape; co
 // diffKeys is how many keys the event loop compares in one iteration.
 const diffKeys = 1024
 
-// Diff calls fn with each difference between a map and that of the member which x compares it with;
-// node.Node.Diff has the contract.
+// Diff calls fn with each difference between this member's map and another member's, which x queries.
+// node.Node.Diff states the contract.
 func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string, fn func(Difference) error) error {
 	d := diff{from: from, fn: fn, p: printer{mapName: from.Name()}}
 	var digests []uint64
@@ -51,24 +51,24 @@ func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string,
 	return nil
 }
 
-// diff is one call of Diff.
+// diff is the state of one call of Diff.
 type diff struct {
 	from  Source
 	shape mapwatch.Shape
 	fn    func(Difference) error
 	p     printer
-	whole bool     // a kernel map lacks entries: look at all
-	floor int64    // of the other member
-	found []differ // in this iteration
+	whole bool     // whole compares buckets with equal digests too, because a kernel map is missing entries.
+	floor int64    // floor is the wall time up to which the other member has forgotten its tombstones.
+	found []differ // found has the differences of the current iteration of the event loop.
 }
 
 // differ is one difference. here or there is nil if that member has no entry.
 type differ struct{ here, there *reconcile.Copy }
 
-// bucket compares one bucket: first all entries of the other member, then those that only
-// this member has.
+// bucket compares one hash bucket of the stores: first all entries of the other member, and then the
+// entries that only this member has.
 func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, bucket int) error {
-	left := map[crdt.Slot]bool{} // of this member's store, not compared yet
+	left := map[crdt.Slot]bool{} // left has the slots of this member's store that are not compared yet.
 	if err := d.from.Read(ctx, func(m Map) error {
 		for slot := range m.State.Store.BucketSlots(bucket) {
 			left[slot] = true
@@ -102,7 +102,7 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 	return nil
 }
 
-// step runs compare on the event loop, and then calls fn with what it found.
+// step runs compare on the event loop, and then passes each difference to d.fn on the caller's goroutine.
 func (d *diff) step(ctx context.Context, compare func(Map)) error {
 	d.found = d.found[:0]
 	var kernel hostmap.Map
@@ -125,8 +125,8 @@ func (d *diff) step(ctx context.Context, compare func(Map)) error {
 	return nil
 }
 
-// theirs compares up to diffKeys entries of the other member, from chunk.Entries[at] on. It
-// removes their slots from left.
+// theirs compares up to diffKeys entries of the other member, starting at chunk.Entries[at]. It removes
+// the local slots of these keys from left.
 func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Slot]bool) {
 	for i := at; i < min(at+diffKeys, len(chunk.Entries)); i++ {
 		e := chunk.Entries[i]
@@ -147,8 +147,8 @@ func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Sl
 	}
 }
 
-// ours takes slots whose keys the other member does not have. It returns how many it took
-// in this iteration.
+// ours records a difference for each slot, whose key the other member does not have. It stops at the limits
+// of one iteration, and returns the number of slots that it has processed.
 func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 	bytes := 0
 	for i, slot := range slots {
@@ -156,7 +156,7 @@ func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 			return i
 		}
 		e, known := m.State.Store.At(slot)
-		if !known || crdt.BucketOf(e.Key) != bucket { // the key is gone, and the slot may be another key's
+		if !known || crdt.BucketOf(e.Key) != bucket { // The key was removed, and another key may have reused its slot.
 			continue
 		}
 		bytes += len(e.Key) + len(e.Value)
@@ -166,8 +166,8 @@ func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 	return len(slots)
 }
 
-// add notes a difference, unless both sides have nothing. A tombstone that either member
-// has forgotten counts as nothing.
+// add records a difference, unless neither member has an entry. A tombstone counts as no entry if either
+// member has already forgotten the deletes of that time.
 func (d *diff) add(m Map, here, there *reconcile.Copy) {
 	floor := max(d.floor, m.State.Store.Progress().Floor())
 	none := func(c *reconcile.Copy) bool { return c == nil || c.Deleted && c.Version.Time.Wall <= floor }

@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A tombstone that one member has forgotten, by its floor, is no difference.
+// A tombstone is no difference if one member has already forgotten all deletes of that time.
 func TestDiffLeavesForgottenTombstonesOut(t *testing.T) {
 	here := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 50}, Member: "a"}}}
 	live := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Timestamp{Wall: 40}, Member: "a"}}}

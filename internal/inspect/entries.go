@@ -9,20 +9,20 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// One iteration copies entries until it reaches either limit, which takes some
-// hundred microseconds. A larger entry is copied alone.
+// One iteration of the event loop copies entries until it reaches either limit, which takes a few
+// hundred microseconds. An entry that exceeds chunkBytes is copied alone.
 const (
-	ChunkSlots = 4096    // slots of the store, used or not
-	chunkBytes = 1 << 20 // of keys and values
+	ChunkSlots = 4096    // ChunkSlots limits the visited slots of the store, including empty slots.
+	chunkBytes = 1 << 20 // chunkBytes limits the total size of keys and values.
 )
 
-// chunk is what one iteration copied. The next iteration uses its memory again.
+// chunk holds the entries that one iteration of the event loop has copied. The next iteration reuses its memory.
 type chunk struct {
 	entries []reconcile.Copy
-	memory  []byte // of their keys and values
+	memory  []byte // memory backs the keys and values of entries.
 }
 
-// Entries calls fn with all entries of a map, one chunk at a time; node.Node.Entries has the contract.
+// Entries calls fn with all entries of a map, one chunk at a time. node.Node.Entries states the contract.
 func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry) error) error {
 	p := printer{mapName: from.Name()}
 	var kernel hostmap.Map
@@ -44,11 +44,11 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 	var c chunk
 	var next, end crdt.Slot
 	for begun := false; !begun || next < end; begun = true {
-		if ctx.Err() != nil { // Read may still succeed then
+		if ctx.Err() != nil { // Read can succeed although ctx has ended.
 			return context.Cause(ctx)
 		}
 		if err := from.Read(ctx, func(m Map) error {
-			if !begun { // so that the loop ends even if the map grows faster than fn reads
+			if !begun { // A fixed end stops the loop even if the map grows faster than fn reads.
 				end = m.State.Store.Slots()
 			}
 			kernel, p.declared, next = m.Kernel, m.Declared, c.fill(m, next, end, tombstones)
@@ -70,7 +70,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 	return pass(counted)
 }
 
-// fill copies entries from slot next on, until end or a limit of one iteration. It returns
+// fill copies the entries from slot next up to slot end, within ChunkSlots and chunkBytes. It returns
 // the slot at which to continue.
 func (c *chunk) fill(m Map, next, end crdt.Slot, tombstones bool) crdt.Slot {
 	if c.memory == nil {

@@ -27,8 +27,8 @@ func newMap(shape mapwatch.Shape) Map {
 	return Map{Shape: shape, Counts: noCounts{}, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
 }
 
-// TestCopyChunk: what one iteration of the event loop copies is bounded, in slots and in
-// bytes, whatever the sizes; what was forgotten is left out.
+// One iteration of the event loop copies a bounded number of slots and bytes, whatever the size of
+// the entries. Forgotten tombstones are left out.
 func TestCopyChunk(t *testing.T) {
 	for _, valueBytes := range []int{1, 8, 1000, chunkBytes / 3, 2 * chunkBytes} {
 		t.Run(fmt.Sprintf("%d bytes", valueBytes), func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestCopyChunk(t *testing.T) {
 			}
 			m.State.Store.RaiseFloor(1000+int64(count)/2, func(crdt.Slot) bool { return true })
 			want := 0
-			for e := range m.State.Store.All() { // without those that are buried
+			for e := range m.State.Store.All() { // All skips the forgotten tombstones.
 				if e.Key != nil {
 					want++
 				}
@@ -76,7 +76,7 @@ func TestCopyChunk(t *testing.T) {
 	}
 }
 
-// BenchmarkCopyChunk is what one iteration of the event loop takes in a store of a million.
+// BenchmarkCopyChunk measures how long one chunk occupies the event loop, in a store of a million entries.
 func BenchmarkCopyChunk(b *testing.B) {
 	m := newMap(mapwatch.Shape{KeyBytes: 8, ValueBytes: 64})
 	for i := range 1 << 20 {

@@ -16,10 +16,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A Source is one replicated map.
+// A Source gives access to one replicated map, whose state belongs to the event loop.
 type Source interface {
 	Name() string
-	// Read calls f on the event loop, and returns the error of f or why it could not call f. f must not
+	// Read calls f on the event loop. It returns the error of f, or the reason why f could not run. f must not
 	// change the Map, and may keep only its Shape and Kernel.
 	Read(ctx context.Context, f func(Map) error) error
 }
@@ -27,65 +27,65 @@ type Source interface {
 // A Map is the state of a Source during one iteration of the event loop.
 type Map struct {
 	State      *reconcile.Map
-	Shape      mapwatch.Shape // in shared form
-	Kernel     hostmap.Map    // nil: there is none
+	Shape      mapwatch.Shape // Shape has the sizes of the shared form, which members exchange.
+	Kernel     hostmap.Map    // Kernel is nil while no kernel map is open.
 	Counts     Counts
 	Declared   keytext.Declaration
-	Incomplete bool // the kernel map is missing entries that it should hold
+	Incomplete bool // Incomplete means that the kernel map is missing entries that it should hold.
 }
 
 // Counts are the sums of a map's count fields, which are stored apart from its entries.
 type Counts interface {
-	// AddSum writes the sums into the value of a copy that owns its memory.
+	// AddSum writes the sums into the count fields of a copy's value, which must not share memory with the store.
 	AddSum(to *reconcile.Copy)
-	// Entryless makes an entry for each element of an array that has nothing but counts.
+	// Entryless returns a synthetic entry for each array element that has counts but no entry in the store.
 	Entryless() []reconcile.Copy
 }
 
-// Entry is what one member has of a key. The JSON names are a contract.
+// Entry is one member's state of a key, formatted for output. The JSON names are a contract.
 type Entry struct {
 	Map       string       `json:"map"`
-	Key       string       `json:"key"`              // in hex
-	KeyText   string       `json:"key_text"`         // by the key's type in the map's BTF; empty if there is none
-	KeyAs     string       `json:"key_as,omitempty"` // as the option key or the profile declares it, such as 192.0.2.1
-	Value     string       `json:"value"`            // in hex; empty in a tombstone
-	ValueText string       `json:"value_text"`       // as KeyText
-	Deleted   bool         `json:"deleted"`          // a tombstone
-	Node      string       `json:"node"`             // the member that captured the change; empty: there is no entry, only Kernel
-	Time      time.Time    `json:"time"`             // when the change was made, by the cluster's clock
-	Logical   uint32       `json:"logical"`          // orders versions of the same time, and all that were found: the higher one is newer
-	Found     bool         `json:"found"`            // the entry was in the map before an agent watched it: Time is when it was found there. It is older than every captured change
-	Pending   bool         `json:"pending"`          // this member's kernel map does not have the entry yet
-	Evicted   bool         `json:"evicted"`          // this member's kernel evicted the entry
-	Kernel    *KernelValue `json:"kernel"`           // what the kernel map holds; null: it was not read
+	Key       string       `json:"key"`              // Key is in hex.
+	KeyText   string       `json:"key_text"`         // KeyText is the key formatted by its BTF type. It is empty without a type.
+	KeyAs     string       `json:"key_as,omitempty"` // KeyAs is the key as the option "key" or the profile declares it, such as 192.0.2.1.
+	Value     string       `json:"value"`            // Value is in hex. It is empty in a tombstone.
+	ValueText string       `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
+	Deleted   bool         `json:"deleted"`          // Deleted marks a tombstone.
+	Node      string       `json:"node"`             // Node is the member that captured the change. It is empty if only the kernel map has the key.
+	Time      time.Time    `json:"time"`             // Time is when the change was made, by the cluster's clock.
+	Logical   uint32       `json:"logical"`          // Logical orders versions with equal times, and all Found versions. Higher is newer.
+	Found     bool         `json:"found"`            // Found marks a pre-existing element, which loses to every captured change. Time is then when an agent first saw it.
+	Pending   bool         `json:"pending"`          // Pending means that the member's kernel map does not have the entry yet.
+	Evicted   bool         `json:"evicted"`          // Evicted means that the member's kernel has evicted the entry from an LRU map.
+	Kernel    *KernelValue `json:"kernel"`           // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
 
-	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes and differences
+	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
 
-	// A dump of a map with fields also has the shared form, in hex, from which a load restores the entry on any host.
+	// If a map has fields, a dump also has the host-independent form in hex, so that a load can restore the entry on any host.
 	SharedKey    string `json:"shared_key,omitempty"`
 	SharedValue  string `json:"shared_value,omitempty"`
-	SharedFields string `json:"shared_fields,omitempty"` // SharedFields is a fingerprint of the options fields and only.
+	SharedFields string `json:"shared_fields,omitempty"` // SharedFields is a fingerprint of the options "fields" and "only".
 }
 
 // KernelValue is what a kernel map holds for a key. The JSON names are a contract.
 type KernelValue struct {
 	Present   bool   `json:"present"`
-	Value     string `json:"value"`      // in hex
-	ValueText string `json:"value_text"` // as Entry.ValueText
-	Alike     bool   `json:"alike"`      // the entry has the same value, but for time, local and count fields, which may differ
+	Value     string `json:"value"`      // Value is in hex.
+	ValueText string `json:"value_text"` // ValueText is formatted like Entry.ValueText.
+	Alike     bool   `json:"alike"`      // Alike means that the entry has the same value, ignoring time, local and count fields.
 }
 
-// printer turns entries of one map into their exported form. That takes longer than to copy
-// them, so it does not run on the event loop. It is not safe for concurrent use.
+// printer formats the entries of one map for output. Formatting is slower than copying, so a printer
+// does not run on the event loop. A printer is not safe for concurrent use.
 type printer struct {
 	mapName    string
-	kernel     hostmap.Map // the map that key and value are of; nil: none
+	kernel     hostmap.Map // kernel is the map whose types are in key and value. It may be nil.
 	key, value layout.Layout
 	declared   keytext.Declaration
-	fields     *hostmap.Translated // of kernel
+	fields     *hostmap.Translated // fields translates the shared form into the host form of kernel.
 }
 
-// use takes the types of kernel, which may be nil or closed.
+// use makes the printer format by the types of a kernel map, which may be nil or closed.
 func (p *printer) use(kernel hostmap.Map) {
 	if kernel == p.kernel {
 		return
@@ -101,7 +101,7 @@ func (p *printer) use(kernel hostmap.Map) {
 func (p *printer) absent(key []byte) Entry {
 	key = p.fields.ShowKey(key)
 	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyAs: p.declared.Format(key)}
-	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // Scripts rely on the text that a map with a profile has always had.
+	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // Released scripts expect the BTF text if only a profile declares the key.
 		e.KeyText = keytext.Format(p.key, key)
 	}
 	return e
@@ -156,14 +156,13 @@ func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
 	return &KernelValue{Present: true, Value: hex, ValueText: text}
 }
 
-// valueOf returns a value of the store in hex and by its type, as this host's kernel map would
-// have it.
+// valueOf translates a value of the store into this host's form, and formats it in hex and by its BTF type.
 func (p *printer) valueOf(value []byte) (inHex, byType string) {
 	value = p.fields.ShowValue(value)
 	return hex.EncodeToString(value), keytext.Format(p.value, value)
 }
 
-// copy returns the Entry for what a member has of a key; nil if it has nothing.
+// copy formats a member's answer about a key. It returns nil if neither that member's store nor its kernel map has the key.
 func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 	if !h.Known && !h.Kernel.Present {
 		return nil

@@ -16,14 +16,14 @@ import (
 // Change is one change of a map, as it happens. The JSON names are a contract.
 type Change struct {
 	Entry
-	Origin string  `json:"origin"` // local: captured here; remote: from another member
-	From   string  `json:"from"`   // the member that sent it; empty for a local change
-	LagMS  float64 `json:"lag_ms"` // from the entry's time until it was merged here; 0: that time is not known
-	Writer *Writer `json:"writer"` // who made a local change; null: no hook saw it
-	Lost   uint64  `json:"lost"`   // changes skipped before this one, because the reader was slow
+	Origin string  `json:"origin"` // Origin is OriginLocal if this member captured the change, and else OriginRemote.
+	From   string  `json:"from"`   // From is the member that sent the change. It is empty for a local change.
+	LagMS  float64 `json:"lag_ms"` // LagMS is the delay from the write until this member merged it, or 0 if unknown.
+	Writer *Writer `json:"writer"` // Writer made a local change. It is nil unless a hook saw the change.
+	Lost   uint64  `json:"lost"`   // Lost counts the changes dropped just before this one, because the reader was slow.
 }
 
-// Origins of a Change.
+// These are the values of Change.Origin.
 const (
 	OriginLocal  = "local"
 	OriginRemote = "remote"
@@ -31,22 +31,23 @@ const (
 
 // Writer says who made a local change. The JSON names are a contract.
 type Writer struct {
-	Source  string `json:"source"`  // syscall, program, or program in an interrupt: mapwatch.Source
-	PID     int    `json:"pid"`     // in the initial PID namespace; in an interrupt, the process that was interrupted
-	Process string `json:"process"` // its name (comm, up to 15 bytes); empty: not known
+	Source  string `json:"source"`  // Source is a mapwatch.Source as text: a syscall, a program, or a program in an interrupt.
+	PID     int    `json:"pid"`     // PID is in the initial PID namespace. In an interrupt, it names the interrupted process.
+	Process string `json:"process"` // Process is the process's name (comm, up to 15 bytes), or "" if unknown.
 	CPU     int    `json:"cpu"`
 }
 
-// A Notice is a change that won, on its way from the event loop to the followers. They share its memory.
+// A Notice carries a change that the store has accepted from the event loop to the followers. All followers share
+// its key and value.
 type Notice struct {
 	reconcile.Copy
 	Slot     crdt.Slot
-	From     string      // the member that sent the change; empty for a local one
-	Kernel   hostmap.Map // the kernel map at that moment
+	From     string      // From is the member that sent the change. It is empty for a local change.
+	Kernel   hostmap.Map // Kernel is the kernel map at the time of the change.
 	Declared keytext.Declaration
-	Merged   int64 // wall
+	Merged   int64 // Merged is when the store accepted the change, in Unix nanoseconds.
 
-	hooked   bool // a hook saw the writer
+	hooked   bool // hooked means that a hook saw the writer, so the fields below are valid.
 	source   mapwatch.Source
 	pid, cpu uint32
 	comm     [16]byte
@@ -59,7 +60,7 @@ func (x *Notice) SetWriter(c *mapwatch.Change) {
 
 func (x *Notice) bytes() int { return len(x.Key) + len(x.Value) }
 
-// change returns the Change of a notice.
+// change formats a Notice for output.
 func (p *printer) change(x Notice, lost uint64) Change {
 	p.use(x.Kernel)
 	p.declared = x.Declared
@@ -77,14 +78,14 @@ func (p *printer) change(x Notice, lost uint64) Change {
 	return c
 }
 
-// A Feed passes the changes of one map to its followers. Only the event loop uses it. The zero Feed has no followers.
+// A Feed passes the changes of one map to its followers. Only the event loop may use a Feed. The zero value is ready to use.
 type Feed struct {
 	followers []*Follower
-	notices   []Notice // changes of this iteration
-	bytes     int      // of keys and values in notices
+	notices   []Notice // notices has the undelivered changes of this iteration of the event loop.
+	bytes     int      // bytes is the total size of the keys and values in notices.
 }
 
-// Add adds a follower.
+// Add subscribes a follower to the changes.
 func (to *Feed) Add(f *Follower) { to.followers = append(to.followers, f) }
 
 // Remove undoes Add, and returns how many followers are left.
@@ -93,7 +94,7 @@ func (to *Feed) Remove(f *Follower) int {
 	return len(to.followers)
 }
 
-// Note adds a change. The followers get it with Deliver, or earlier if there are many.
+// Note buffers a change until Deliver. If the buffer is full, Note first delivers the earlier changes.
 func (to *Feed) Note(state *reconcile.Map, x Notice) {
 	if len(to.notices) >= QueueChanges || to.bytes >= queueBytes {
 		to.Deliver(state)
@@ -102,8 +103,8 @@ func (to *Feed) Note(state *reconcile.Map, x Notice) {
 	to.bytes += x.bytes()
 }
 
-// Deliver gives the changes to the followers. Call it after the writes of an iteration, so that a change is
-// pending only if the kernel has not taken it.
+// Deliver passes the buffered changes to the followers. Call it after an iteration's writes to the kernel map,
+// so that only the changes that remain unwritten show as pending.
 func (to *Feed) Deliver(state *reconcile.Map) {
 	if len(to.notices) == 0 {
 		return
@@ -119,7 +120,7 @@ func (to *Feed) Deliver(state *reconcile.Map) {
 	to.notices, to.bytes = to.notices[:0], 0
 }
 
-// End notifies the followers why there will be no more changes.
+// End notifies the followers that no more changes will come, and gives them the reason.
 func (to *Feed) End(why error) {
 	for _, f := range to.followers {
 		f.end(why)

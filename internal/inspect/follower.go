@@ -8,30 +8,30 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 )
 
-// At most this much waits for a Follower. A larger change waits alone.
+// These constants limit the queue of a Follower. A change that exceeds queueBytes is queued alone.
 const (
 	QueueChanges = 4096
-	queueBytes   = 4 << 20 // of keys and values
+	queueBytes   = 4 << 20 // queueBytes counts keys and values.
 )
 
 // A Follower is the queue of one reader of changes. The event loop adds changes without waiting. If
 // the queue is full, the oldest ones are dropped.
 type Follower struct {
-	wake chan struct{} // holds a token while something may be in the queue
+	wake chan struct{} // wake signals Run that the queue may have notices, or that the Feed has ended.
 
 	mu    sync.Mutex
 	queue []Notice
-	head  int    // notices of queue before head were taken
-	bytes int    // of keys and values in queue
-	lost  uint64 // dropped since the last take
-	over  error  // why there will be no more changes; nil: there may be
+	head  int    // head is the index of the oldest notice that is still queued.
+	bytes int    // bytes is the total size of the queued keys and values.
+	lost  uint64 // lost counts the notices that were dropped since the last take.
+	over  error  // over is the reason why the Feed has ended, or nil.
 }
 
 // NewFollower returns an empty queue.
 func NewFollower() *Follower { return &Follower{wake: make(chan struct{}, 1)} }
 
-// Run calls fn with each change of the map in the queue. It returns nil when ctx ends, and the error of fn
-// at once. Once the queue is empty, it also returns why the Feed has ended, or loop.ErrStopped if stopped is closed.
+// Run calls fn with each queued change, and waits for more. It returns nil when ctx ends, and stops at the first
+// error of fn. Once the queue is empty, it returns the reason if the Feed has ended, or loop.ErrStopped if stopped is closed.
 func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struct{}, fn func(Change) error) error {
 	p := printer{mapName: mapName}
 	for ctx.Err() == nil {
@@ -56,7 +56,7 @@ func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struc
 	return nil
 }
 
-// end says why there will be no more changes.
+// end records why the Feed has ended, and wakes Run.
 func (f *Follower) end(why error) {
 	f.mu.Lock()
 	f.over = why
@@ -67,7 +67,7 @@ func (f *Follower) end(why error) {
 	}
 }
 
-// ended returns why no change will come any more, once the queue is empty.
+// ended returns the reason why the Feed has ended. It returns nil while the Feed runs or notices are queued.
 func (f *Follower) ended() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +77,7 @@ func (f *Follower) ended() error {
 	return f.over
 }
 
-// put appends notices, in order. It does not block.
+// put queues notices in order, and drops the oldest notices if the queue is full. It does not block.
 func (f *Follower) put(notices []Notice) {
 	f.mu.Lock()
 	for i := range notices {
@@ -101,7 +101,7 @@ func (f *Follower) put(notices []Notice) {
 	}
 }
 
-// take removes the oldest notice, if there is one. lost is how many were dropped before it.
+// take removes the oldest notice, if there is one. lost counts the notices that were dropped just before it.
 func (f *Follower) take() (x Notice, lost uint64, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

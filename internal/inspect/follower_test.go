@@ -14,8 +14,8 @@ func numbered(i, valueBytes int) Notice {
 	return Notice{Copy: reconcile.Copy{Entry: crdt.Entry{Key: number(i), Value: make([]byte, valueBytes)}}}
 }
 
-// TestFollowerQueue: what waits for a follower is bounded in number and bytes, the
-// oldest go first, and what was lost is told where it is missing.
+// A follower's queue is bounded in changes and in bytes. It drops the oldest changes, and reports
+// their number with the change that follows the gap.
 func TestFollowerQueue(t *testing.T) {
 	dice := rand.New(rand.NewPCG(6, 6))
 	for range 15 {
@@ -59,7 +59,7 @@ func TestFollowerQueue(t *testing.T) {
 	}
 }
 
-// TestFollowerHugeChange: a change that is larger than the bound comes, alone.
+// A change that exceeds the queue's limit in bytes is still delivered, and displaces all other changes.
 func TestFollowerHugeChange(t *testing.T) {
 	f := NewFollower()
 	f.put([]Notice{numbered(0, 8), numbered(1, 2*queueBytes)})

@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// Members returns the status of the known members, after FoldCounts: this one first, then the others by node ID.
+// Members returns the status of each known member: this member first, then the others by node ID. The caller
+// passes the result of FoldCounts.
 func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	members := make([]status.Member, 0, len(known))
 	for _, m := range known {
@@ -37,7 +38,8 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	return members
 }
 
-// MarkUnproven takes back the verdict of each member that has maps in outdated, which is by Member.Name.
+// MarkUnproven marks a member as not in sync if the last comparison of one of its maps is too old. outdated lists
+// these maps for each Member.Name.
 func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	for i := range members {
 		if m := &members[i]; len(outdated[m.Name]) > 0 {
@@ -48,14 +50,15 @@ func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	}
 }
 
-// FoldCounts takes a map and the store of its counts for one map, as users do. It changes known, and returns it.
+// FoldCounts hides the separate store that replicates a map's count fields, and reports its faults under the map's
+// own name. It changes known in place, and returns it.
 func FoldCounts(known []gossip.Member) []gossip.Member {
 	for i := range known {
 		m := &known[i]
 		m.Differ = withoutCounts(m.Differ, true)
 		for _, names := range []*[]string{&m.Lacks, &m.Without, &m.Alone} {
 			if plain := withoutCounts(*names, false); len(plain) > 0 {
-				*names = plain // the map itself says it, too
+				*names = plain // The maps themselves are listed, so their count stores add nothing.
 			} else {
 				*names = withoutCounts(*names, true)
 			}
@@ -69,8 +72,8 @@ func FoldCounts(known []gossip.Member) []gossip.Member {
 	return known
 }
 
-// withoutCounts returns the names of maps as users know them. named: a map is there if only its
-// counts are.
+// withoutCounts removes the names of count stores from a list of maps. If named is true, it replaces each such
+// name by the name of its map instead.
 func withoutCounts(names []string, named bool) []string {
 	var of []string
 	for _, name := range names {
@@ -109,11 +112,11 @@ func unbacked(known map[string]string) []status.Unbacked {
 	return list
 }
 
-// gossip/in_sync.go decides which member is in sync. Here its reasons become words, for
-// every command, page and metric alike.
+// gossip/in_sync.go decides which member is in sync. The functions below put the reasons into words, so that
+// all commands, the page and the metrics agree.
 
-// whyNot returns what keeps a member from being in sync. Each reason is a predicate: the
-// member's name goes before it.
+// whyNot returns the reasons why a member is not in sync. Each reason continues a sentence that begins
+// with the member's name, such as "lacks flows".
 func whyNot(m gossip.Member, census gossip.Census) []string {
 	reasons := []string{}
 	add := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
@@ -136,7 +139,7 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 		add("lacks %s", strings.Join(m.Lacks, ", "))
 	}
 	for _, name := range m.Without {
-		var own []string // maps that this member has and another one lacks
+		var own []string // own lists the maps that m has and some other member lacks.
 		for other, owners := range census.Owners {
 			if slices.Contains(owners, m.Node) && len(owners) < census.Expected[other] {
 				own = append(own, other)
@@ -184,8 +187,8 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 	return reasons
 }
 
-// SimilarMap returns the map that a member probably meant by a name that other members lack: one that
-// not every member has, and that no fewer have.
+// SimilarMap returns the map of which name is probably a misspelling, or "". A candidate must be missing on
+// some member, and at least as many members must have it as have name.
 func SimilarMap(name string, census gossip.Census) string {
 	var candidates []string
 	for _, other := range slices.Sorted(maps.Keys(census.Should)) {
@@ -196,16 +199,16 @@ func SimilarMap(name string, census gossip.Census) string {
 	return phrase.Similar(name, candidates)
 }
 
-// Layouts says which members have which layout. It is empty if there are none.
+// Layouts describes which members have which layout of a map's keys and values. It returns "" for an empty list.
 func Layouts(layouts []gossip.Layout) string {
 	if len(layouts) == 0 {
 		return ""
 	}
 	var parts []string
 	for i := range layouts {
-		l := layouts[len(layouts)-1-i] // the newest first
+		l := layouts[len(layouts)-1-i] // The text begins with the newest layout.
 		noun := "another layout"
-		switch { // without Since, no living member knows which one is newer
+		switch { // If Since is 0, no living member knows which layout is newer.
 		case layouts[len(layouts)-1].Since == 0:
 			noun = "the layout"
 		case i == 0:

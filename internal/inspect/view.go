@@ -11,15 +11,15 @@ import (
 type View struct {
 	Node    string       `json:"node"`
 	Self    bool         `json:"self"`
-	Error   string       `json:"error"` // why the member did not answer; the rest is empty then
+	Error   string       `json:"error"` // Error says why the member did not answer. Maps and Members are then empty.
 	Maps    []MapView    `json:"maps"`
-	Members []MemberView `json:"members"` // all others that it knows
+	Members []MemberView `json:"members"` // Members lists all other members that the answering member knows.
 }
 
 // MapView is one map of a View. The JSON names are a contract.
 type MapView struct {
 	Name         string `json:"name"`
-	Digest       string `json:"digest"` // equal digests mean equal entries
+	Digest       string `json:"digest"` // Members with the same Digest have the same entries.
 	Entries      int    `json:"entries"`
 	Tombstones   int    `json:"tombstones"`
 	PendingApply int    `json:"pending_apply"`
@@ -30,7 +30,7 @@ type MemberView struct {
 	Node     string    `json:"node"`
 	State    string    `json:"state"`
 	InSync   bool      `json:"in_sync"`
-	LastSync time.Time `json:"last_sync"` // zero: never
+	LastSync time.Time `json:"last_sync"` // LastSync is zero if the two members have never compared their entries.
 }
 
 // ViewOf returns the View for a member's answer, or for the error that came instead.

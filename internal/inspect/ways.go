@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// Ways returns the faults between this member and others, each with its advice. self is this member's node ID,
-// and own its address.
+// Ways returns the network faults between this member and others, each with its remedy. self is this member's
+// node ID, and own is its address.
 func Ways(known []gossip.Way, self, own string) []status.Way {
 	ways := []status.Way{}
 	for _, w := range known {
@@ -19,7 +19,7 @@ func Ways(known []gossip.Way, self, own string) []status.Way {
 	return ways
 }
 
-// wayAdvice puts a fault into one line. self is this member, at own.
+// wayAdvice describes a network fault and its remedy in one line. self and own are as for Ways.
 func wayAdvice(w gossip.Way, self, own string) string {
 	port := func(addr string) uint16 { at, _ := netip.ParseAddrPort(addr); return at.Port() }
 	lost := fmt.Sprintf("between %s and %s (%s)", self, w.Node, w.Addr)

@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 )
 
-// TestWayAdvice: one line a pair has both names, the port, and what to do.
+// The advice on a pair of members is one line that has both names, the port and the remedy.
 func TestWayAdvice(t *testing.T) {
 	for _, w := range []gossip.Way{
 		{Fault: gossip.NoStreams, Lost: gossip.Both}, {Fault: gossip.NoStreams, Lost: gossip.ToIt}, {Fault: gossip.NoStreams, Lost: gossip.FromIt},
