@@ -14,14 +14,14 @@ import (
 	"slices"
 )
 
-// OpenWarning is for an agent that listens on TCP and has no operators.
+// OpenWarning is the warning for an agent that listens on TCP and has no operators.
 const OpenWarning = "every user of this host can read the maps, and stop or command the agent: set --operator root, or make --http a unix socket"
 
 // Level says who may use a route. Root, the agent's user and operators may use every level.
 type Level int
 
 const (
-	// Restricted admits nobody else, whatever the settings. It is the zero value, so that an omission refuses.
+	// Restricted admits nobody else, whatever the settings. It is the zero value, so that a forgotten level denies access.
 	Restricted Level = iota
 	// Keys also admits the users who can read the keyring file, unless operators are set.
 	Keys
@@ -63,8 +63,8 @@ type Policy struct {
 	keyring   string
 }
 
-// NewPolicy takes the values of the settings operator and keyring. A malformed operator admits nobody,
-// but still counts as set.
+// NewPolicy returns the policy for the settings "operator" and "keyring". A malformed operator admits nobody,
+// but still restricts access like any other operator.
 func NewPolicy(operators []string, keyring string) *Policy {
 	p := &Policy{keyring: keyring}
 	for _, text := range operators {
@@ -74,7 +74,7 @@ func NewPolicy(operators []string, keyring string) *Policy {
 	return p
 }
 
-// Check returns an error for the caller, unless the caller may use routes of the level. It calls identify only
+// Check returns nil if the caller may use routes of the level, and else an error to show the caller. It calls identify only
 // if the decision depends on the caller.
 func (p *Policy) Check(level Level, identify func() Caller) error {
 	open := len(p.operators) == 0

@@ -27,7 +27,7 @@ type aclEntry struct {
 	bits, id uint32
 }
 
-// permissions say who may use a file.
+// permissions hold a file's owner, group, mode and ACL.
 type permissions struct {
 	uid, gid, mode uint32
 	acl            []aclEntry
@@ -45,7 +45,7 @@ func (a account) canRead(path string) bool {
 	}
 	file, err := permissionsOf(path)
 	if _, err := os.Stat("/etc/passwd"); err != nil {
-		// The agent runs in an image. Runtimes mount secrets as readable by all, but the host's users cannot reach them.
+		// The agent runs in a container. Runtimes mount secrets as readable by all, but the host's users cannot reach them.
 		file.mode &^= unix.S_IROTH
 	}
 	if err != nil || !file.grant(a, unix.R_OK) {
