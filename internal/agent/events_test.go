@@ -19,7 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// told returns the events that wait, and takes them.
+// told removes all queued events, and returns a line for each.
 func (e *eventRunner) told() (lines []string) {
 	for {
 		select {
@@ -33,7 +33,7 @@ func (e *eventRunner) told() (lines []string) {
 
 func TestEvents(t *testing.T) {
 	e := newEventRunner("/bin/true", slog.New(slog.DiscardHandler))
-	is := func(fit bool, members ...string) node.Status { // NODE:STATE
+	is := func(fit bool, members ...string) node.Status { // Each member is written as NODE:STATE.
 		s := fake.Well()
 		s.Ready, s.Members = fit, s.Members[:1]
 		for _, text := range members {
@@ -50,8 +50,8 @@ func TestEvents(t *testing.T) {
 		{is(true, "c:alive", "b:alive", "d:alive"), []string{"joined d", "back c", "fit"}},
 		{is(true, "c:suspect", "b:alive", "d:alive"), nil},
 		{is(true, "c:dead", "b:dead", "d:left"), []string{"lost b c", "left d"}},
-		{is(false, "c:dead", "b:dead", "b:alive", "d:left"), []string{"back b", "unfit"}}, // another run of b
-		{is(false, "d:alive"), []string{"left b", "joined d"}},                            // b and c are removed
+		{is(false, "c:dead", "b:dead", "b:alive", "d:left"), []string{"back b", "unfit"}}, // b has restarted, and is listed twice.
+		{is(false, "d:alive"), []string{"left b", "joined d"}},                            // b and c were removed from the cluster.
 		{is(false, "c:alive", "d:alive"), []string{"joined c"}},
 	} {
 		e.observe(step.s)
@@ -60,7 +60,7 @@ func TestEvents(t *testing.T) {
 		}
 	}
 
-	// While the queue is full nothing is lost: the next event says what is different then.
+	// A full queue loses no state: the next event reports the difference from the last queued state.
 	for i := range 3 * maxEvents {
 		e.observe(is(i%2 == 0, "d:alive"))
 	}
@@ -99,8 +99,8 @@ func (d manualDeadline) Err() error {
 	}
 }
 
-// TestRunEvent: a program gets the event as arguments and as JSON. The agent sets no variable that the
-// program's own mapgossip commands would take for a flag, as 'get' does MAPGOSSIP_MEMBERS. One that
+// The --on-event program gets the event as arguments and as JSON. The agent sets no variable such as
+// MAPGOSSIP_MEMBERS, which the program's own mapgossip commands would read as a flag. A program that
 // fails or hangs is reported with its output, and leaves no process behind.
 func TestRunEvent(t *testing.T) {
 	need.Programs(t, "cat", "sleep", "mv")
@@ -120,11 +120,11 @@ func TestRunEvent(t *testing.T) {
 	if _, err = runEvent(t.Context(), "/nonexistent", what, patience); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no program: %v", err)
 	}
-	// The limit passes before the program starts, or while it runs.
+	// The timeout may expire before the program starts, or while it runs.
 	if _, err = runEvent(t.Context(), script("exec sleep 1000"), what, 50*time.Millisecond); err == nil || err.Error() != "killed after 50ms" && !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a program that hangs: %v", err)
 	}
-	for _, wait := range []string{"wait", "exit 0"} { // the second leaves its child behind
+	for _, wait := range []string{"wait", "exit 0"} { // With "exit 0", the script ends before its child.
 		pid := filepath.Join(t.TempDir(), "pid")
 		program := script("sleep 1000 & echo waiting; echo $! >" + pid + ".new; mv " + pid + ".new " + pid + "; " + wait)
 		limit, ended := manualDeadline{context.Background(), make(chan struct{})}, make(chan struct{})

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// patience limits each wait. What a test waits for takes a second or two, but the machine
+// patience limits each wait in a test. A wait usually takes a second or two, but the machine
 // may be busy, and the race detector is slow.
 const patience = 5 * time.Minute
 
@@ -76,8 +76,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// threadStates returns how many threads of a process have which value in these lines of
-// /proc/PID/task/TID/status.
+// threadStates reads the lines with these labels from /proc/PID/task/TID/status, and counts the threads
+// of the process that have each value.
 func threadStates(t *testing.T, pid int, labels ...string) map[string]int {
 	t.Helper()
 	paths, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
@@ -88,7 +88,7 @@ func threadStates(t *testing.T, pid int, labels ...string) map[string]int {
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
-			continue // a thread that has ended
+			continue // The thread has ended meanwhile.
 		}
 		for line := range strings.Lines(string(text)) {
 			label, value, _ := strings.Cut(line, ":")

@@ -26,12 +26,12 @@ type keyringFile struct {
 
 	mu   sync.Mutex // mu is never held during a read or write of the file, whose disk may hang.
 	path string
-	// known has the keys that the agent last read from the file or wrote to it. The keys in force differ from these
-	// after 'mapgossip keys' could not write the file.
+	// known has the keys that the agent last read from the file or wrote to it. The keys in force differ from known
+	// if 'mapgossip keys' could not write the file.
 	known   keys
-	pending keys   // pending has the other keys that the last read has found.
+	pending keys   // pending has the keys of the last read, which the next read must confirm.
 	fault   string // fault is the error of the last read.
-	warned  bool   // The log has that error.
+	warned  bool   // warned means that fault has been logged.
 }
 
 // note records that the agent has read the file at path, or has written it.
@@ -53,7 +53,7 @@ func (f *keyringFile) knows(content keys) bool {
 	return content.equal(f.known)
 }
 
-// write is node.Config.KeepKeyring. It does not overwrite an edit that the agent has yet to apply.
+// write saves rotated keys, as node.Config.KeepKeyring. It does not overwrite an edit that the agent has yet to apply.
 func (f *keyringFile) write(content [][]byte) error {
 	path := f.name()
 	if present, err := config.ReadKeyring(path); err == nil && !f.knows(present) {
@@ -66,8 +66,8 @@ func (f *keyringFile) write(content [][]byte) error {
 	return err
 }
 
-// watch calls apply with each new, stable content of the file, until ctx ends. pause returns the time to wait for
-// a wanted interval.
+// watch calls apply with each new, stable content of the file, until ctx ends. pause adjusts the polling
+// interval, so that each read coincides with another wakeup of the process.
 func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.Duration, apply func(keys) error) {
 	for {
 		select {
@@ -89,7 +89,8 @@ func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.
 	}
 }
 
-// isNew takes the result of a read, and reports whether the file has settled on other keys. It warns once of a lasting error.
+// isNew records the result of a read, and reports whether two reads in a row have found the same new keys. It warns
+// once if two reads in a row fail alike.
 func (f *keyringFile) isNew(content keys, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -72,14 +72,14 @@ type memoryWatch struct {
 	warned string
 }
 
-// checkTargets looks at the maps that exist at the start. Restoring their state may already exceed the limit.
+// checkTargets compares the limit with the maps that exist at the start, because restoring their state may already exceed it.
 func (w *memoryWatch) checkTargets(c node.Config) {
 	if w.limit == 0 {
 		return
 	}
 	kernel, err := mapwatch.OpenHost()
 	if err != nil {
-		return // node.New reports this error, and those below.
+		return // node.New reports this error, and the errors that the code below ignores.
 	}
 	defer kernel.Close()
 	var shapes []mapwatch.Shape
@@ -100,7 +100,7 @@ func (w *memoryWatch) checkTargets(c node.Config) {
 	w.check(shapes)
 }
 
-// checkStatus also covers the maps that came later.
+// checkStatus compares the limit with the maps in a status, which include maps that appeared after the start.
 func (w *memoryWatch) checkStatus(s node.Status) {
 	var shapes []mapwatch.Shape
 	for _, m := range s.Maps {

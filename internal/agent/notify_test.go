@@ -38,7 +38,7 @@ func (m *manager) take() []string {
 	return told
 }
 
-// moodyNode answers, or stays silent until the caller gives up.
+// moodyNode is a fake node that either answers a poll, or blocks until the caller gives up.
 type moodyNode struct {
 	mu     sync.Mutex
 	silent bool
@@ -68,7 +68,7 @@ func TestSupervisor(t *testing.T) {
 		s := &notifier{send: m.send, watchdog: 8 * time.Second, log: slog.New(slog.DiscardHandler)}
 		want := func(what string, after time.Duration, told ...string) {
 			t.Helper()
-			time.Sleep(after) // of the bubble's clock
+			time.Sleep(after) // The time is virtual (synctest).
 			synctest.Wait()
 			if got := m.take(); !slices.Equal(got, told) {
 				t.Errorf("%s: told %q, want %q", what, got, told)
@@ -111,7 +111,7 @@ func TestSupervisorThatIsDeaf(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		end := s.watch(ctx, (&moodyNode{}).poll)
-		time.Sleep(time.Minute) // of the bubble's clock
+		time.Sleep(time.Minute) // The time is virtual (synctest).
 		end()
 		if n := strings.Count(logged.String(), "connection refused"); n != 1 {
 			t.Errorf("%d warnings, want one", n)

@@ -182,7 +182,7 @@ func faccess(path string, mode uint32) unix.Errno {
 	return errno
 }
 
-// kept returns the required capabilities, except those for which the callback has returns false.
+// kept returns the capabilities that d requires and the process holds. The callback reports whether it holds one.
 func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 	var kept []cap.Value
 	keep := func(wanted bool, v cap.Value) {

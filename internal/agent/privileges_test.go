@@ -22,7 +22,7 @@ func TestKeptCapabilities(t *testing.T) {
 	var root, before58 []cap.Value
 	for v := range cap.Value(41) {
 		root = append(root, v)
-		if v < cap.PERFMON { // neither that nor CAP_BPF
+		if v < cap.PERFMON { // Before Linux 5.8, neither CAP_PERFMON nor CAP_BPF exists.
 			before58 = append(before58, v)
 		}
 	}
@@ -62,7 +62,7 @@ func TestKeptCapabilities(t *testing.T) {
 	}
 }
 
-// Root counts as the owner that it is, not as who may do all.
+// Root's access to a file is judged by the file's owner and mode, without root's capabilities.
 func TestClosedFiles(t *testing.T) {
 	need.Root(t)
 	dir := t.TempDir()
@@ -95,7 +95,7 @@ func TestClosedFiles(t *testing.T) {
 	if err != nil || !slices.Equal(got, shut) {
 		t.Errorf("closed: %q, %v\nwant %q", got, err, shut)
 	}
-	// No thread is left with less than the others: none of them could be told then.
+	// All threads must end up with the same capabilities, or the later drop in all threads would abort.
 	for range 20 {
 		if _, err := inaccessibleFiles(shut); err != nil {
 			t.Fatal(err)
@@ -106,8 +106,7 @@ func TestClosedFiles(t *testing.T) {
 	}
 }
 
-// TestNoPrivilegesByExecuting: a program that root's agent executes has none of the
-// dropped capabilities.
+// A program that the agent executes regains none of the dropped capabilities, even if the agent runs as root.
 func TestNoPrivilegesByExecuting(t *testing.T) {
 	const inChild = "MAPGOSSIP_TEST_EXECUTE"
 	if os.Getenv(inChild) == "1" {
@@ -130,10 +129,10 @@ func TestNoPrivilegesByExecuting(t *testing.T) {
 	}
 }
 
-// TestDemandsByID: what is in an outer map has no pins, so the agent has to open it by ID, also later.
+// Inner maps have no pins, so the agent must keep the capability to open maps by ID.
 func TestDemandsByID(t *testing.T) {
 	dir := t.TempDir()
-	pin := filepath.Join(dir, "outer") // stands for one
+	pin := filepath.Join(dir, "outer") // A plain file stands for the pin of an outer map.
 	if err := os.WriteFile(pin, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

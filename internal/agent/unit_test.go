@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 )
 
-// --check excuses only the directory that the unit creates, and only while it is missing.
+// --check accepts a missing directory for a socket only if the systemd unit will create that directory.
 func TestAwaitsDirectory(t *testing.T) {
 	service, err := os.ReadFile("../../deploy/systemd/" + unit)
 	must(t, err)
