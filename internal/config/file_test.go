@@ -20,7 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// TestOnlyAsTyped: no slip in the option only shares more than the user meant.
+// A mistake in the option "only" must never share more elements than the user meant.
 func TestOnlyAsTyped(t *testing.T) {
 	for only, want := range map[string]string{
 		`[]`:                     "only is empty",
@@ -38,7 +38,7 @@ func TestOnlyAsTyped(t *testing.T) {
 	}
 }
 
-// TestConfigFile: a file means what the same words mean on the command line.
+// A configuration file gives the same options as the equivalent command line.
 func TestConfigFile(t *testing.T) {
 	keyring := writeFile(t, keyLine, 0o600)
 	file := writeFile(t, `
@@ -81,7 +81,7 @@ maps:
 	}
 }
 
-// TestWordForList: an option that a map can have several times takes them in one line, too, as join does.
+// A repeatable option of a map also accepts its values on one line, as "join" does.
 func TestWordForList(t *testing.T) {
 	const text = "maps:\n  - target: /sys/fs/bpf/lb/*\n    exclude: '*_stats, debug'\n    members: lb-1, lb-*\n"
 	m := parsed(t, nil, "--node", "lb-1", "--config", writeFile(t, text, 0o600)).Config.Maps[0]
@@ -90,7 +90,7 @@ func TestWordForList(t *testing.T) {
 	}
 }
 
-// TestConfigOrder: a flag wins over the environment, which wins over the file.
+// A flag overrides the environment, and the environment overrides the file.
 func TestConfigOrder(t *testing.T) {
 	file := writeFile(t, "join: [file]\nnode: file\ncluster: file\nsync-interval: 3s\nmaps: [{target: /file}]\n", 0o600)
 	env := []string{"MAPGOSSIP_CONFIG=" + file, "MAPGOSSIP_NODE=env", "MAPGOSSIP_CLUSTER=env", "MAPGOSSIP_JOIN="}
@@ -104,8 +104,7 @@ func TestConfigOrder(t *testing.T) {
 	}
 }
 
-// TestExampleConfigFile: deploy/agent.yaml is valid, and so is each setting in it that is
-// commented out.
+// deploy/agent.yaml is valid, and so is each of its commented-out settings.
 func TestExampleConfigFile(t *testing.T) {
 	const example = "../../deploy/agent.yaml"
 	text, err := os.ReadFile(example)
@@ -135,7 +134,7 @@ func TestExampleConfigFile(t *testing.T) {
 	}
 }
 
-// FuzzConfigFile: whatever the file has, each fault names a line of it.
+// FuzzConfigFile checks that each error names an existing line, whatever the file contains.
 func FuzzConfigFile(f *testing.F) {
 	files, err := filepath.Glob("../../cmd/mapgossip/testdata/config/*.yaml")
 	if err != nil {
@@ -159,7 +158,7 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
-// TestFilesAsSaved: what editors and web pages leave in a file changes nothing.
+// The encodings and invisible characters that editors and web pages leave in a file do not change its meaning.
 func TestFilesAsSaved(t *testing.T) {
 	const config = "log-level: warn\nmaps:\n  - target: /sys/fs/bpf/flows\n"
 	const key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="

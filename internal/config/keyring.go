@@ -119,7 +119,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 	if _, err := file.Write(keyringText(textfile.Normalize(old), keys)); err != nil {
 		return err
 	}
-	// Change the mode first: afterwards another user may own the file.
+	// The mode is set first, because another user may own the file after the chown.
 	if err := unix.Fchmod(int(file.Fd()), stat.Mode&0o777); err != nil {
 		return err
 	}

@@ -35,8 +35,8 @@ func TestKeyringText(t *testing.T) {
 	}
 }
 
-// TestKeepKeyring: a new file with the old mode and owner replaces the old one. A process
-// that has the old one open keeps it. Nothing else is left behind.
+// Saving keys replaces the keyring by a new file with the same mode and owner. A process that has the
+// old file open still reads the old keys. No temporary file remains.
 func TestKeepKeyring(t *testing.T) {
 	a, keyA := testKey("a")
 	_, keyB := testKey("b")
@@ -115,7 +115,7 @@ func TestKeepKeyringFaults(t *testing.T) {
 	}
 }
 
-// TestCommentAfterKey: the comment is no part of the key, and stays with it when the agent writes the file.
+// A comment after a key is not part of the key, and stays on the key's line when the agent rewrites the file.
 func TestCommentAfterKey(t *testing.T) {
 	const one, two = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
 	path := writeFile(t, "\ufeff# old\r\n\""+one+"\"  # since May\r\n"+two+"#new\r\n", 0o600)

@@ -87,7 +87,7 @@ func optionsInFile() string {
 	var lines, others []string
 	for _, o := range node.Options() {
 		for line := range strings.SplitSeq(o.Example, "\n") {
-			if strings.HasPrefix(o.Example, "- ") { // an item of its own
+			if strings.HasPrefix(o.Example, "- ") { // The example is a whole item of "maps".
 				others = append(others, "#  "+line)
 			} else {
 				lines = append(lines, "#    "+line)
@@ -97,8 +97,8 @@ func optionsInFile() string {
 	return strings.Join(append(lines, others...), "\n")
 }
 
-// between compares what a file has from the first begin to the next end, or to its end. As golden, it
-// writes it if UPDATE_GOLDEN is 1.
+// between compares want with the part of a file from the first begin to the next end. An empty end means the
+// end of the file. If UPDATE_GOLDEN is 1, between rewrites that part instead.
 func between(t *testing.T, path, begin, end, want string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -122,7 +122,7 @@ func between(t *testing.T, path, begin, end, want string) {
 	t.Errorf("%s is not what the table of settings says (UPDATE_GOLDEN=1 writes it anew); got:\n%s\nwant:\n%s", path, got, want)
 }
 
-// TestWritten: a duration is as people write it, and means the same when it is read.
+// phrase.Duration omits units that are zero, and its text parses back to the same duration.
 func TestWritten(t *testing.T) {
 	for d, want := range map[time.Duration]string{2 * time.Hour: "2h", 90 * time.Minute: "1h30m", 10 * time.Minute: "10m", 90 * time.Second: "1m30s", time.Hour + 10*time.Second: "1h10s"} {
 		if got := phrase.Duration(d); got != want {
