@@ -161,13 +161,10 @@ func (s *Server) configuration(w http.ResponseWriter, r *http.Request) {
 // What streams.
 
 func (s *Server) entries(w http.ResponseWriter, r *http.Request) {
-	tombstones := false
-	if text := r.FormValue("tombstones"); text != "" {
-		var err error
-		if tombstones, err = strconv.ParseBool(text); err != nil {
-			answer(w, http.StatusBadRequest, Error{fmt.Sprintf("tombstones=%s: want 0 or 1", text)})
-			return
-		}
+	tombstones, err := wantsTombstones(r.URL.Query())
+	if err != nil {
+		answer(w, http.StatusBadRequest, Error{err.Error()})
+		return
 	}
 	s.stream(w, r, lineStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
 		return s.node.Entries(ctx, name, tombstones, func(chunk []node.Entry) error {

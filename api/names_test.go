@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -45,6 +46,7 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/entries, a line", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY/members", Copies{}},
+		{"/v1/maps/NAME/search", inspect.Page{}},
 		{"/v1/maps/NAME/watch, an event", node.Change{}},
 		{"/v1/maps/NAME/diff, a line", node.Difference{}},
 		{"/v1/rehearsal", Rehearsals{}},

@@ -21,7 +21,7 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
+// Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Search, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
 type Node interface {
@@ -83,6 +83,8 @@ const index = `mapgossip agent
 /v1/maps/NAME/entries                    its entries, one JSON object a line; ?tombstones=1: deletes too; ?key=KEY: only these
 /v1/maps/NAME/entries/KEY                one entry; KEY is hex, an address, or field=value,... where the map has BTF
 /v1/maps/NAME/entries/KEY/members        what each member has of it
+/v1/maps/NAME/search?q=TEXT              one page of the entries with that address or field=value, sorted by key; without q: of all;
+                                         &writer=NODE, &tombstones=1, &limit=N (50); &after=NEXT or &before=PREVIOUS: another page
 /v1/maps/NAME/watch                      changes as they happen: server-sent events; ?key=KEY: only these
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
@@ -227,6 +229,7 @@ func (s *Server) handler() http.Handler {
 	read("/v1/maps/{name}/entries/{key}/members", access.Content, s.load.asking(s.copies))
 	read("/v1/maps/{name}/entries/{key}/{bits}", access.Content, s.entry)
 	read("/v1/maps/{name}/entries/{key}/{bits}/members", access.Content, s.load.asking(s.copies))
+	get("/v1/maps/{name}/search", access.Content, long(s.search))
 	get("/v1/maps/{name}/watch", access.Content, s.watch)
 	get("/v1/maps/{name}/diff", access.Content, s.diff)
 	get("/v1/rehearsal", access.Content, s.load.asking(long(s.rehearse)))

@@ -78,6 +78,8 @@ func TestHTTPAnswers(t *testing.T) {
 		{"malformed-tombstones.json", "/v1/maps/flows/entries?tombstones=maybe", sick, 400, json},
 		{"unknown-map.json", "/v1/maps/none/entries", sick, 404, json},
 		{"unknown-map.json", "/v1/maps/none/watch", sick, 404, json},
+		{"search.json", "/v1/maps/flows/search?q=port=443", sick, 200, json},
+		{"unknown-map.json", "/v1/maps/none/search", sick, 404, json},
 		{"diff.ndjson", "/v1/maps/flows/diff?member=lb-3", sick, 200, lines},
 		{"unknown-member.json", "/v1/maps/flows/diff?member=lb-9", sick, 404, json},
 		{"no-member.json", "/v1/maps/flows/diff", sick, 400, json},

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// These are the entries of one page of a search.
+const (
+	defaultPageEntries = 50
+	maxPageEntries     = 1000
+)
+
+// searcher is a Node that can select a page of entries.
+type searcher interface {
+	Search(ctx context.Context, mapName string, q inspect.Query) (inspect.Page, error)
+}
+
+var _ searcher = (*node.Node)(nil)
+
+// search reads the whole map, so it shares the quota of the streams of entries.
+func (s *Server) search(w http.ResponseWriter, r *http.Request) {
+	n, can := s.node.(searcher)
+	if !can {
+		answer(w, http.StatusNotImplemented, Error{"this agent does not search entries: its program must give api.NewServer a Node with the method Search"})
+		return
+	}
+	q, err := parseQuery(r.URL.Query())
+	if err != nil {
+		answer(w, http.StatusBadRequest, Error{err.Error()})
+		return
+	}
+	if done := s.load.begin(w, r, s.load.streams); done != nil {
+		defer done()
+		page, err := n.Search(r.Context(), r.PathValue("name"), q)
+		answerOr(w, page, err)
+	}
+}
+
+func parseQuery(values url.Values) (q inspect.Query, err error) {
+	q = inspect.Query{Text: values.Get("q"), Writer: values.Get("writer"), Backward: values.Has("before"), Limit: defaultPageEntries}
+	if q.Tombstones, err = wantsTombstones(values); err != nil {
+		return q, err
+	}
+	if q.Backward && values.Has("after") {
+		return q, errors.New("after and before exclude each other: give one of them")
+	}
+	if q.Cursor, err = hex.DecodeString(values.Get("after") + values.Get("before")); err != nil {
+		return q, errors.New("the cursor is not hex: give after the value of next, or before the value of previous")
+	}
+	if text := values.Get("limit"); text != "" {
+		if q.Limit, err = strconv.Atoi(text); err != nil || q.Limit < 1 || q.Limit > maxPageEntries {
+			return q, fmt.Errorf("limit=%s: want a number from 1 to %d", text, maxPageEntries)
+		}
+	}
+	return q, nil
+}
+
+// wantsTombstones reads the parameter tombstones.
+func wantsTombstones(values url.Values) (bool, error) {
+	text := values.Get("tombstones")
+	wants, err := strconv.ParseBool(text)
+	if err != nil && text != "" {
+		return false, fmt.Errorf("tombstones=%s: want 0 or 1", text)
+	}
+	return wants, nil
+}

@@ -1,0 +1,82 @@
+package inspect
+
+import (
+	"encoding/binary"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// flowTypes returns the types of a map of connections.
+func flowTypes() types {
+	word, port := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}, layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
+	backend := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "addr", Layout: word}}}
+	return types{
+		shape: mapwatch.Shape{KeyBytes: 10, ValueBytes: 8},
+		key:   layout.Layout{Kind: layout.Struct, Bytes: 10, Fields: []layout.Field{{Name: "saddr", Layout: word}, {Name: "daddr", Offset: 32, Layout: word}, {Name: "dport", Offset: 64, Layout: port}}},
+		value: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "mark", Layout: word}, {Name: "backend", Offset: 32, Layout: backend}}},
+	}
+}
+
+func trieKey(bits uint32, address ...byte) []byte {
+	return append(binary.NativeEndian.AppendUint32(nil, bits), address...)
+}
+
+func TestFilter(t *testing.T) {
+	flow := crdt.Entry{Key: []byte{10, 0, 0, 1, 192, 0, 2, 7, 1, 187}, Value: []byte{9, 9, 9, 9, 172, 16, 0, 5}}
+	list := func(kind string) types {
+		return types{shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}, declared: keytext.Declare(kind, "")}
+	}
+	trie := func(bytes int) types {
+		return types{shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 4 + bytes, ValueBytes: 1}}
+	}
+	for name, c := range map[string]struct {
+		types            types
+		entry            crdt.Entry
+		yes, no, refused string // These are texts, with ; between them.
+	}{
+		"connection": {flowTypes(), flow,
+			" ;10.0.0.1;192.0.2.7;192.0.2.0/24;192.0.;192.0.2;172.16.0.5;dport=443;saddr=10.0.0.0/8,dport=443;mark=0x09090909;dport=443, mark=0x09090909;" +
+				"10.0.0.1 dport=443;backend.addr=172.16.0.5;{saddr: 10.0.0.1, dport: 443};0x0a000001c000020701bb",
+			"10.0.0.2;9.9.9.9;dport=80;daddr=10.0.0.1;dport=443 mark=1;2001:db8::1;192.1.", "nonsense;port=1;dport=x;,;300.1."},
+		"tombstone":      {flowTypes(), crdt.Entry{Key: flow.Key, Deleted: true}, "10.0.0.1;dport=443", "172.16.0.5;mark=0", ""},
+		"no types":       {types{shape: flowTypes().shape}, flow, "10.0.0.1;192.0.2.7;value=09090909ac100005", "0.0.1.192", "dport=443;value=09"},
+		"list":           {list(keytext.IPv4), crdt.Entry{Key: []byte{10, 1, 2, 3}, Value: []byte{1}}, "10.1.2.3;10.0.0.0/8;10.;value=01", "3.2.1.10;value=02", "10;2001:db8::1"},
+		"host order":     {list(keytext.IPv4HostOrder), crdt.Entry{Key: binary.NativeEndian.AppendUint32(nil, 0x0a010203)}, "10.1.2.3;10.1", "3.2.1.10", ""},
+		"trie":           {trie(4), crdt.Entry{Key: trieKey(16, 10, 1, 0, 0)}, "10.1.2.3;10.1.0.0/16;10.0.0.0/8;10.1.2.0/24", "10.2.0.1;::1", ""},
+		"trie of mapped": {trie(16), crdt.Entry{Key: trieKey(112, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, 10, 1, 0, 0)}, "10.1.2.3;::ffff:10.1.2.3", "10.2.0.1;2001:db8::/32", ""},
+	} {
+		for texts, want := range map[string]bool{c.yes: true, c.no: false} {
+			for text := range strings.SplitSeq(texts, ";") {
+				if f, err := parseFilter(text, c.types); err != nil || f.matches(&c.entry, nil) != want {
+					t.Errorf("%s: %q: error %v, want a match: %t", name, text, err, want)
+				}
+			}
+		}
+		for text := range strings.FieldsFuncSeq(c.refused, func(r rune) bool { return r == ';' }) {
+			if _, err := parseFilter(text, c.types); !errors.Is(err, keytext.ErrKey) {
+				t.Errorf("%s: %q: error %v, want a refusal", name, text, err)
+			}
+		}
+	}
+}
+
+func FuzzFilter(f *testing.F) {
+	for _, text := range []string{"10.0.", "dport=443, mark=1", "value={mark: 1}", "::/0"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, of := range []types{flowTypes(), {shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 8, ValueBytes: 1}}} {
+			filter, err := parseFilter(text, of)
+			if err != nil && !errors.Is(err, keytext.ErrKey) {
+				t.Fatal(err)
+			}
+			filter.matches(&crdt.Entry{Key: make([]byte, of.shape.KeyBytes), Value: make([]byte, of.shape.ValueBytes)}, nil)
+		}
+	})
+}

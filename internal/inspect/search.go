@@ -1,0 +1,175 @@
+package inspect
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// A Query selects one page of a map's entries, in the order of their keys.
+type Query struct {
+	Text       string // Text is what a person has typed; see parseFilter. An empty Text matches all entries.
+	Writer     string // Writer, if set, is the node ID of the member that wrote the entries.
+	Tombstones bool   // Tombstones includes deleted keys.
+
+	// Cursor is Page.Next, or Page.Previous together with Backward. Without a Cursor, the page is the first
+	// one, or with Backward the last one. A cursor is a key in shared form, so every member understands it,
+	// also after its entry was deleted.
+	Cursor   []byte
+	Backward bool
+	Limit    int // Limit is the most entries of the page, at least 1. A page of large entries has fewer.
+}
+
+// A Page is the answer to a Query. The JSON names are a contract.
+type Page struct {
+	Entries  []Entry `json:"entries"`
+	Matches  int     `json:"matches"`  // Matches counts the entries of all pages.
+	Offset   int     `json:"offset"`   // Offset counts the matches before this page.
+	Previous string  `json:"previous"` // Previous is the cursor of the page before, in hex. It is empty on the first page.
+	Next     string  `json:"next"`     // Next is the cursor of the page after, in hex. It is empty on the last page.
+}
+
+// Search reads all entries of a map, as Entries does, but formats only those of the page. So it needs no
+// index, and its memory does not grow with the map. If the text is no filter for the map, the error wraps keytext.ErrKey.
+func Search(ctx context.Context, from Source, q Query) (Page, error) {
+	p := printer{mapName: from.Name()}
+	var m Map
+	var host mapwatch.Shape
+	var next, end crdt.Slot
+	var counted []reconcile.Copy
+	if err := from.Read(ctx, func(now Map) error {
+		m, end, counted = Map{Shape: now.Shape, Kernel: now.Kernel, Declared: now.Declared}, now.State.Store.Slots(), now.Counts.Entryless()
+		if host = m.Shape; m.Kernel != nil {
+			watched := m.Kernel.Watched()[0].Shape()
+			host.KeyBytes, host.ValueBytes = watched.KeyBytes, watched.ValueBytes
+		}
+		return nil
+	}); err != nil {
+		return Page{}, err
+	}
+	p.declared = m.Declared
+	p.use(m.Kernel)
+	wanted, err := parseFilter(q.Text, types{host, m.Declared, p.key, p.value})
+	if err != nil {
+		return Page{}, err
+	}
+	q.Limit = max(1, min(q.Limit, chunkBytes/(m.Shape.KeyBytes+m.Shape.ValueBytes)))
+	s := selection{query: q, compare: keyOrder(host, m.Declared, p.key)}
+	offer := func(copies []reconcile.Copy) {
+		for i := range copies {
+			if c := &copies[i]; (q.Writer == "" || c.Version.Member == q.Writer) && wanted.matches(&c.Entry, p.fields) {
+				s.add(c)
+			}
+		}
+	}
+	offer(counted)
+	for c := new(chunk); next < end; offer(c.entries) {
+		if ctx.Err() != nil { // Read may still succeed then.
+			return Page{}, context.Cause(ctx)
+		}
+		if err := from.Read(ctx, func(now Map) error {
+			if now.Shape.KeyBytes != m.Shape.KeyBytes || now.Shape.ValueBytes != m.Shape.ValueBytes {
+				return errReplaced
+			}
+			next = c.fill(now, next, end, q.Tombstones)
+			return nil
+		}); err != nil {
+			return Page{}, err
+		}
+	}
+	return s.page(&p), nil
+}
+
+var errReplaced = errors.New("the map got another layout during the search: search again")
+
+// keyOrder returns the order in which people expect keys: numbers by their value, and prefixes by their address.
+// The function accepts keys of any length, because a cursor comes from outside.
+func keyOrder(shape mapwatch.Shape, declared keytext.Declaration, by layout.Layout) func(a, b []byte) int {
+	const lengthBytes = 4 // The key of an LPM trie begins with the length of its prefix.
+	isNumber := declared.Kind == keytext.IPv4HostOrder || declared.Kind == keytext.PortHostOrder ||
+		declared.Kind == "" && (shape.IsArray() || by.Kind == layout.Int && !by.Reversed)
+	number := layout.Layout{Kind: layout.Int, Bytes: shape.KeyBytes}
+	return func(a, b []byte) int {
+		switch {
+		case len(a) != shape.KeyBytes || len(b) != shape.KeyBytes:
+		case shape.Type == mapwatch.TypeLPMTrie:
+			return cmp.Or(bytes.Compare(a[lengthBytes:], b[lengthBytes:]), cmp.Compare(binary.NativeEndian.Uint32(a), binary.NativeEndian.Uint32(b)))
+		case isNumber:
+			return cmp.Compare(number.Load(a), number.Load(b))
+		}
+		return bytes.Compare(a, b)
+	}
+}
+
+// selection counts matches, and keeps those that are nearest to the cursor of a query.
+type selection struct {
+	query   Query
+	compare func(a, b []byte) int
+
+	matches int
+	behind  int              // behind counts the matches that the cursor has passed.
+	nearest []reconcile.Copy // nearest has fewer than twice the limit, which own their memory.
+	bound   []byte           // Keys beyond bound cannot be on the page. It is nil until a page is full.
+}
+
+// toward compares two keys in the direction of the query.
+func (s *selection) toward(a, b []byte) int {
+	if s.query.Backward {
+		a, b = b, a
+	}
+	return s.compare(a, b)
+}
+
+func (s *selection) add(c *reconcile.Copy) {
+	s.matches++
+	switch {
+	case len(s.query.Cursor) > 0 && s.toward(c.Key, s.query.Cursor) <= 0:
+		s.behind++
+	case s.bound == nil || s.toward(c.Key, s.bound) < 0:
+		kept := *c
+		kept.Key, kept.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)
+		if s.nearest = append(s.nearest, kept); len(s.nearest) >= 2*s.query.Limit {
+			s.trim()
+		}
+	}
+}
+
+// trim sorts the nearest matches, and drops those that do not fit on the page.
+func (s *selection) trim() {
+	slices.SortFunc(s.nearest, func(a, b reconcile.Copy) int { return s.toward(a.Key, b.Key) })
+	if limit := s.query.Limit; len(s.nearest) >= limit {
+		s.nearest, s.bound = s.nearest[:limit], s.nearest[limit-1].Key
+	}
+}
+
+func (s *selection) page(p *printer) Page {
+	s.trim()
+	page := Page{Entries: make([]Entry, len(s.nearest)), Matches: s.matches, Offset: s.behind}
+	if s.query.Backward {
+		slices.Reverse(s.nearest)
+		page.Offset = s.matches - s.behind - len(s.nearest)
+	}
+	for i, c := range s.nearest {
+		page.Entries[i] = p.entry(c)
+		page.Entries[i].ValueAges = p.valueAges(c.Entry)
+	}
+	if n := len(s.nearest); n > 0 {
+		if page.Offset > 0 {
+			page.Previous = hex.EncodeToString(s.nearest[0].Key)
+		}
+		if page.Offset+n < page.Matches {
+			page.Next = hex.EncodeToString(s.nearest[n-1].Key)
+		}
+	}
+	return page
+}
