@@ -26,6 +26,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -39,6 +40,8 @@ type agentFake struct {
 	views  []node.View
 	held   map[string][]node.Copy // by map/key; other keys are malformed
 	follow []node.Change          // told to who follows a map
+	page   inspect.Page           // the answer to every search
+	maps   http.Handler           // if set, it answers all paths below /v1/maps/
 
 	mu    sync.Mutex
 	ticks int // statuses told
@@ -59,6 +62,12 @@ func (a *agentFake) handler() http.Handler {
 		answer(w, http.StatusOK, Views{a.views})
 	})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, a.metrics()) })
+	mux.HandleFunc("/v1/maps/{map}", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, Map{}) })
+	mux.HandleFunc("/v1/maps/{map}/search", func(w http.ResponseWriter, _ *http.Request) {
+		page := a.page
+		page.Entries = append([]node.Entry{}, page.Entries...)
+		answer(w, http.StatusOK, page)
+	})
 	mux.HandleFunc("/v1/maps/{map}/entries/{key}/members", func(w http.ResponseWriter, r *http.Request) {
 		held, ok := a.held[r.PathValue("map")+"/"+r.PathValue("key")]
 		if !ok {
@@ -77,6 +86,10 @@ func (a *agentFake) handler() http.Handler {
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Date", a.now().Format(http.TimeFormat))
+		if a.maps != nil && strings.HasPrefix(r.URL.Path, "/v1/maps/") {
+			a.maps.ServeHTTP(w, r)
+			return
+		}
 		mux.ServeHTTP(w, r)
 	})
 }
@@ -285,10 +298,31 @@ func (p *tab) until(expression string) {
 	}
 }
 
-// says waits until one of the elements that selector matches contains text.
+// says waits until one of the elements that selector matches is shown, and contains text.
 func (p *tab) says(selector, text string) {
 	p.t.Helper()
-	p.until(fmt.Sprintf(`[...document.querySelectorAll(%s)].some(e => e.textContent.includes(%s))`, oneLine(selector), oneLine(text)))
+	p.until(fmt.Sprintf(`[...document.querySelectorAll(%s)].some(e => e.checkVisibility() && e.textContent.includes(%s))`, oneLine(selector), oneLine(text)))
+}
+
+// follow waits for a link that selector matches and whose text begins with text, and clicks it.
+func (p *tab) follow(selector, text string) {
+	p.t.Helper()
+	find := fmt.Sprintf(`[...document.querySelectorAll(%s)].find(a => a.href && a.checkVisibility() && a.textContent.startsWith(%s))`, oneLine(selector), oneLine(text))
+	p.until(find + ` !== undefined`)
+	eval[bool](p, fmt.Sprintf(`new Promise(done => { addEventListener('hashchange', () => done(true), {once: true}); %s.click(); })`, find))
+}
+
+// submit replaces the text of an input, and presses Enter.
+func (p *tab) submit(selector, text string) {
+	p.t.Helper()
+	eval[string](p, fmt.Sprintf(`document.querySelector(%s).value = %s`, oneLine(selector), oneLine(text)))
+	p.do(chromedp.SendKeys(chromedp.CSS(selector), "\r"))
+}
+
+// rows waits until selector matches that many elements.
+func (p *tab) rows(selector string, want int) {
+	p.t.Helper()
+	p.until(fmt.Sprintf(`document.querySelectorAll(%s).length === %d`, oneLine(selector), want))
 }
 
 // fits fails the test if the page is wider than the screen.

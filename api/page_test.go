@@ -37,12 +37,11 @@ func TestPage(t *testing.T) {
 			p.says("#matrix", "≠ flows, acl")
 			p.says("#matrix-note", "No answer from 2 members: lb-5, lb-7.")
 			drawn(p)
-			p.says("#story-verdict", "Choose a map at the top to ask for a key of it.")
+			p.says("#maps td", "lb-5 is missed; lb-3 differs; lb-3 lacks entries")
 			p.fits()
 			p.shoot("sick")
 
-			p.do(chromedp.SetValue(chromedp.CSS("#map"), "flows"))
-			eval[bool](p, `document.querySelector('#map').dispatchEvent(new Event('change'))`)
+			p.follow("#maps a", "flows")
 			p.says("#matrix", "lb-3 998877")
 			p.says("#matrix", "≠ differs")
 			p.says("#matrix td", "dead")
@@ -54,25 +53,34 @@ func TestPage(t *testing.T) {
 			if cells := p.text("#live td"); slices.Contains(cells, "40s") {
 				t.Errorf("the age of a connection is shown as the lag of its delete: %q", cells)
 			}
-			p.do(chromedp.SendKeys(chromedp.CSS("#key"), "nonsense=1\r"))
+			p.fits()
+			p.shoot("sick-flows")
+			p.do(chromedp.Click(chromedp.CSS("#follow")))
+			p.says("#live-note", "stopped")
+
+			p.follow("#live a", "{saddr: 10.0.0.1")
+			p.says("#story-verdict", "Newest: written by lb-2 at 11:59:57. lb-1, lb-2 have it.")
+			p.says("#story-verdict", "No answer from lb-5.")
+			p.submit("#key", "nonsense=1")
 			p.says("#story-verdict", `parse key "nonsense=1": the fields are saddr, daddr`)
-			p.do(chromedp.SetValue(chromedp.CSS("#key"), "dport=443,saddr=10.0.0.1"))
-			p.do(chromedp.Click(chromedp.CSS("#ask")))
-			for _, want := range []string{"Newest: written by lb-2 at 11:59:57", "Older by 37s: deleted by lb-4 at 11:59:20", "lb-3 has nothing.", "No answer from lb-7."} {
+			p.submit("#key", "dport=443,saddr=10.0.0.1")
+			for _, want := range []string{"Newest: written by lb-2 at 11:59:57", "Older by 37s: deleted by lb-4 at 11:59:20", "lb-3 has nothing.", "No answer from lb-7, lb-5."} {
 				p.says("#story-verdict", want)
 			}
 			p.says("#story td", "another value: {packets: 65535}")
 			p.says("#story td", "gone, too")
 			p.fits()
-			p.shoot("sick-flows")
-			p.do(chromedp.SetValue(chromedp.CSS("#key"), "found"))
-			p.do(chromedp.Click(chromedp.CSS("#ask")))
-			p.says("#story-verdict", "Newest: written by lb-2 at 11:59:57")
+			p.shoot("sick-key")
+			p.submit("#key", "found")
 			p.says("#story-verdict", "Older: found by lb-2 at 11:59:59")
-			eval[bool](p, `document.querySelector('#live button.key').click() ?? true`)
-			p.says("#story-verdict", "All 2 members have the same: written by lb-2")
-			p.do(chromedp.Click(chromedp.CSS("#follow")))
-			p.says("#live-note", "stopped")
+			p.says("#story-verdict", "Newest: written by lb-2 at 11:59:57")
+
+			p.follow("#why", "Why")
+			p.follow("#members a", "lb-3")
+			p.says("#member-title", "lb-3 is not in sync")
+			p.says("#member-maps", "≠ differs")
+			p.fits()
+			p.shoot("sick-member")
 			p.quiet(origin, "400 (Bad Request)") // of the key that is none
 		})
 	}
@@ -97,20 +105,25 @@ func drawn(p *tab) {
 	p.until(`/captured [0-9]+ applied [0-9]+/.test(document.querySelector('#rates-legend').textContent)`)
 }
 
-// TestPageWell: without trouble there is no advice. The only map is selected.
+// TestPageWell: without trouble there is no advice.
 func TestPageWell(t *testing.T) {
 	browser := chromium(t)
 	for _, s := range screens() {
 		origin, _ := serveFake(t, wellFake(), "127.0.0.1:0")
 		p := openTab(t, browser, s, origin+"/?every=0.2")
-		p.says("#headline", "In sync with 1 member")
+		p.says("#headline", "Both members are in sync")
 		p.says("#matrix", "= equal")
-		p.says("#live-of", "of flows")
+		p.says("#maps td", "2 of 2")
+		p.says("#maps td:last-child", "none")
 		if todo := p.text("#todo li"); len(todo) != 0 {
 			t.Errorf("something is to be done: %q", todo)
 		}
 		drawn(p)
 		p.shoot("well")
+		p.follow("#maps a", "flows")
+		p.says("#live-of", "of flows")
+		p.follow("#entries a", "{saddr")
+		p.says("#story-verdict", "All 2 members have the same: written by lb-2")
 		p.quiet(origin)
 	}
 }
@@ -134,13 +147,16 @@ func TestPageShowsTextOnly(t *testing.T) {
 		{Entry: entry, Origin: node.OriginRemote, From: "from" + evil},
 	}
 	a.held[s.Maps[0].Name+"/"+evil] = []node.Copy{{Node: "holder" + evil, Entry: &entry}, {Node: "mute" + evil, Error: "why" + evil}}
+	a.held[s.Maps[0].Name+"/0x00"], a.page.Entries = []node.Copy{}, []node.Entry{entry}
+	s.Members[2].Zone = "zone" + evil
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
-	p := openTab(t, chromium(t), screens()[2], origin+"/?every=0.2#"+url.Values{"map": {s.Maps[0].Name}}.Encode())
+	p := openTab(t, chromium(t), screens()[2], origin+"/?every=0.2")
 	says := func(selector string, words ...string) {
 		t.Helper()
 		for _, word := range words {
 			p.says(selector, word+evil)
 		}
+		p.fits()
 	}
 	says("#node", "node")
 	says("#about", "cluster", "version")
@@ -149,16 +165,23 @@ func TestPageShowsTextOnly(t *testing.T) {
 	says("#maps", "map", "error")
 	says("#members", "member", "differ", "addr")
 	says("#matrix", "node", "view")
+	says("#zones", "zone", "member")
+	p.follow("#zones a", "! member")
+	says("#member-verdict", "member", "differ")
+	says("#member-facts", "zone", "addr", "node")
+	p.do(chromedp.Navigate(origin + "/?every=0.3#" + url.Values{"map": {s.Maps[0].Name}, "q": {evil}, "writer": {evil}}.Encode()))
 	says("#rates-of", "map")
+	says("#trail", "map")
+	says("#entries", "key", "value", "writer")
 	p.do(chromedp.Click(chromedp.CSS("#follow")))
 	says("#live", "key", "value", "process", "writer", "from")
-	p.do(chromedp.SetValue(chromedp.CSS("#key"), evil))
-	p.do(chromedp.Click(chromedp.CSS("#ask")))
+	p.follow("#entries a", "key")
+	p.submit("#key", evil)
+	says("#story-title", "key")
 	says("#story", "holder", "mute", "why", "value", "writer")
 	says("#story-verdict", "writer", "mute")
-	p.fits()
 	p.shoot("hostile")
-	if got := eval[int](p, `document.querySelectorAll('img, body script').length`); got != 0 {
+	if got := eval[int](p, `document.querySelectorAll('img, body script, main a[href]:not([href^="#"])').length`); got != 0 {
 		t.Errorf("%d elements came out of text", got)
 	}
 	if title := eval[string](p, `document.title`); !strings.Contains(title, "node"+evil) {
@@ -175,7 +198,7 @@ func TestPageAgentGone(t *testing.T) {
 		a := wellFake()
 		origin, stop := serveFake(t, a, "127.0.0.1:0")
 		p := openTab(t, browser, s, origin+"/?every=0.2")
-		p.says("#headline", "In sync with 1 member")
+		p.says("#headline", "Both members are in sync")
 		p.says("#matrix", "= equal")
 		drawn(p)
 		p.until(`document.querySelector('#away').hidden`)
@@ -183,13 +206,13 @@ func TestPageAgentGone(t *testing.T) {
 		stop()
 		p.says("#away", "The agent has not answered since 12:0")
 		p.says("#away", ": no connection. What you see below is of 12:0")
-		p.says("#headline", "Last known: In sync with 1 member")
+		p.says("#headline", "Last known: Both members are in sync")
 		p.until(`document.body.classList.contains('stale') && document.title === '? mapgossip' && document.querySelector('#verdict').className === 'verdict waiting'`)
 		p.fits()
 		p.shoot("gone")
 		serveFake(t, a, strings.TrimPrefix(origin, "http://"))
 		p.until(`document.querySelector('#away').hidden && !document.body.classList.contains('stale') && document.title.startsWith('✓ lb-1')`)
-		p.until(`document.querySelector('#headline').textContent === 'In sync with 1 member' && document.querySelector('#verdict').className === 'verdict good'`)
+		p.until(`document.querySelector('#headline').textContent === 'Both members are in sync' && document.querySelector('#verdict').className === 'verdict good'`)
 	}
 }
 
@@ -207,6 +230,8 @@ func TestPageSpeaks(t *testing.T) {
 		{`[...document.querySelectorAll('button')].every(e => e.textContent.trim() !== '')`, "buttons have names"},
 		{`[...document.querySelectorAll('svg[role=img]')].every(e => e.getAttribute('aria-label').includes(': '))`, "charts say their last figures"},
 		{`[...document.querySelectorAll('.scroll')].every(e => e.tabIndex === 0)`, "what scrolls can be scrolled by keyboard"},
+		{`[...document.querySelectorAll('table:not(#matrix)')].every(t => [...t.tHead.rows[0].cells].every(th => th.title && t.parentElement.nextElementSibling.textContent.includes(th.textContent + th.title)))`, "each column is explained below its table"},
+		{`(document.querySelector('#skip').click(), document.activeElement.id === 'verdict' && location.hash === '#map=flows')`, "the link to the verdict keeps the view"},
 		{`document.documentElement.lang === 'en' && document.querySelectorAll('h1').length === 1`, "the page has a language and one title"},
 	} {
 		if !eval[bool](p, must.expression) {
@@ -234,6 +259,9 @@ func TestPageWords(t *testing.T) {
 		if got := eval[string](p, fmt.Sprintf(`import('/page/text.js').then(m => m.rounded(%g))`, float64(d)/float64(time.Millisecond))); got != Rounded(d) {
 			t.Errorf("%s: the page says %q, the commands %q", d, got, Rounded(d))
 		}
+	}
+	if got := eval[string](p, `import('/page/text.js').then(m => [0, 0.25, 0.5, 0.75, 1, 2.5, 7.5, 25].map(m.number).join(' '))`); got != "0 0.25 0.5 0.75 1 2.5 7.5 25" {
+		t.Errorf("a chart labels its lines %s", got)
 	}
 	// Half of the samples up to 4 ms, the rest up to 16: as PromQL interpolates.
 	const before, after = `[[0.001,10],[0.004,10],[0.016,10],[Infinity,10]]`, `[[0.001,10],[0.004,20],[0.016,30],[Infinity,30]]`
@@ -273,11 +301,12 @@ func TestPageOfStandby(t *testing.T) {
 	a.status.Maps[0].Role, a.status.Maps[0].Held, a.status.Members[0].Role = node.RoleStandby, 9876, node.RoleStandby
 	waiting := entryOf("lb-2", "0102", time.Second)
 	waiting.Kernel = &node.KernelValue{}
-	a.held = map[string][]node.Copy{"flows/0a000001": {{Node: "lb-1", Self: true, Entry: &waiting}, {Node: "lb-2", Entry: &waiting}}}
+	a.held = map[string][]node.Copy{"flows/0x0a000001": {{Node: "lb-1", Self: true, Entry: &waiting}, {Node: "lb-2", Entry: &waiting}}}
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.says("#maps td:not(.bad)", "9876 on standby")
-	p.do(chromedp.SendKeys(chromedp.CSS("#key"), "0a000001\r"))
+	p.follow("#maps a", "flows")
+	p.follow("#entries a", "{saddr")
 	p.says("#story td:not(.bad)", "waits for a takeover")
 	p.says("#story td.bad", "not there")
 }
@@ -308,6 +337,7 @@ func TestPageNotices(t *testing.T) {
 // TestPageOfLargeCluster: the page groups 150 members as the command does, and shows all of them on request.
 func TestPageOfLargeCluster(t *testing.T) {
 	a := &agentFake{status: fake.Large(150), views: []node.View{{Node: "lb-1", Self: true}}}
+	a.status.Maps[0].Members, a.status.Maps[0].MembersAlive = 100, 100
 	for _, m := range a.status.Members[1:] {
 		a.views[0].Members = append(a.views[0].Members, node.MemberView{Node: m.Node, State: m.State, InSync: m.InSync})
 	}
@@ -318,17 +348,24 @@ func TestPageOfLargeCluster(t *testing.T) {
 	p.says("#members th", "47 more")
 	p.says("#members td", "west")
 	p.says("#matrix-note", "and 147 others")
-	rows := func(selector string, want int) {
-		t.Helper()
-		p.until(fmt.Sprintf(`document.querySelectorAll('%s').length === %d`, selector, want))
+	p.rows("#because li", 2)
+	p.rows("#members tbody tr", 13)
+	p.rows("#matrix tbody tr", 10)
+	p.says("#maps td", "100 of 150")
+	p.says("#maps td", "lb-3, lb-6 and 48 others are missed; lb-10, lb-20 and 8 others lack entries")
+	if got, want := p.text("#zone-list p"), []string{"east 40 alive, 10 late, 25 missed", "no zone 1 alive", "west 49 alive, 25 missed"}; !slices.Equal(slices.Sorted(slices.Values(got)), want) {
+		t.Errorf("zones %q, want %q", got, want)
 	}
-	rows("#because li", 2)
-	rows("#members tbody tr", 13)
-	rows("#matrix tbody tr", 10)
+	p.rows("#zone-list a.tile", 150)
+	p.rows("#zone-list a.missed", 50)
+	p.until(`document.querySelector('#zones').offsetHeight < innerHeight / 2`)
 	p.fits()
 	p.shoot("large")
+	p.follow("#zone-list a.late", "!")
+	p.says("#member-why", "lb-10 lacks 10 of the entries in map flows")
+	p.follow("#trail a", "Cluster")
 	p.do(chromedp.Click(chromedp.CSS("#all")))
-	rows("#members tbody tr", 150)
-	rows("#matrix tbody tr", 150)
+	p.rows("#members tbody tr", 150)
+	p.rows("#matrix tbody tr", 150)
 	p.quiet(origin)
 }

@@ -1,51 +1,43 @@
-// Asks the agent periodically, and shows its answers. ?every=SECONDS sets the
-// period (2). The other members are asked at most every 5 seconds.
+// Asks the agent periodically, and shows its answers in the view that the address names (route.js).
+// ?every=SECONDS sets the period (2). The other members are asked at most every 5 seconds.
 
+import {ask, mapPath, refusal} from './agent.js';
+import {Entries} from './entries.js';
 import {isLarge, memberGroups} from './groups.js';
 import {Live} from './live.js';
 import {showMatrix} from './matrix.js';
+import {showMember} from './member.js';
 import {lagBuckets} from './metrics.js';
 import {Rates} from './rates.js';
+import {current, link, viewOf} from './route.js';
 import {say, show as showStory} from './story.js';
-import {showMaps, showMembers} from './tables.js';
-import {byID, clock, list, rounded, write} from './text.js';
+import {explainColumns, showMaps, showMembers} from './tables.js';
+import {byID, clock, list, rounded, setLink, write} from './text.js';
 import {notices, verdict} from './verdict.js';
+import {byName, showZones} from './zones.js';
 
 const every = Math.min(Math.max(Number(new URLSearchParams(location.search).get('every')) || 2, 0.2), 60) * 1000;
-const patience = 8000; // ms; an agent that is stuck says so within 10 s
 
 let skew = 0;         // of the agent's clock to the browser's, ms
 let answered = 0;     // when the last status came, by the browser's clock
 let silentSince = 0;  // when the latest series of failures began
+let status = null;    // the last one
 let headline = '';    // of that status
-let standbys = () => []; // the members on which a map is on standby, by that status
-let members = [];
-let views = [];
+let views = null;     // null until the members have answered
 let viewsAt = -Infinity; // when they came
 let asking = false;      // for them
+let route = {};
+let copies = null;       // the answer for the key of the route
 const now = () => Date.now() + skew;
 const rates = new Rates();
-const live = new Live(now, key => { byID('key').value = key; askStory(); });
-
-// ask fetches a path. An error has the agent's message.
-async function ask(path, wait = patience) {
-  const answer = await fetch(path, {signal: AbortSignal.timeout(wait), cache: 'no-store'}).catch(error => {
-    throw new Error(error.name === 'TimeoutError' ? `no answer within ${rounded(wait)}` : 'no connection');
-  });
-  if (!answer.ok) {
-    const body = await answer.json().catch(() => ({}));
-    throw new Error(body.error ?? `${path}: ${answer.status} ${answer.statusText}`);
-  }
-  return answer;
-}
-
-const chosen = () => byID('map').value;
+const live = new Live(now);
+const entries = new Entries(now);
 
 async function look() {
-  let status;
+  let latest;
   try {
     const answer = await ask('/v1/status');
-    status = await answer.json();
+    latest = await answer.json();
     skew = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
   } catch (error) {
     return away(error);
@@ -56,10 +48,11 @@ async function look() {
   silentSince = 0;
   byID('away').hidden = true;
   document.body.classList.remove('stale');
+  status = latest;
   status.maps ??= [];
-  standbys = map => status.maps.find(m => m.name === map)?.role ? status.members.filter(m => m.role === 'standby').map(m => m.node) : [];
   rates.add(answered, status, metrics);
-  show(status);
+  showStatus();
+  showView();
 }
 
 // fault reports a bug of this page: what it shows can't be trusted.
@@ -72,17 +65,17 @@ function fault(error) {
 // lookAround asks for the views of all members. A silent one takes seconds;
 // nothing else waits for it.
 async function lookAround() {
-  if (asking || performance.now() - viewsAt < Math.min(5000, every * 2.5)) return;
+  if (asking || viewOf(route) === 'key' || performance.now() - viewsAt < Math.min(5000, every * 2.5)) return;
   asking = true;
   const answer = await ask('/v1/convergence').then(a => a.json()).catch(() => null);
   viewsAt = performance.now();
   asking = false;
   views = answer?.members ?? [];
-  showCluster();
+  showView();
 }
 
-function show(status) {
-  document.title = `${status.in_sync ? '✓' : '✗'} ${status.node} · mapgossip`;
+// showStatus shows what all views have in common.
+function showStatus() {
   write(byID('node'), status.node);
   const up = Math.max(0, now() - Date.parse(status.started));
   write(byID('about'), `cluster ${status.cluster}, ${status.version}, up ${up < 60000 ? 'less than 1m' : rounded(Math.floor(up / 60000) * 60000)}`);
@@ -93,42 +86,59 @@ function show(status) {
   list(byID('because'), v.because);
   list(byID('todo'), v.todo);
   byID('todo-title').hidden = v.todo.length === 0;
+  byID('why').hidden = v.tone === 'good';
   const noted = notices(status);
   list(byID('notice-list'), noted);
   byID('notices').hidden = noted.length === 0;
-  choices(status.maps.map(m => m.name));
-  showMaps(status.maps, now());
-  members = status.members;
+  entries.offerWriters(status.members.map(m => m.node).sort(byName));
   write(byID('asked'), `at ${clock(now(), now())}`);
-  showChosen();
 }
 
-// showCluster shows the same members in their table and in the matrix.
-function showCluster() {
-  const groups = memberGroups(members, byID('all').checked), omitted = new Set(members.map(m => m.node));
+// showView shows the view of the route, from the answers that are there.
+function showView() {
+  if (!status) return;
+  const view = viewOf(route), map = view === 'map' ? route.map : '', {members} = status;
+  if (!silentSince) document.title = `${status.in_sync ? '✓' : '✗'} ${[route.member || route.map, status.node, 'mapgossip'].filter(Boolean).join(' · ')}`;
+  if (view === 'member') return showMember(route.member, status, views, now());
+  if (view === 'key') {
+    const hasRoles = status.maps.find(m => m.name === route.map)?.role;
+    if (copies) showStory(copies, now(), members, Boolean(hasRoles));
+    return;
+  }
+  showMaps(status.maps.filter(m => !map || m.name === map), members, now());
+  // The table of members and the matrix show the same members.
+  const groups = memberGroups(members, byID('all').checked), omitted = new Set(members.map(m => m.node)), zoned = members.some(m => m.zone);
   for (const m of groups.flatMap(group => group.shown)) omitted.delete(m.node);
   byID('large').hidden = !isLarge(members);
-  showMembers(groups, members.some(m => m.zone), now());
-  showMatrix(views, chosen(), omitted, now());
-}
-
-function showChosen() {
-  const map = chosen();
-  showCluster();
+  byID('zones').hidden = !zoned && !isLarge(members);
+  if (map) {
+    entries.draw();
+  } else {
+    showZones(members, !isLarge(members));
+    showMembers(groups, zoned, now());
+  }
+  showMatrix(views ?? [], map, omitted, now());
   rates.show(map, Date.now());
-  live.choose(map);
-  byID('ask').disabled = !map;
-  write(byID('story-of'), map ? `of ${map}` : '');
-  if (!map && byID('story').hidden) say('Choose a map at the top to ask for a key of it.');
 }
 
-// choices fills the list of maps. It selects the only one, or the one in the address.
-function choices(names) {
-  const select = byID('map'), known = [...select.options].slice(1).map(o => o.value);
-  if (known.join('\0') === names.join('\0')) return;
-  const before = chosen() || new URLSearchParams(location.hash.slice(1)).get('map') || (names.length === 1 ? names[0] : '');
-  select.replaceChildren(select.options[0], ...names.map(name => new Option(name, name)));
-  select.value = names.includes(before) ? before : '';
+// navigate changes to the view that the address names.
+function navigate() {
+  const subject = r => link({member: r.member, map: r.map, key: r.key}), before = route;
+  route = current();
+  const view = document.body.dataset.view = viewOf(route);
+  for (const part of document.querySelectorAll('[data-views]')) part.classList.toggle('elsewhere', !part.dataset.views.split(' ').includes(view));
+  setLink(byID('trail-map'), route.map ?? '', link({...route, key: ''}));
+  write(byID('trail-here'), {member: `member ${route.member}`, map: `map ${route.map}`, key: 'one key', cluster: ''}[view]);
+  write(byID('maps-title'), view === 'map' ? `Map ${route.map}` : 'Maps');
+  live.choose(view === 'map' ? route.map : '');
+  if (view === 'map') entries.open(route);
+  else entries.close();
+  if (view === 'key') askCopies();
+  showView();
+  if (subject(route) !== subject(before) && status) { // The link that had the focus is hidden now.
+    byID('trail').focus();
+    scrollTo(0, 0);
+  }
 }
 
 // away says that the page shows something old.
@@ -143,24 +153,34 @@ function away(error) {
   write(byID('headline'), answered ? `Last known: ${headline}` : 'Nothing known: the agent does not answer');
 }
 
-async function askStory() {
-  const map = chosen(), key = byID('key').value.trim();
-  if (!map || !key) return say(map ? 'Which key?' : 'Choose a map at the top to ask for a key of it.');
+// askCopies asks all members for the key of the route. It drops an answer that comes after the route has changed.
+async function askCopies() {
+  const asked = route;
+  copies = null;
+  byID('key').value = asked.key;
+  write(byID('story-title'), `Key ${asked.key}`);
   say('Asking all members …');
   try {
-    showStory(await (await ask(`/v1/maps/${encodeURIComponent(map)}/entries/${encodeURIComponent(key)}/members`)).json(), now(), standbys(map));
+    const answer = await (await ask(`${mapPath(asked.map)}/entries/${encodeURIComponent(asked.key)}/members`)).json();
+    if (asked === route) copies = answer;
   } catch (error) {
-    say(error.message);
+    if (asked === route) say(refusal(error));
   }
+  showView();
 }
 
-byID('map').addEventListener('change', () => {
-  history.replaceState(null, '', chosen() ? '#' + new URLSearchParams({map: chosen()}) : location.pathname + location.search);
-  say('');
-  showChosen();
+byID('story-form').addEventListener('submit', event => {
+  event.preventDefault();
+  const key = byID('key').value.trim();
+  if (key === route.key) navigate();
+  else location.hash = link({...route, key});
 });
-byID('all').addEventListener('change', showCluster);
-byID('story-form').addEventListener('submit', event => { event.preventDefault(); askStory(); });
+byID('all').addEventListener('change', showView);
+byID('skip').addEventListener('click', event => { // The fragment belongs to the route.
+  event.preventDefault();
+  byID('verdict').focus();
+});
+addEventListener('hashchange', navigate);
 
 // keepLooking pauses while the page is hidden. It sends a request only after the
 // answer to the one before.
@@ -172,4 +192,6 @@ async function keepLooking() {
   }
 }
 
+explainColumns();
+navigate();
 keepLooking();

@@ -6,13 +6,19 @@ const separator = /:? |[,;()']/, quantity = /^[+-]?\d[\d.µnmshd]*$/;
 export const isLarge = members => members.length > maxUngrouped;
 
 // some returns "a", "a and b" or, of many names, "a, b and 5 others".
-function some(names) {
+export function some(names) {
   if (names.length > 3) return `${names[0]}, ${names[1]} and ${names.length - 2} others`;
   return [names.slice(0, -1).join(', '), names.at(-1)].filter(Boolean).join(' and ');
 }
 
 // named lists all names in a small cluster, and the first few in a large cluster.
 export const named = (names, members) => isLarge(members) ? some(names) : names.join(', ');
+
+// mentions reports whether a sentence names a member. lb-1 is not part of lb-10.
+export function mentions(line, node) {
+  const parts = line.split(node);
+  return parts.slice(1).some((after, i) => !/[\w.-]$/.test(parts[i]) && !/^\.?[\w-]/.test(after));
+}
 
 // groupByCause mirrors GroupByCause of internal/finding.
 export function groupByCause(lines, members) {

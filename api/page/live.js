@@ -1,6 +1,8 @@
 // The changes of a map, as the agent reports them.
 
-import {byID, clock, rounded, write} from './text.js';
+import {mapPath} from './agent.js';
+import {keyOf, link} from './route.js';
+import {byID, clock, fill, keyText, rounded, write} from './text.js';
 
 const shown = 100;   // rows
 const drawEvery = 250; // ms: a storm of changes must not stop the page
@@ -13,12 +15,10 @@ export class Live {
   #lost = 0;
   #timer = 0;
   #now;
-  #ask;
 
-  // now returns the agent's time in ms. A click on a key calls ask with it.
-  constructor(now, ask) {
+  // now returns the agent's time in ms.
+  constructor(now) {
     this.#now = now;
-    this.#ask = ask;
     byID('follow').addEventListener('click', () => this.#source ? this.#stop('stopped') : this.#start());
   }
 
@@ -28,15 +28,13 @@ export class Live {
     this.#map = map;
     this.#rows = [];
     this.#draw();
-    byID('follow').disabled = !map;
     write(byID('live-of'), map ? `of ${map}` : '');
-    write(byID('live-note'), map ? '' : 'Choose a map at the top to follow its changes.');
   }
 
   #start() {
     this.#rows = [];
     this.#count = this.#lost = 0;
-    this.#source = new EventSource(`/v1/maps/${encodeURIComponent(this.#map)}/watch`);
+    this.#source = new EventSource(`${mapPath(this.#map)}/watch`);
     this.#source.addEventListener('open', () => this.#note('following'));
     this.#source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
     this.#source.addEventListener('error', () => {
@@ -73,30 +71,15 @@ export class Live {
   }
 
   #draw() {
-    byID('live').tBodies[0].replaceChildren(...this.#rows.map(c => this.#row(c)));
-  }
-
-  #row(c) {
-    const tr = document.createElement('tr'), cell = (text, tone = '') => {
-      const td = tr.insertCell();
-      td.textContent = text;
-      td.className = tone;
-      return td;
-    };
-    cell(clock(c.time, this.#now()));
-    const key = document.createElement('button');
-    key.type = 'button';
-    key.className = 'key';
-    key.textContent = c.key_as || c.key_text || c.key;
-    key.title = 'ask all members for this key';
-    key.addEventListener('click', () => this.#ask(c.key));
-    cell('', 'mono').append(key);
-    cell(c.deleted ? 'deleted' : c.value_text || c.value, 'mono');
-    cell(c.origin === 'remote' ? `written on ${c.node}${c.from && c.from !== c.node ? `, by way of ${c.from}` : ''}` : 'this host');
-    cell(c.writer ? writer(c.writer) : c.origin === 'remote' ? '' : 'found by a comparison');
-    // The delete of a connection has the time of its last use, so lag_ms would be its age.
-    cell(c.origin === 'remote' && !c.found && !c.deleted ? rounded(c.lag_ms) : '', 'number');
-    return tr;
+    fill(byID('live').tBodies[0], this.#rows.map(c => [
+      clock(c.time, this.#now()),
+      {text: keyText(c), tone: 'mono', href: link({map: this.#map, key: keyOf(c)})},
+      {text: c.deleted ? 'deleted' : c.value_text || c.value, tone: 'mono'},
+      c.origin === 'remote' ? `written on ${c.node}${c.from && c.from !== c.node ? `, by way of ${c.from}` : ''}` : 'this host',
+      c.writer ? writer(c.writer) : c.origin === 'remote' ? '' : 'found by a comparison',
+      // The delete of a connection has the time of its last use, so lag_ms would be its age.
+      {text: c.origin === 'remote' && !c.found && !c.deleted ? rounded(c.lag_ms) : '', tone: 'number'},
+    ]));
   }
 }
 

@@ -3,6 +3,7 @@
 // all maps the table has what each member found at its last exchange with the other.
 
 import {named} from './groups.js';
+import {memberCell} from './route.js';
 import {byID, clock, count, fill, never, short} from './text.js';
 
 // showMatrix gives no row or column to the members in the set omitted.
@@ -16,7 +17,7 @@ export function showMatrix(views, map, omitted, now) {
   fill(byID('matrix').tHead, [heads.map(text => ({text, title: text}))], true);
   const rows = nodes.map(node => {
     const v = view.get(node), mine = digest(node);
-    const head = {text: mine ? `${node} ${short(mine)}` : node, title: mine};
+    const head = {...memberCell(node, mine ? `${node} ${short(mine)}` : node), title: mine};
     return [head, ...nodes.map(other => {
       if (other === node) return {text: v && !v.error ? '·' : 'no answer', tone: v && !v.error ? '' : 'worry', title: v?.error ?? 'it is not asked: it is not alive here'};
       return map ? ofOneMap(v, other, mine, digest(other)) : ofAllMaps(v, view.get(other), other, now);
@@ -25,7 +26,7 @@ export function showMatrix(views, map, omitted, now) {
   fill(byID('matrix').tBodies[0], rows);
   const silent = all.filter(node => !view.has(node) || view.get(node).error);
   const asked = map ? `Digests of ${map} that the members answered a moment ago; while writes flow they may differ for a moment.`
-    : 'A row is what that member found when it last exchanged with the others. Choose a map to compare digests now.';
+    : 'A row is what that member found when it last exchanged with the others. The view of a map compares its digests now.';
   const part = nodes.length < all.length ? ` The table has ${nodes.length} of ${all.length} members.` : '';
   byID('matrix-note').textContent = asked + part + (silent.length ? ` No answer from ${count(silent.length, 'member')}: ${named(silent, all)}.` : '');
 }

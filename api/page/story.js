@@ -1,11 +1,17 @@
 // One key across members: who has which version of it.
 
 import {named} from './groups.js';
-import {ago, byID, clock, count, fill, rounded, write} from './text.js';
+import {memberCell} from './route.js';
+import {ago, byID, clock, count, fill, keyText, list, rounded, write} from './text.js';
+import {isMissed} from './zones.js';
 
-// show prints the answers of all members. now is in ms. standbys are the members on which the map is on standby.
-export function show(answer, now, standbys) {
-  const held = answer.members, answered = held.filter(h => !h.error);
+// show prints the answers of all members. now is in ms. hasRoles says that the map can be on standby.
+export function show(answer, now, members, hasRoles) {
+  // The agent asks only living members, but a missed one must not drop out of the count.
+  const missed = members.filter(m => isMissed(m) && !answer.members.some(h => h.node === m.node)).map(m => ({node: m.node, error: 'it is missed, and was not asked'}));
+  const held = [...answer.members, ...missed], answered = held.filter(h => !h.error);
+  const standbys = members.filter(m => hasRoles && m.role === 'standby').map(m => m.node), known = held.find(h => h.entry)?.entry;
+  if (known) write(byID('story-title'), `Key ${keyText(known)}`);
   const versions = new Map(); // id: {entry, nodes}, newest first
   for (const h of answered) {
     if (!h.entry) continue;
@@ -14,7 +20,7 @@ export function show(answer, now, standbys) {
   }
   const sorted = [...versions].sort(([a], [b]) => a < b ? 1 : -1).map(([, v]) => v);
   const without = answered.filter(h => !h.entry).map(h => h.node);
-  sentences(answer, sorted, without, held.filter(h => h.error).map(h => h.node), now);
+  sentences(held, sorted, without, held.filter(h => h.error).map(h => h.node), now);
   byID('story').hidden = false;
   fill(byID('story').tBodies[0], held.map(h => row(h, sorted[0]?.entry, now, standbys.includes(h.node))));
 }
@@ -27,22 +33,22 @@ function order(e) {
   return `${String(seconds).padStart(12, '0')}.${fraction.padEnd(9, '0')} ${String(e.logical).padStart(10, '0')} ${e.node}`;
 }
 
-function sentences(answer, versions, without, silent, now) {
-  const texts = [], all = answer.members.length;
-  const did = e => `${e.found ? 'found' : e.deleted ? 'deleted' : 'written'} by ${e.node} at ${clock(e.time, now)}, ${ago(e.time, now)}`;
+function sentences(held, versions, without, silent, now) {
+  const texts = [], all = held.length;
+  const did = e => `${e.found ? 'found' : e.deleted ? 'deleted' : 'written'} by ${e.node} at ${clock(e.time, now)}`;
   if (versions.length === 0) texts.push('No member that answered has this key.');
   else if (versions.length === 1 && versions[0].nodes.length === all) texts.push(`All ${count(all, 'member')} have the same: ${did(versions[0].entry)}.`);
   else versions.forEach((v, i) => {
     const behind = i > 0 && !v.entry.found ? Date.parse(versions[0].entry.time) - Date.parse(v.entry.time) : 0;
-    texts.push(`${i === 0 ? 'Newest' : `Older${behind > 0 ? ' by ' + rounded(behind) : ''}`}: ${did(v.entry)}. ${named(v.nodes, answer.members)} ${v.nodes.length === 1 ? 'has' : 'have'} it.`);
+    texts.push(`${i === 0 ? 'Newest' : `Older${behind > 0 ? ' by ' + rounded(behind) : ''}`}: ${did(v.entry)}. ${named(v.nodes, held)} ${v.nodes.length === 1 ? 'has' : 'have'} it.`);
   });
-  if (versions.length > 0 && without.length > 0) texts.push(`${named(without, answer.members)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
-  if (silent.length > 0) texts.push(`No answer from ${named(silent, answer.members)}.`);
-  byID('story-verdict').replaceChildren(...texts.map(text => { const p = document.createElement('p'); p.textContent = text; return p; }));
+  if (versions.length > 0 && without.length > 0) texts.push(`${named(without, held)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
+  if (silent.length > 0) texts.push(`No answer from ${named(silent, held)}.`);
+  list(byID('story-verdict'), texts);
 }
 
 function row(h, newest, now, standby) {
-  const name = h.self ? `${h.node} (this one)` : h.node;
+  const name = memberCell(h.node, h.self ? `${h.node} (this one)` : h.node);
   if (h.error) return [name, {text: 'no answer', tone: 'bad', title: h.error}, {text: h.error, tone: 'long bad'}, '', '', ''];
   const e = h.entry;
   if (!e) return [name, {text: 'nothing', tone: newest ? 'bad' : ''}, '', '', '', ''];
@@ -51,8 +57,8 @@ function row(h, newest, now, standby) {
     name,
     latest ? {text: e.deleted ? 'tombstone' : 'newest', tone: 'good'} : {text: e.deleted ? 'older tombstone' : 'older', tone: 'bad'},
     {text: e.deleted ? 'deleted' : e.value_text || e.value, tone: 'mono', title: e.value},
-    e.node,
-    {text: (e.found ? 'found ' : '') + clock(e.time, now), title: `${e.time}, logical ${e.logical}`},
+    e.node ? memberCell(e.node) : '',
+    {text: `${e.found ? 'found ' : ''}${clock(e.time, now)}, ${ago(e.time, now)}`, title: `${e.time}, logical ${e.logical}`},
     kernel(e, standby),
   ];
 }
@@ -65,11 +71,11 @@ function kernel(e, standby) {
   if (!k) return 'unknown';
   if (e.deleted) return k.present ? {text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
   if (!k.present) return standby ? 'waits for a takeover' : {text: 'not there', tone: 'bad'};
-  return k.alike || k.value === e.value ? {text: 'the same', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
+  return k.alike || k.value === e.value ? {text: 'the same value', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
 }
 
 // say shows one sentence in place of the table.
 export function say(text) {
   byID('story').hidden = true;
-  write(byID('story-verdict'), text);
+  list(byID('story-verdict'), [text]);
 }

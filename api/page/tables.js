@@ -1,21 +1,63 @@
 // The tables of maps and members.
 
-import {ago, byID, fill, never, rounded, short, signed} from './text.js';
+import {some} from './groups.js';
+import {link, memberCell} from './route.js';
+import {ago, byID, define, fill, never, rounded, short, signed, thousands} from './text.js';
+import {isMissed} from './zones.js';
 
-export function showMaps(maps, now) {
+// explainColumns repeats the titles of each table's columns below it, because a touch screen and a keyboard show no titles.
+export function explainColumns() {
+  for (const table of document.querySelectorAll('table:has(thead th[title])')) {
+    const [details, summary, terms] = ['details', 'summary', 'dl'].map(name => document.createElement(name));
+    summary.textContent = 'What the columns mean';
+    define(terms, [...table.tHead.rows[0].cells].map(th => [th.textContent, th.title]));
+    details.append(summary, terms);
+    table.parentElement.after(details);
+  }
+}
+
+export function showMaps(maps, members, now) {
   fill(byID('maps').tBodies[0], maps.map(m => [
-    {text: m.role ? `${m.name} (${m.role})` : m.name, title: m.role === 'standby' ? `${m.target}, ${m.held} entries are ready for a takeover` : m.target},
-    {text: `${m.members} of ${m.members_expected || m.members_alive}`, tone: m.members < (m.members_expected || m.members_alive) ? 'number bad' : 'number', title: m.similar ? `no other member has a map of this name: did you mean ${m.similar}?` : ''},
-    {text: `${m.entries} of ${m.max_entries}`, tone: m.entries >= m.max_entries ? 'number bad' : m.entries >= 0.9 * m.max_entries ? 'number worry' : 'number', title: m.evict ? `evict=${m.evict}, ${m.evicted} evicted` : ''},
+    {text: m.role ? `${m.name} (${m.role})` : m.name, href: link({map: m.name}), title: m.role === 'standby' ? `${m.target}, ${m.held} entries are ready for a takeover` : m.target},
+    holders(m, members),
+    {text: `${thousands(m.entries)} of ${thousands(m.max_entries)}`, tone: m.entries >= m.max_entries ? 'number bad' : m.entries >= 0.9 * m.max_entries ? 'number worry' : 'number', title: m.evict ? `evict=${m.evict}, ${m.evicted} evicted` : ''},
     notInKernel(m),
-    {text: m.tombstones, tone: 'number', title: m.held_back_by ? `they wait for ${m.held_back_by}` : ''},
+    {text: thousands(m.tombstones), tone: 'number', title: m.held_back_by ? `they wait for ${m.held_back_by}` : ''},
     {text: m.unsettled, tone: 'number'},
-    {text: m.counters.dropped, tone: m.counters.dropped ? 'number worry' : 'number', title: 'changes that found the ring full; a scan finds them'},
+    {text: m.counters.dropped, tone: m.counters.dropped ? 'number worry' : 'number'},
     {text: m.capture || 'none', title: m.capture_reason},
     ago(m.last_scan, now),
     {text: short(m.digest), tone: 'digest', title: m.digest},
-    m.error ? {text: m.error, tone: 'long bad'} : m.bound ? 'none' : {text: 'not bound', tone: 'long bad'},
+    trouble(m, members),
   ]));
+}
+
+// missedBy returns the missed members that should have a map. The agent counts only living members, and
+// knows of the others only which maps they last reported. One that reported none counts for a map that is for all members.
+function missedBy(map, members) {
+  const isForAll = !map.members_expected || map.members_expected === map.members_alive;
+  return members.filter(m => isMissed(m) && (m.room?.length ? m.room.some(r => r.map === map.name) : isForAll));
+}
+
+function holders(map, members) {
+  const expected = (map.members_expected || map.members_alive) + missedBy(map, members).length;
+  return {text: `${map.members} of ${expected}`, tone: map.members < expected ? 'number bad' : 'number', title: map.similar ? `no other member has a map of this name: did you mean ${map.similar}?` : ''};
+}
+
+// trouble says what is wrong with a map here, and then on other members.
+function trouble(map, members) {
+  const texts = [map.error || !map.bound && 'this host has no such kernel map', map.layouts].filter(Boolean);
+  const add = (found, one, several) => found.length && texts.push(`${some(found.map(m => m.node))} ${found.length === 1 ? one : several}`);
+  const living = members.filter(m => !isMissed(m) && m.state !== 'left'), others = living.filter(m => !m.self);
+  const lists = items => items?.some(item => (item.map ?? item) === map.name);
+  add(missedBy(map, members), 'is missed', 'are missed');
+  add(others.filter(m => m.state === 'suspect'), 'is slow to answer', 'are slow to answer');
+  add(others.filter(m => lists(m.lacks)), 'lacks the map', 'lack the map');
+  add(others.filter(m => lists(m.differ)), 'differs', 'differ');
+  add((map.error ? others : living).filter(m => lists(m.missing)), 'lacks entries', 'lack entries');
+  add(living.filter(m => lists(m.alone)), 'is alone with the map', 'are alone with the map');
+  add(living.filter(m => lists(m.unbacked)), 'has no member to take over', 'have no member to take over');
+  return texts.length ? {text: texts.join('; '), tone: 'long bad'} : 'none';
 }
 
 // notInKernel counts the entries that the kernel map has not taken, and those that the agent holds back.
@@ -35,14 +77,14 @@ export function showMembers(groups, zoned, now) {
 }
 
 const withRole = (name, m) => m.role ? `${name} (${m.role})` : name;
-const state = m => ({text: m.state, tone: states[m.state] ?? ''});
+export const stateCell = m => ({text: m.state, tone: states[m.state] ?? ''});
 
 function memberRow(m, now) {
-  if (m.self) return [withRole(m.node, m), state(m), 'this one', '', '', '', m.addr, m.version, m.zone];
+  if (m.self) return [memberCell(m.node, withRole(m.node, m)), stateCell(m), 'this one', '', '', '', m.addr, m.version, m.zone];
   const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number';
   return [
-    withRole(m.node, m),
-    state(m),
+    memberCell(m.node, withRole(m.node, m)),
+    stateCell(m),
     equality(m),
     {text: ago(m.last_sync, now), title: never(m.last_sync) ? '' : m.last_sync},
     {text: m.rtt_ms > 0 ? signed(m.clock_offset_ms) : '', tone: offset},
@@ -55,7 +97,7 @@ function memberRow(m, now) {
 
 // omittedRow stands for further members with the state, verdict and role of m. Their reasons may differ.
 function omittedRow(m, omitted) {
-  return [{text: withRole(`${omitted} more`, m), tone: 'note'}, state(m), equality({...m, why_not: []}), '', '', '', '', '', ''];
+  return [{text: withRole(`${omitted} more`, m), tone: 'note'}, stateCell(m), equality({...m, why_not: []}), '', '', '', '', '', ''];
 }
 
 function equality(m) {

@@ -15,7 +15,20 @@ export function list(element, texts) {
   texts.forEach((text, i) => write(element.children[i] ?? element.appendChild(document.createElement('li')), text));
 }
 
-// fill sets the rows of a table body. A cell is a text, or {text, tone, title}. The
+// define sets the pairs [term, text] of a description list.
+export function define(element, pairs) {
+  const texts = pairs.flat();
+  while (element.children.length > texts.length) element.lastElementChild.remove();
+  texts.forEach((text, i) => write(element.children[i] ?? element.appendChild(document.createElement(i % 2 ? 'dd' : 'dt')), text));
+}
+
+// setLink sets the text of a link, and its address, which comes from route.js.
+export function setLink(a, text, href) {
+  write(a, text);
+  if (a.getAttribute('href') !== href) a.setAttribute('href', href);
+}
+
+// fill sets the rows of a table body. A cell is a text, or {text, tone, title, href}. The
 // first cell of a row is its heading; with columns, all cells are headings. fill
 // reuses elements.
 export function fill(body, rows, columns = false) {
@@ -29,8 +42,10 @@ export function fill(body, rows, columns = false) {
         td = row.appendChild(document.createElement(j === 0 || columns ? 'th' : 'td'));
         if (td.tagName === 'TH') td.scope = columns ? 'col' : 'row';
       }
-      const {text, tone = '', title = ''} = typeof cell === 'object' ? cell : {text: cell};
-      write(td, String(text));
+      const {text, tone = '', title = '', href} = typeof cell === 'object' ? cell : {text: cell};
+      if (Boolean(href) !== Boolean(td.firstElementChild)) td.replaceChildren(...href ? [document.createElement('a')] : []);
+      if (href) setLink(td.firstElementChild, String(text), href);
+      else write(td, String(text));
       if (td.className !== tone) td.className = tone;
       if (td.title !== title) td.title = title;
     });
@@ -71,13 +86,15 @@ export function rounded(ms) {
 
 export const signed = ms => Math.abs(ms) < 0.001 ? '0s' : (ms > 0 ? '+' : '') + rounded(ms);
 export const count = (n, noun) => n === 1 ? `1 ${noun}` : `${n} ${noun}s`;
+export const thousands = n => n.toLocaleString('en');
+export const keyText = entry => entry.key_as || entry.key_text || entry.key;
 
 // short returns enough of a digest to compare it by eye.
 export const short = digest => digest.slice(0, 8);
 
-// number formats a rate: 0, 0.4, 12, 3400, 12k, 1.2M.
+// number formats a rate: 0, 0.25, 2.5, 12, 3400, 12k, 1.2M.
 export function number(n) {
   if (n >= 1e6) return +(n / 1e6).toFixed(1) + 'M';
   if (n >= 1e4) return Math.round(n / 1e3) + 'k';
-  return n >= 10 ? String(Math.round(n)) : String(+n.toFixed(1));
+  return n >= 10 ? String(Math.round(n)) : String(+n.toFixed(n < 1 ? 2 : 1));
 }

@@ -16,7 +16,8 @@ export function verdict(s, now) {
     seen.add(text);
   }
   const todo = groupByCause(s.advice ?? [], s.members);
-  let headline = `In sync with ${count(alive.length, 'member')}`, tone = s.healthy ? 'good' : 'worry';
+  const living = 1 + others.filter(m => m.state === 'alive' || m.state === 'suspect').length;
+  let headline = living === 2 ? 'Both members are in sync' : `All ${living} members are in sync`, tone = s.healthy ? 'good' : 'worry';
   if (s.splits?.length) {
     headline = 'Not in sync: a seed leads to another cluster';
     tone = 'bad';

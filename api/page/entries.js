@@ -1,0 +1,128 @@
+// The entries of a map. The agent searches and sorts them, and sends one page. A search reads
+// the whole map, so the page repeats it only when somebody asks.
+
+import {ask, mapPath, refusal} from './agent.js';
+import {keyOf, link, memberCell, query} from './route.js';
+import {ago, byID, clock, fill, keyText, thousands, write} from './text.js';
+
+export class Entries {
+  #now;
+  #route = {};
+  #page = null;    // the answer to #route; null until it has come
+  #request = null; // aborts the search in progress
+  #typesOf = '';   // the map that the hint describes
+
+  // now returns the agent's time in ms.
+  constructor(now) {
+    this.#now = now;
+    byID('search-form').addEventListener('submit', event => { event.preventDefault(); this.#submit(); });
+    for (const id of ['writer', 'tombstones']) byID(id).addEventListener('change', () => this.#submit());
+  }
+
+  #submit() {
+    const to = link({map: this.#route.map, q: byID('q').value.trim(), writer: byID('writer').value, tombstones: byID('tombstones').checked && '1'});
+    if (to === link(this.#route)) this.open(this.#route);
+    else location.hash = to;
+  }
+
+  // close ends a search, so that the agent stops reading.
+  close() {
+    this.#request?.abort();
+  }
+
+  // open shows the page that a route names.
+  async open(route) {
+    this.close();
+    const {map, q = '', writer = '', tombstones, after, before} = route, request = this.#request = new AbortController();
+    if (map !== this.#route.map) this.#take(null);
+    this.#route = route;
+    byID('q').value = q;
+    this.offerWriters([writer]);
+    byID('writer').value = writer;
+    byID('tombstones').checked = Boolean(tombstones);
+    byID('entries').setAttribute('aria-busy', 'true');
+    this.#say('Searching …');
+    this.#describe(map);
+    let page = null, failure;
+    try {
+      page = await (await ask(`${mapPath(map)}/search?${query({q, writer, tombstones, after, before})}`, request.signal)).json();
+    } catch (error) {
+      failure = error;
+    }
+    if (request.signal.aborted) return;
+    byID('entries').removeAttribute('aria-busy');
+    this.#take(page);
+    this.#say(page ? `${summary(page, q || writer)} Read at ${clock(this.#now(), this.#now())}.` : refusal(failure), !page);
+  }
+
+  #say(text, failed = false) {
+    write(byID('found'), text);
+    byID('found').className = failed ? 'bad' : '';
+  }
+
+  #take(page) {
+    this.#page = page;
+    this.offerWriters(page?.entries.map(e => e.node) ?? []);
+    const search = {...this.#route, after: undefined, before: undefined}, shown = page?.entries.length ?? 0;
+    const targets = {
+      first: page?.matches > 0 && (page.offset > 0 || shown === 0) && search,
+      previous: page?.previous && {...search, before: page.previous},
+      next: page?.next && {...search, after: page.next},
+      last: page?.next && {...search, before: ''},
+    };
+    for (const [id, to] of Object.entries(targets)) {
+      if (to) byID(id).setAttribute('href', link(to));
+      else byID(id).removeAttribute('href');
+    }
+    byID('pager').hidden = !Object.values(targets).some(Boolean);
+    this.draw();
+  }
+
+  // draw shows the page with the ages of now.
+  draw() {
+    const now = this.#now();
+    fill(byID('entries').tBodies[0], (this.#page?.entries ?? []).map(e => [
+      {text: keyText(e), tone: 'mono', href: link({...this.#route, key: keyOf(e)})},
+      e.deleted ? {text: 'deleted', tone: 'note'} : {text: e.value_ages || e.value_text || e.value, tone: 'mono', title: e.value},
+      e.node ? memberCell(e.node) : '',
+      {text: e.node ? (e.found ? 'found ' : '') + ago(e.time, now) : '', title: e.time},
+      e.pending ? {text: 'not in the kernel map yet', tone: 'worry'} : e.evicted ? {text: 'evicted', tone: 'worry'} : '',
+    ]));
+  }
+
+  // offerWriters adds members to the choice of writers. Entries outlive their writer, so no name is removed.
+  offerWriters(nodes) {
+    const select = byID('writer'), known = new Set([...select.options].map(o => o.value));
+    for (const node of nodes) {
+      if (!known.has(node)) select.add(new Option(node, node));
+      known.add(node);
+    }
+  }
+
+  // describe says what can be searched for in a map.
+  async #describe(map) {
+    if (map === this.#typesOf) return;
+    this.#typesOf = map;
+    write(byID('fields'), '');
+    const m = await ask(mapPath(map)).then(a => a.json()).catch(() => null);
+    if (map !== this.#typesOf) return;
+    if (m) write(byID('fields'), hint(m));
+    else this.#typesOf = '';
+  }
+}
+
+function summary({entries, matches, offset}, filtered) {
+  if (matches === 0) return filtered ? 'No entry matches.' : 'The map has no entries.';
+  const all = matches === 1 ? `1 ${filtered ? 'match' : 'entry'}` : `${thousands(matches)} ${filtered ? 'matches' : 'entries'}`;
+  if (entries.length === 0) return `This page is empty, but other pages have ${all}.`;
+  return entries.length === matches ? `${all}.` : `${thousands(offset + 1)} to ${thousands(offset + entries.length)} of ${all}.`;
+}
+
+// fieldsOf returns the names of a type's fields. Those of an anonymous struct or union count as its own.
+const fieldsOf = layout => (layout?.fields ?? []).flatMap(f => f.name ? [f.name] : fieldsOf(f.layout));
+
+function hint(m) {
+  const texts = [['key', m.key_layout], ['value', m.value_layout]].filter(([, l]) => fieldsOf(l).length).map(([part, l]) => `Fields of the ${part}: ${fieldsOf(l).join(', ')}.`);
+  if (!m.key_layout && !m.key && !m.profile_key) texts.push("Keys are in hex, because their type is unknown. If they are addresses or ports, set the map's option key.");
+  return texts.join(' ');
+}

@@ -1,0 +1,151 @@
+//go:build page
+
+package api
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	kernel "github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// flowsNode runs a real Node, lb-1, whose map flows has that many entries. Entry i has the address 10.0.0.0
+// plus i, the port 443 or, for every thousandth, 53, and the value i.
+func flowsNode(t *testing.T, entries int) *node.Node {
+	t.Helper()
+	host := kernel.NewKernel(nil)
+	m := host.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/flows", KeyBytes: 6, ValueBytes: 4, MaxEntries: 2 * entries})
+	word, port := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}, layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
+	m.SetLayouts(layout.Layout{Kind: layout.Struct, Bytes: 6, Fields: []layout.Field{{Name: "saddr", Layout: word}, {Name: "dport", Offset: 32, Layout: port}}},
+		layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "mark", Layout: word}}})
+	for i := range uint32(entries) {
+		dport := uint16(443)
+		if i%1000 == 0 {
+			dport = 53
+		}
+		key := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(nil, 10<<24+i), dport)
+		if err := m.Write(key, binary.NativeEndian.AppendUint32(nil, i), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const addr = "10.0.0.1:7946"
+	transport, err := simnet.New(1, simnet.Link{}).Listen(addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := node.DefaultConfig()
+	config.Node, config.Bind, config.Kernel, config.Transport = "lb-1", netip.MustParseAddrPort(addr), host, transport
+	config.Maps, config.Logger = []node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}, slog.New(slog.DiscardHandler)
+	n, err := node.New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- n.Run(t.Context()) }()
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+		host.Close()
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		if maps, _ := n.Maps(ctx); len(maps) == 1 && maps[0].Entries == entries {
+			return n
+		}
+	}
+	t.Fatalf("the Node has not read %d entries", entries)
+	return nil
+}
+
+// TestPageOfMillionEntries: a person pages through and searches a million entries, and the browser gets only what it shows.
+func TestPageOfMillionEntries(t *testing.T) {
+	a := wellFake()
+	a.status.Maps[0].Entries, a.status.Maps[0].MaxEntries = 1_000_000, 2_000_000
+	a.maps = newMux(flowsNode(t, 1_000_000), nil)
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	browser := chromium(t)
+	p := openTab(t, browser, screens()[0], origin)
+	shows := func(p *tab, summary, first string) {
+		t.Helper()
+		p.says("#found", summary)
+		p.says("#entries tbody tr:first-child th", first)
+	}
+	p.follow("#maps a", "flows")
+	shows(p, "1 to 50 of 1,000,000 entries.", "{saddr: 10.0.0.0, dport: 53}")
+	p.says("#fields", "Fields of the key: saddr, dport. Fields of the value: mark.")
+	p.says("#entries tr", "{mark: 7}lb-1found ")
+	p.follow("#next", "Next")
+	shows(p, "51 to 100 of", "10.0.0.50,")
+	p.shoot("million")
+	p.follow("#last", "Last")
+	shows(p, "999,951 to 1,000,000 of", "10.15.66.14,")
+	p.follow("#previous", "Previous")
+	shows(p, "999,901 to 999,950 of", "10.15.65.220,")
+	p.submit("#q", "10.3.4.0/24")
+	shows(p, "1 to 50 of 256 matches.", "10.3.4.0,")
+	p.submit("#q", "mark=999999")
+	shows(p, "1 match.", "10.15.66.63,")
+	p.submit("#q", "192.0.2.1")
+	p.says("#found", "No entry matches.")
+	p.submit("#q", "port=53")
+	p.says("#found.bad", "saddr, dport")
+	p.submit("#q", "dport=53")
+	p.follow("#next", "Next")
+	shows(p, "51 to 100 of 1,000 matches.", "10.0.195.80,")
+
+	shared := openTab(t, browser, screens()[3], eval[string](p, `location.href`))
+	shows(shared, "51 to 100 of 1,000 matches.", "10.0.195.80,")
+	shared.fits()
+	shared.shoot("million")
+	shared.follow("#entries a", "{saddr: 10.0.195.80,")
+	shared.says("#story-title", "Key {saddr: 10.0.195.80, dport: 53}")
+	shared.says("#story td", "the same value")
+	shared.follow("#trail-map", "flows")
+	shows(shared, "51 to 100 of 1,000 matches.", "10.0.195.80,")
+	shared.do(chromedp.SetValue(chromedp.CSS("#writer"), "lb-2"))
+	eval[bool](shared, `document.querySelector('#writer').dispatchEvent(new Event('change'))`)
+	shared.says("#found", "No entry matches.")
+
+	const loaded = `performance.getEntriesByType('resource').filter(r => r.name.includes('/v1/maps/'))`
+	if got := eval[int](p, loaded+`.reduce((n, r) => n + r.decodedBodySize, 0)`); got == 0 || got > 256<<10 {
+		t.Errorf("the browser loaded %d bytes of the map", got)
+	}
+	t.Log("milliseconds of each request:", eval[[]int](p, loaded+`.map(r => Math.round(r.duration))`))
+	p.quiet(origin, "400 (Bad Request)") // of the field that the map lacks
+}
+
+// TestPageForOperators: if the agent has operators, others see the cluster, but no key and no value.
+func TestPageForOperators(t *testing.T) {
+	a := wellFake()
+	s := NewServer(fake.Node{State: a.status}, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+	a.maps = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.RemoteAddr = "192.0.2.9:4711" // The user of the test is always an operator, so the request must seem to come from another host.
+		s.Handler.ServeHTTP(w, r)
+	})
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/#map=flows")
+	p.says("#entries", fake.Entry().ValueText)
+	s.SetConfig(Config{Operators: []string{"root"}})
+	p.do(chromedp.Click(chromedp.CSS("#search")))
+	p.says("#found", "Only operators may see keys and values: ")
+	p.rows("#entries tbody tr", 0)
+	p.says("#maps", "2 of 2")
+	p.shoot("refused")
+	eval[string](p, `location.hash = '#map=flows&key=01bb0600'`)
+	p.says("#story-verdict", "Only operators may see keys and values: ")
+	p.quiet(origin, "403 (Forbidden)")
+}

@@ -1,0 +1,56 @@
+//go:build page
+
+package api
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// TestPageOfMember: the address of a member's view shows its maps, its exchanges, and why it is not in sync.
+func TestPageOfMember(t *testing.T) {
+	origin, _ := serveFake(t, sickFake(), "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2#member=lb-3")
+	p.says("#member-why li", "lb-3 lacks 1808 of the entries in map flows")
+	p.says("#member-why li", "lb-3 differs in acl, flows")
+	p.says("#member-todo li", "lb-3")
+	p.says("#member-facts", "Clock, minus that of lb-1+2.5s")
+	p.says("#member-maps tr", "flows10,0008,19200998877≠ differs")
+	p.says("#exchanges tr", "lb-5deadno")
+	p.until(`document.title === '✗ lb-3 · lb-1 · mapgossip' && !document.querySelector('#members').checkVisibility()`)
+
+	p.follow("#exchanges a", "lb-2")
+	p.says("#member-title", "lb-2 is in sync")
+	p.says("#member-maps td", "= equal")
+	p.rows("#member-why li, #member-todo li", 0)
+	p.follow("#exchanges a", "lb-7")
+	p.says("#exchanges-note", "lb-7 does not answer: no answer within 3 s.")
+	p.says("#member-maps td", "it lacks the map")
+	eval[bool](p, `history.back() ?? true`)
+	p.follow("#exchanges a", "lb-5")
+	p.says("#member-title", "lb-5 is missed")
+	p.says("#exchanges-note", "lb-5 cannot be asked.")
+	eval[string](p, `location.hash = '#member=lb-99'`)
+	p.says("#member-title", "lb-1 knows no member named lb-99")
+	const mentions = `import('/page/groups.js').then(m => ['start lb-1.', 'lb-1: late', 'lb-10 is dead', 'xlb-1', 'lb-1.example'].map(line => m.mentions(line, 'lb-1')))`
+	if got := eval[[]bool](p, mentions); !slices.Equal(got, []bool{true, true, false, false, false}) {
+		t.Errorf("sentences that mention lb-1: %v", got)
+	}
+	p.quiet(origin)
+}
+
+// TestPageOfDeadMember: a missed member counts for the maps that it had, and is their trouble.
+func TestPageOfDeadMember(t *testing.T) {
+	a := wellFake()
+	dead := node.Member{Node: "lb-3", State: "dead", Absent: true, WhyNot: []string{"is dead"}, Room: []node.Room{{Map: "flows", MaxEntries: 8}}}
+	a.status.InSync, a.status.Members = false, append(a.status.Members, dead, node.Member{Node: "lb-4", State: "left"})
+	a.status.Maps = append(a.status.Maps, node.MapStatus{Name: "other", Members: 2, MembersAlive: 2, MaxEntries: 8, Bound: true})
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.rows("#maps tbody tr", 2)
+	if got, want := p.text("#maps td:nth-child(2), #maps td:last-child"), []string{"2 of 3", "lb-3 is missed", "2 of 2", "none"}; !slices.Equal(got, want) {
+		t.Errorf("members and trouble: %q, want %q", got, want)
+	}
+}
