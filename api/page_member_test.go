@@ -50,7 +50,7 @@ func TestPageOfDeadMember(t *testing.T) {
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.rows("#maps tbody tr", 2)
-	if got, want := p.text("#maps td:nth-child(2), #maps td:last-child"), []string{"2 of 3", "lb-3 is missed", "2 of 2", "none"}; !slices.Equal(got, want) {
+	if got, want := p.text("#maps td:nth-child(2), #maps td:nth-child(4)"), []string{"2 of 3", "lb-3 is missed", "2 of 2", "none"}; !slices.Equal(got, want) {
 		t.Errorf("members and trouble: %q, want %q", got, want)
 	}
 }

@@ -114,7 +114,7 @@ func TestPageWell(t *testing.T) {
 		p.says("#headline", "Both members are in sync")
 		p.says("#matrix", "= equal")
 		p.says("#maps td", "2 of 2")
-		p.says("#maps td:last-child", "none")
+		p.says("#maps td:nth-child(4)", "none")
 		if todo := p.text("#todo li"); len(todo) != 0 {
 			t.Errorf("something is to be done: %q", todo)
 		}
@@ -353,9 +353,10 @@ func TestPageOfLargeCluster(t *testing.T) {
 	p.rows("#matrix tbody tr", 10)
 	p.says("#maps td", "100 of 150")
 	p.says("#maps td", "lb-3, lb-6 and 48 others are missed; lb-10, lb-20 and 8 others lack entries")
-	if got, want := p.text("#zone-list p"), []string{"east 40 alive, 10 late, 25 missed", "no zone 1 alive", "west 49 alive, 25 missed"}; !slices.Equal(slices.Sorted(slices.Values(got)), want) {
+	if got, want := p.text("#zone-list p"), []string{"east 40 alive, 10 late, 25 missed", "west 49 alive, 25 missed", "no zone 1 alive"}; !slices.Equal(got, want) {
 		t.Errorf("zones %q, want %q", got, want)
 	}
+	p.until(`(e => e.scrollWidth <= e.clientWidth)(document.querySelector('#maps').parentElement)`)
 	p.rows("#zone-list a.tile", 150)
 	p.rows("#zone-list a.missed", 50)
 	p.until(`document.querySelector('#zones').offsetHeight < innerHeight / 2`)

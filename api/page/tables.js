@@ -21,6 +21,7 @@ export function showMaps(maps, members, now) {
     {text: m.role ? `${m.name} (${m.role})` : m.name, href: link({map: m.name}), title: m.role === 'standby' ? `${m.target}, ${m.held} entries are ready for a takeover` : m.target},
     holders(m, members),
     {text: `${thousands(m.entries)} of ${thousands(m.max_entries)}`, tone: m.entries >= m.max_entries ? 'number bad' : m.entries >= 0.9 * m.max_entries ? 'number worry' : 'number', title: m.evict ? `evict=${m.evict}, ${m.evicted} evicted` : ''},
+    trouble(m, members),
     notInKernel(m),
     {text: thousands(m.tombstones), tone: 'number', title: m.held_back_by ? `they wait for ${m.held_back_by}` : ''},
     {text: m.unsettled, tone: 'number'},
@@ -28,7 +29,6 @@ export function showMaps(maps, members, now) {
     {text: m.capture || 'none', title: m.capture_reason},
     ago(m.last_scan, now),
     {text: short(m.digest), tone: 'digest', title: m.digest},
-    trouble(m, members),
   ]));
 }
 

@@ -20,7 +20,7 @@ export const byName = new Intl.Collator('en', {numeric: true}).compare;
 
 // showZones draws the members. With named, each tile has room for its member's name. It reuses elements, so the focus stays.
 export function showZones(members, named) {
-  const zones = [...new Set(members.map(m => m.zone ?? ''))].sort(byName), picture = byID('zone-list');
+  const zones = [...new Set(members.map(m => m.zone ?? ''))].sort((a, b) => !a - !b || byName(a, b)), picture = byID('zone-list');
   resize(picture, zones.length, () => byID('zone-template').content.firstElementChild.cloneNode(true));
   zones.forEach((zone, i) => {
     const [name, counts, tiles] = ['b', 'small', '.tiles'].map(selector => picture.children[i].querySelector(selector));
