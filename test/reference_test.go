@@ -111,7 +111,7 @@ func commandsPage(t *testing.T) string {
 		links = append(links, fmt.Sprintf("[%s](#%s)", strings.TrimPrefix(page.title, "mapgossip "), strings.ReplaceAll(page.title, " ", "-")))
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "These are the pages of `mapgossip help`, without the flags that many commands have in common.\n\n%s\n\n## Common flags\n", strings.Join(links, " · "))
+	fmt.Fprintf(&b, "These are the pages of `mapgossip help`. Flags that many commands have in common stand only once, in the first section.\n\n%s\n\n## Common flags\n", strings.Join(links, " · "))
 	for _, item := range common {
 		users := "`" + strings.Join(names[oneLine(item)], "`, `") + "`"
 		if strings.HasPrefix(item, "  --help\n") {
@@ -148,7 +148,8 @@ func configurationPage(t *testing.T) string {
 
 func httpPage(t *testing.T) string {
 	return fmt.Sprintf("The agent answers at `--http`. Answers are JSON, unless the list says otherwise; "+
-		"[names.txt](../../api/testdata/names.txt) has all names in them.\n\n```text\n%s```\n", source(t, "api/testdata/index.txt"))
+		"[names.txt](../../api/testdata/names.txt) has all names in them. "+
+		"The route that searches a map has [further parameters](page.md#search-over-http).\n\n```text\n%s```\n", source(t, "api/testdata/index.txt"))
 }
 
 func metricsPage(t *testing.T) string {
