@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -264,7 +264,7 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 		}
 		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.Scans.Interval)
 		if mode == mapwatch.ModeScan {
-			reason = status.WithoutScanAdvice(reason)
+			reason = finding.WithoutScanAdvice(reason)
 		}
 		if reason != "" {
 			log.Warn("capture by "+string(mode), "why", reason)

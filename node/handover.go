@@ -10,7 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -65,7 +65,7 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	h.notify(ctx, member)
 	h.notifyAll() // A third member would otherwise see two active hosts once the handover is complete.
 	n.cluster.RefreshMember(member)
-	report.Maps, report.Written, report.DurationMS = o.maps, written, status.Milliseconds(time.Duration(n.clock.now()-began))
+	report.Maps, report.Written, report.DurationMS = o.maps, written, phrase.Milliseconds(time.Duration(n.clock.now()-began))
 	return report, nil
 }
 

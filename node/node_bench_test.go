@@ -23,7 +23,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -150,7 +150,7 @@ func BenchmarkNewConnections(b *testing.B) {
 				for range b.N {
 					sum.add(natBench{b, need.BPFFS(b)}.failover(hosts == "standby", ports))
 				}
-				each := func(d time.Duration) float64 { return status.Milliseconds(d) / float64(b.N) }
+				each := func(d time.Duration) float64 { return phrase.Milliseconds(d) / float64(b.N) }
 				b.ReportMetric(0, "ns/op")
 				b.ReportMetric(each(sum.untilFree), "ms-until-free")
 				b.ReportMetric(float64(sum.inUse)/float64(b.N), "ports-in-use")

@@ -18,9 +18,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/metrics"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Released names whose definitions are in internal packages.

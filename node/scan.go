@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 )
 
@@ -64,7 +64,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 		report = ScanReport{
 			Map: mapName, Elements: f.Elements,
 			Differed: f.Differed, Stamped: f.Stamped, Written: f.Written,
-			DurationMS: status.Milliseconds(time.Duration(now - began)),
+			DurationMS: phrase.Milliseconds(time.Duration(now - began)),
 		}
 		return open == 0 || now-since > int64(settleWait)
 	})

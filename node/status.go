@@ -13,7 +13,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -94,7 +93,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
 	insert, inPlace := b.scan.NoticeDelays(mode, n.clock.now())
-	s.NoticeDelay, s.PointerDelay = status.Milliseconds(insert)/1000, status.Milliseconds(inPlace)/1000
+	s.NoticeDelay, s.PointerDelay = phrase.Milliseconds(insert)/1000, phrase.Milliseconds(inPlace)/1000
 	if b.Shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
@@ -152,11 +151,11 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	var filling []string
 	f.Err = n.loop.Call(ctx, func() {
 		n.clock.read()
-		f.ClockOffsetMS, f.ClockFault = status.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
+		f.ClockOffsetMS, f.ClockFault = phrase.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
 		f.RolloutHold = n.disk.rollout.reason
 		f.Maps, f.Unmatched = n.mapStatuses(), n.patterns.unmatched()
 		if n.capture.attaching() {
-			waits = append(waits, status.Attaching)
+			waits = append(waits, finding.Attaching)
 		}
 		for _, a := range n.maps.absent {
 			if !errors.Is(a.why, mapwatch.ErrNotFound) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -229,7 +229,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 				return nil, err
 			}
 		}
-		reports[i].DurationMS = status.Milliseconds(time.Duration(n.clock.now() - began))
+		reports[i].DurationMS = phrase.Milliseconds(time.Duration(n.clock.now() - began))
 	}
 	return reports, nil
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -405,7 +404,7 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 			return ", see above"
 		}
 		if mode == string(mapwatch.ModeScan) {
-			reason = status.WithoutScanAdvice(reason)
+			reason = finding.WithoutScanAdvice(reason)
 		}
 		if cause := finding.CaptureCause(reason); !wide && mode != "" && cause != reason {
 			return phrase.Because(cause) + " (details: --wide)"
@@ -415,7 +414,7 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 	best = cmp.Or(s.Capture, "none") + why(s.Capture, s.CaptureReason)
 	switch {
 	case s.Capture != "" || s.CaptureReason != "":
-	case slices.Contains(s.NotReady, status.Attaching):
+	case slices.Contains(s.NotReady, finding.Attaching):
 		best = "none yet: the kernel is still attaching the hooks"
 	default:
 		best = "none: the agent has not opened any map"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Advice returns what an operator can do about the findings of a status, the most urgent first. If the member

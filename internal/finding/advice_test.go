@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)

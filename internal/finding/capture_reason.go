@@ -4,7 +4,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -27,10 +26,28 @@ func CaptureCause(reason string) string {
 
 // BriefCaptureReason shortens the reason why no hook works to its cause and remedy. Other capture reasons keep their details.
 func BriefCaptureReason(reason string) string {
-	reason = status.WithoutScanAdvice(reason)
+	reason = WithoutScanAdvice(reason)
 	_, remedy, found := strings.Cut(aside.ReplaceAllString(reason, ""), "; ")
 	if !found || !strings.HasPrefix(reason, "capture by fexit and fentry: ") {
 		return reason
 	}
 	return CaptureCause(reason) + "; " + remedy + " (details: --capture fexit)"
 }
+
+// WithoutScanAdvice removes the advice to use scans from a capture reason. The reason is the
+// error that --capture fexit would give, where that advice is right.
+func WithoutScanAdvice(reason string) string {
+	return strings.NewReplacer(
+		"; use capture mode scan or ", "; use ",
+		"; use capture mode scan, or ", "; ",
+		"; use capture mode scan and ", "; ",
+		"; use capture mode scan", "",
+		", or use capture mode scan", "",
+		" or use capture mode scan", "",
+		" or capture mode scan", "",
+	).Replace(reason)
+}
+
+// Attaching is the reason in Status.NotReady while the kernel attaches the capture programs. Status.Capture is
+// empty meanwhile. Commands recognize that state by this text, which released agents send too.
+const Attaching = "the kernel has not attached the capture yet"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those maps and the host as a

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func TestFitOfOneMapIgnoresTheOthers(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // MaxUngrouped is the size of the largest cluster in which each member gets lines of its own.

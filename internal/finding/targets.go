@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // StaleRemedy says what to do if a program uses another kernel map than the replicated one.

@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -69,7 +69,7 @@ func (p *printer) change(x Notice, lost uint64) Change {
 		c.Origin, c.From = OriginRemote, x.From
 	}
 	if x.Version.Time.Wall != 0 {
-		c.LagMS = status.Milliseconds(time.Duration(x.Merged - x.Version.Time.Wall))
+		c.LagMS = phrase.Milliseconds(time.Duration(x.Merged - x.Version.Time.Wall))
 	}
 	if x.hooked {
 		comm, _, _ := bytes.Cut(x.comm[:], []byte{0})

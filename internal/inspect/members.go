@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Members returns the status of each known member: this member first, then the others by node ID. The caller
@@ -20,7 +20,7 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 		members = append(members, status.Member{
 			Node: m.Node, Name: m.Name, Addr: m.Addr, State: m.State, Self: m.Self,
 			BootID: m.BootID, Version: m.Version, Zone: m.Zone, Role: status.Role(m.Role), InSync: m.InSync, LastSync: m.LastSync,
-			ClockOffsetMS: status.Milliseconds(m.ClockOffset), RTTMS: status.Milliseconds(m.RTT),
+			ClockOffsetMS: phrase.Milliseconds(m.ClockOffset), RTTMS: phrase.Milliseconds(m.RTT),
 			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
 			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
 			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent,

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Ways returns the network faults between this member and others, each with its remedy. self is this member's

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Names of metrics and labels.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Two processes with the same node ID must yield one series, because a Prometheus registry refuses duplicates.

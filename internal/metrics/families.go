@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // stateFamilies returns the metrics about this member as a whole.

@@ -14,9 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func words(numbers ...uint32) (b []byte) {

@@ -16,9 +16,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Setup is the input of an audit: a snapshot of an agent's configuration and maps.

@@ -13,11 +13,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const dir = "/sys/fs/bpf/nat/"

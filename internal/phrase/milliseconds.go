@@ -1,0 +1,8 @@
+package phrase
+
+import "time"
+
+// Milliseconds returns d as the JSON fields that end in _ms have it.
+func Milliseconds(d time.Duration) float64 {
+	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
+}
