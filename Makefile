@@ -129,6 +129,7 @@ cluster: cluster-tools build ## three agents share a map, a fourth joins and one
 	@$(ROOT) examples/cluster/run.sh bin/mapgossip
 
 test-readme: build cluster-tools # the commands of README.md, in namespaces of this machine
+	@$(INSTALL) xdp-filter
 	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/readme
 
 example-tools:

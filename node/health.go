@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -46,9 +47,9 @@ func (h *health) problem(b *binding) string {
 	case b.State.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.Kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case blocked.Entries > 0:
-		return fmt.Sprintf("on standby, and a takeover could not write %d entries: %v", blocked.Entries, blocked.Why)
+		return fmt.Sprintf("on standby, and a takeover could not write %s: %v", phrase.Agree(blocked.Entries, "entry", "entries"), blocked.Why)
 	case reason != nil:
-		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
+		return fmt.Sprintf("%s not in the kernel map: %v", phrase.Agree(pending, "entry is", "entries are"), reason)
 	}
 	return h.expireProblem(&b.Map)
 }

@@ -39,7 +39,7 @@ func (n *Node) Observe(ctx context.Context) Observation {
 }
 
 // Collector returns the metrics of the Node for a Prometheus registry. Their names begin with
-// mapgossip_ and stay; docs/reference.md lists them.
+// mapgossip_ and stay; docs/reference/metrics.md lists them.
 //
 // It reads everything at once when it is scraped, and nothing between scrapes. If the Node
 // does not answer within 5 s, or does not run, mapgossip_up is 0 and the metrics of its maps

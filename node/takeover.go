@@ -324,7 +324,7 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 		report.Error = n.health.problem(b)
 		if o := b.survey.Obstacles(b.State); report.Error == "" && o.Excused.Entries > 0 {
 			entries, row := o.Unresolved()
-			report.Error = fmt.Sprintf("%d entries are not in the kernel map: %s", entries, row)
+			report.Error = fmt.Sprintf("%s not in the kernel map: %s", phrase.Agree(entries, "entry is", "entries are"), row)
 		}
 	})
 	if err != nil {

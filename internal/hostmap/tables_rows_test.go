@@ -107,7 +107,7 @@ func TestRowRemovedOnAllHosts(t *testing.T) {
 		b.assign()
 		a.connect(2, 102)
 		nodetest.Pass(30 * time.Second)
-		nodetest.WantFit(t, b.Host, "could not write 1 entries")
+		nodetest.WantFit(t, b.Host, "could not write 1 entry")
 	})
 }
 

@@ -109,7 +109,7 @@ func (c *counterMap) open() error {
 	}
 	if c.spec.To == nil && c.field.Bytes >= 4 && c.field.At%c.field.Bytes == 0 {
 		field := mapwatch.Counter(c.field)
-		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil { // see "Port counters" in docs/maps.md
+		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil { // see "Port counters" in docs/reference/ports.md
 			c.adder = nil
 		}
 	}

@@ -404,7 +404,7 @@ func (c *chaosRun) givesOut() string {
 }
 
 // hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a port counter: see
-// docs/maps.md.
+// docs/reference/ports.md.
 func (h *chaosHost) hasOnlyOwn(name string) bool {
 	if h.agent == nil {
 		return false
@@ -420,7 +420,7 @@ func (h *chaosHost) hasOnlyOwn(name string) bool {
 }
 
 // interrupted notes writes to answers during which the agent was killed. It cannot delete an element and release its port in one
-// step, so the ports of these deletes may leak: see docs/maps.md.
+// step, so the ports of these deletes may leak: see docs/reference/ports.md.
 func (n *nat) interrupted(ops []mapwatch.Op) {
 	for i := range ops {
 		if ops[i].Delete {

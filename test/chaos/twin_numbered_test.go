@@ -120,7 +120,7 @@ func (n *numberedTwin) packet(connection int) delivery {
 		n.chosen[connection] = make(map[string]bool)
 	}
 	n.chosen[connection][d.translation] = true
-	if d.begun && time.Since(n.reused) < tableRead { // the limit in docs/maps.md
+	if d.begun && time.Since(n.reused) < tableRead { // the limit in docs/reference/fields.md
 		maps.Copy(n.chosen[connection], n.retired)
 	}
 	return d
