@@ -48,7 +48,8 @@ func (b *Backlog) write(slot crdt.Slot) {
 		return
 	}
 	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
-		// The kernel map lacks the key, so a tombstone needs no write. An element with that key would be a program's new one.
+		// If another host has deleted a released or withheld entry, the tombstone is not written. The kernel map was known to
+		// lack the key, so an element with that key is a new connection.
 		if e, _ := b.store.At(slot); e.Deleted {
 			b.keys.synced(slot)
 			b.restated = append(b.restated, slot)

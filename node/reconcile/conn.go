@@ -9,7 +9,7 @@ import (
 // This file is the seam between the merge and the lifetime of connections. The merge uses Conns only through the methods here,
 // which are grouped by event. The rules are in the other files conn_*.go.
 //
-// A method whose comment ends in "It acts in all maps" also has an effect or a result that matters in a map without options.
+// A method whose comment says "It acts in all maps" also has an effect or a result that matters in a map without options.
 // The others do nothing in a map that has never had an option about lifetime or deletes, and whose host takes no part in a
 // handover. Some state outlasts a reload that removes its option.
 
@@ -279,14 +279,14 @@ func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 }
 
 // postponeDelete schedules the last lookup for a tombstone that has won. older is the content of the entry that it replaced,
-// and waiting means that the kernel map never had that entry.
+// and waiting means that the kernel map lacked that entry.
 func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting bool, older *Content, now int64) {
 	if u := cs.deleteUnused(slot, key, in.held, in.how, now); in.savesOlder && u.older == nil && !waiting {
 		u.older = older // Otherwise the next run would take the element for a new one, which nothing deletes.
 	}
 }
 
-// isLapsed reports whether the entry in a slot is left out of the kernel map on purpose, because its deadline has passed.
+// isLapsed reports whether the entry in a slot is left out of the kernel map on purpose, see Deadlines.lapse.
 func (cs *Conns) isLapsed(slot crdt.Slot) bool { return cs.m.keys.is(slot, flagLapsed) }
 
 // defersLapsed reports whether the write of e, which replaces a lapsed entry, is left to the Restorer. The connection may still

@@ -159,7 +159,8 @@ func (d *Deadlines) protect() {
 	}
 }
 
-// lapse leaves the entry of an expired connection out of the kernel map, if the map is known to lack its key.
+// lapse leaves an entry out of the kernel map, if the map is known to lack its key. Either the entry's connection has expired,
+// or a new connection has taken one of its dependents.
 func (d *Deadlines) lapse(slot crdt.Slot) {
 	m := d.m
 	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
@@ -218,7 +219,7 @@ func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
 
-// Lapsed returns how many entries stay out of the kernel map because their connections have expired.
+// Lapsed returns how many entries stay out of the kernel map because their connections have expired or have lost a dependent.
 func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
 
 // Applies reports whether deadlines govern the entries.

@@ -6,7 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// maxParts limits how many entries a chain of links can add to one connection. A real connection has one to three elements.
+// maxParts limits the entries of one connection, and so cuts a chain of links. A real connection has one to three elements.
 const maxParts = 8
 
 // Restorer decides about the deferred entries of all maps of a host, see conn_deadlines.go. A connection is an entry with a
@@ -68,8 +68,8 @@ func isLive(parts []part, wall int64) bool {
 	})
 }
 
-// Sweep marks the connections whose roots are in the slots from from up to to as expired or as needed, and queues the live ones
-// that the kernel map lacks. wall and now are the present.
+// Sweep visits the connections whose roots are in the slots [from, to) of m. It marks each as expired or as needed, and queues
+// the live ones that the kernel map lacks. wall and now are the present.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt

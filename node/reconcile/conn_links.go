@@ -137,7 +137,8 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 	return true
 }
 
-// prolong gives an entry a new version just later than after, so that it does not expire, although no use of it is known.
+// prolong gives an entry a new version so that it does not expire, although no use of it is known. The version is later than
+// after, and later than this member's watermark.
 func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	m := cs.m
 	if cs.endsHere(slot, e) {

@@ -141,13 +141,13 @@ func (f *Preexisting) deleted(slot crdt.Slot) {
 	}
 }
 
-// predates reports whether an entry is older than the start of this agent, which first read the kernel map then.
+// predates reports whether an entry is from before this agent began to watch the kernel map.
 func (f *Preexisting) predates(e crdt.Entry) bool {
 	start, found := f.m.Stamps.importTime.FoundAt()
-	return found && e.Version.Time.Wall < start+int64(time.Second) // The agent's start time is rounded down to a second.
+	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down to a second.
 }
 
-// adding counts an entry with a new key in Overrides, if it is older than this agent and the kernel map had other elements.
+// adding counts an entry with a new key in Overrides, if predates is true of it and the kernel map had other elements.
 func (f *Preexisting) adding(e crdt.Entry) {
 	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
 		f.changes.Preexisting.Added++
@@ -456,8 +456,8 @@ func (f *Preexisting) version() crdt.Version {
 	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
 }
 
-// reconsider schedules a lookup of each waiting entry that pre-existed on this host. A difference then counts as a program's
-// change.
+// reconsider schedules a lookup of each waiting entry whose element this run has imported as pre-existing. A difference then
+// counts as a program's change.
 func (f *Preexisting) reconsider(now int64) {
 	m := f.m
 	found := f.version()

@@ -6,8 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The cleanups of two hosts race, so the agent undoes one or two deletes of many elements. It reports the undoing only from
-// undoneDeletes deletes of one element on.
+// The cleanups of two hosts race, so the agent undoes one or two deletes of many elements. It reports that only once it has
+// undone undoneDeletes deletes of the same element.
 const undoneDeletes = 3
 
 const (

@@ -16,9 +16,9 @@ const lateRefreshes = 3
 // Uses knows which elements the programs of this host use, and which dependents have a parent in use. It only answers
 // questions: Conns refreshes and deletes the entries.
 //
-// A use is a change of an element between two snapshots that the agent did not make itself. The times in the element cannot
-// prove a use: they may come from a host whose clock is wrong, or from before this host's clock was set. So Uses depends on no
-// wall clock, and each use counts once.
+// An element was used if it has changed between two snapshots, and the agent did not make that change. The times in the element
+// cannot prove a use: they may come from a host whose clock is wrong, or from before this host's clock was set. So Uses depends
+// on no wall clock, and each use counts once.
 type Uses struct {
 	options  *Options
 	values   *Values
@@ -127,8 +127,8 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
-// reread corrects the snapshot of an unchanged element that used to read as was and now reads as is, so that the next scan does
-// not take the difference for a use.
+// reread corrects the snapshot of an unchanged element whose translation has changed from the content was to the content is.
+// Otherwise the next scan would take the difference for a use.
 func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	if seen := u.keys.seen(slot); seen&^snapshotUnpublished == u.shows(was) {
 		u.keys.see(slot, u.shows(is)|seen&snapshotUnpublished)

@@ -28,7 +28,7 @@ import (
 //     reads becomes the entry if the store does not know the key, and is written over the others.
 //
 // With Options.Apart, entries of other members are written to the fallback map, and to copies of the
-// key that are there already. The agent never reads the fallback map, so it cannot bring back a value.
+// key that are there already. No scan compares the fallback map, so that map cannot bring back a value.
 // Such an entry counts as evicted from the watched map.
 //
 // HAZARD: the record of a delete is lost, and another copy is left. The key stays.

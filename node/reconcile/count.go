@@ -30,7 +30,7 @@ import (
 //
 // The entry of the element itself, in the Map of the other fields, says whether there is an
 // element. When it is deleted, each member deletes its counts (End), and a new element begins with
-// 0. What other hosts add while the delete is on its way is lost with it, as it does on one host when
+// 0. What other hosts add while the delete is on its way is lost with the element, as on one host when
 // another CPU adds.
 //
 // HAZARD: programs on two hosts set a counter to 0 at the same moment. Each takes away what it saw,

@@ -89,7 +89,7 @@ const (
 	flagWithheld                             // the entry stays out of the kernel map, see Stale
 	flagExcused                              // with flagFailed: the failure is no fault of this host, see Numbers.excuses
 	flagIgnorable                            // with flagExcused: no failover needs the entry
-	flagLapsed                               // with flagEvicted: the entry stays out because its deadline has passed, see Deadlines
+	flagLapsed                               // with flagEvicted: the entry stays out because its connection is over, see Deadlines.lapse
 
 	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagRetained | flagFresh | flagWithheld | flagExcused | flagIgnorable | flagLapsed
 	// stayingFlags remain set when the kernel gets the entry. They are cleared when the key is taken from its queue.

@@ -27,7 +27,7 @@ import (
 // A program's lookup leaves only one trace: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
-// A version with a new time wins over the writes that this member lacks. So while a member is unreachable, the new version
+// A version with a new time wins over the writes that this member lacks. So while Peers.Unheard is true, the new version
 // keeps its wall time, and only says that the entry is in use: see inUseStep.
 //
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
@@ -55,7 +55,7 @@ type Peers struct {
 	Largest int  // max_entries of the largest map of a living member
 	Awaited int  // max_entries of the largest map of a member that is expected back
 	Earlier bool // a member of an earlier release, which takes a drop for a delete, is alive or expected back
-	Unheard bool // a member is unreachable, so this member may lack writes that are not merely on their way
+	Unheard bool // a member is or was unreachable, and this member may still lack its writes from that time
 }
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
@@ -274,7 +274,7 @@ type line struct {
 	buckets int // an entry with exactly this recency is on the older side if its key's bucket is below this number
 }
 
-// lineAt returns the line that had the entries from the given rank on on its older side, at the latest ranking pass.
+// lineAt returns the line whose older side began with the given rank at the latest ranking pass.
 func (c *Cache) lineAt(rank int) line {
 	cut := c.cut(rank)
 	if cut == math.MinInt64 {
@@ -329,8 +329,8 @@ func (c *Cache) Demand(size int) int {
 	return size
 }
 
-// Missing returns how many recent entries the kernel has evicted. excess is by how many entries the largest map of another
-// member exceeds what this kernel map can hold, or what the agent can insert.
+// Missing returns how many recent entries the kernel has evicted. excess is how many more entries the largest map of another
+// member holds than this kernel map can hold, or than the agent can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.capacity.lru || c.options.Apart {
 		return 0, c.FallbackExcess()

@@ -133,7 +133,7 @@ func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	return m.Store.Prefetch(m.next)
 }
 
-// renew merges e with the version v, although no program has changed its value. It reports whether the new version has won.
+// renew merges e with the version v, which counts as a refresh and not as a local change. It reports whether v has won.
 func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
 	e.Version = v
 	_, won, err := m.mergeChange(e, now)

@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestExpireUndoesNothing checks that the expiry of an entry does not undo another member's write that is still on its way.
+// TestExpireUndoesNothing checks that the drop of an entry does not undo another member's write that is still on its way.
 func TestExpireUndoesNothing(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{})
 	now := int64(time.Hour)

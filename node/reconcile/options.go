@@ -25,7 +25,7 @@ type Options struct {
 	Kept    time.Duration // the elements are dependents, and Conns.Keep reports a parent's use within this time; 0: they have no parents
 	Keeps   bool          // the elements are parents: links lead from them to other elements
 	Timer   time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
-	Pair    bool          // this host is one of an active and a standby, and the active one uses all elements
+	Pair    bool          // two hosts have the roles active and standby, and the active host uses all elements
 	Beside  bool          // other maps may hold parts of the same connections, but no link says which: see Activity
 
 	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never

@@ -170,7 +170,7 @@ func (m *Map) Imported() {
 	m.Conns.imported()
 }
 
-// Unbind notes that the kernel map is gone. The Map goes on merging entries, but writes nothing.
+// Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.
 func (m *Map) Unbind() { m.unbound = true }
 
 // Rebind switches to another kernel map, whose contents are unknown until its first scan. t is as for Stamps.SetImportTime.

@@ -41,7 +41,7 @@ func TestStandingUntilWritten(t *testing.T) {
 	m.Ready(10)
 	m.Settle(now+1, now+1, asItIs)
 
-	// A scan read the key before the agent's write. Another entry then arrives, and must wait for a lookup.
+	// A scan read the key before the program's write. Another entry then arrives, and must wait for a lookup.
 	m.Scanned(m.BeginScan(now, nil, false), number(1), number(0), 1, false, now, now+2)
 	newer := remoteEntry(1, now+3)
 	newer.Value = number(9)

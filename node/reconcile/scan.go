@@ -57,7 +57,7 @@ func (s *Scan) Equal() int { return s.equal }
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to end, and the Map does not retain
 // their memory. at is the boot time at which the scan began to read them.
 //
-// A key that differs becomes unsettled, until a lookup confirms the difference.
+// A key that differs becomes unsettled, until a lookup, or trustScan in its place, shows what the key needs.
 //
 // importing is set for the first scan of a kernel map. If an earlier run has left entries of this very kernel map, programs
 // made the differences while the agent was down. Otherwise the age of the contents is unknown: where the store has an entry,

@@ -134,7 +134,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 	case v == verdictEvict:
 		m.LRU.evict(slot)
-	case known: // The entry is written: it is newer, or it has just won against the change's version.
+	case known: // The entry stays and waits to be written, even if only a stamp has shown that it is newer.
 		undoes := v == verdictUndo && !k.waits && !u.lookup.Present
 		if undoes {
 			m.Conns.undoingDelete(slot, now)

@@ -64,7 +64,8 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
-// madeAt returns the wall time at which an entry got its version. For a pre-existing element, that is the start of the agent.
+// madeAt returns the wall time at which an entry got its version. For a pre-existing version without a wall time, that is when
+// its agent began to watch the kernel map.
 func madeAt(v crdt.Version) int64 {
 	if start, found := v.Time.FoundAt(); found {
 		return start

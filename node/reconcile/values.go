@@ -165,6 +165,6 @@ func (v *Values) count(contents []Content, f fingerprint) (n int) {
 	return n
 }
 
-// untimed reports whether the values have no time fields, so that a use shows only in their local fields. Local fields are not
-// replicated, so each scan must remember them for the next one.
+// untimed reports whether Options.Refresh is set and the values have no time fields, so that a use shows only in their local
+// fields. Local fields are not replicated, so each scan must remember them for the next one.
 func (v *Values) untimed() bool { return v.refreshed && v.steady == nil }
