@@ -147,7 +147,7 @@ func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Sl
 	}
 }
 
-// ours records a difference for each slot, whose key the other member does not have. It stops at the limits
+// ours takes slots whose keys the other member does not have, and records a difference for each. It stops at the limits
 // of one iteration, and returns the number of slots that it has processed.
 func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 	bytes := 0

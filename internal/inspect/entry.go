@@ -46,7 +46,7 @@ type Counts interface {
 type Entry struct {
 	Map       string       `json:"map"`
 	Key       string       `json:"key"`              // Key is in hex.
-	KeyText   string       `json:"key_text"`         // KeyText is the key formatted by its BTF type. It is empty without a type.
+	KeyText   string       `json:"key_text"`         // KeyText is KeyAs if the option "key" declares the key. Otherwise it follows the BTF type, and is empty without one.
 	KeyAs     string       `json:"key_as,omitempty"` // KeyAs is the key as the option "key" or the profile declares it, such as 192.0.2.1.
 	Value     string       `json:"value"`            // Value is in hex. It is empty in a tombstone.
 	ValueText string       `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
@@ -101,7 +101,7 @@ func (p *printer) use(kernel hostmap.Map) {
 func (p *printer) absent(key []byte) Entry {
 	key = p.fields.ShowKey(key)
 	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyAs: p.declared.Format(key)}
-	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // Released scripts expect the BTF text if only a profile declares the key.
+	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // If only a profile declares the key, scripts rely on the BTF text.
 		e.KeyText = keytext.Format(p.key, key)
 	}
 	return e

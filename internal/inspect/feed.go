@@ -37,7 +37,7 @@ type Writer struct {
 	CPU     int    `json:"cpu"`
 }
 
-// A Notice carries a change that the store has accepted from the event loop to the followers. All followers share
+// A Notice carries a change from the event loop to the followers, once the store has accepted it. All followers share
 // its key and value.
 type Notice struct {
 	reconcile.Copy
