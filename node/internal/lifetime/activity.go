@@ -13,9 +13,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// MapOptions.Expire deletes entries at their age, unless there is evidence that the elements are connections and nothing
-// shows their use. The configuration cannot tell that for sure: a program may write its elements anew, or never change a
-// time in them. So the agent starts, and goes by what it sees: reconcile.Activity.
+// MapOptions.Expire deletes entries by age, unless the elements seem to be connections whose activity does not show. The
+// configuration alone cannot tell that: a program may rewrite its elements, or never update a time field. So the agent accepts
+// the configuration, and decides by what it observes, see reconcile.Activity.
 //
 // HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
 // blocklists, and Expire ends connections at their age.
@@ -24,7 +24,7 @@ import (
 type activity struct {
 	host         feature.Host
 	scanInterval time.Duration
-	timed        map[string]bool // by name: the values of the kernel map have a bpf_timer
+	timed        map[string]bool // timed has the names of the maps whose values have a bpf_timer.
 }
 
 func newActivity(host feature.Host, scanInterval time.Duration) *activity {
@@ -52,13 +52,13 @@ func (a *activity) rules(c *option.Parsed) reconcile.Options {
 // hasTimer reports whether the values of the named map are known to have a bpf_timer.
 func (a *activity) hasTimer(name string) bool { return a.timed[name] }
 
-// findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
+// findTimer notes whether the values of m's kernel map have a bpf_timer. The rules of other maps depend on that, too.
 func (a *activity) findTimer(m *feature.Map) {
 	if m.Kernel == nil {
 		return
 	}
 	_, value, err := option.HostTypes(m.MapConfig, m.Kernel.Watched()[0])
-	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // checkTarget has returned the error, if it matters
+	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // The Node reports err when it binds the map.
 		a.timed[m.Name] = timed
 		for _, m := range a.host.Maps() {
 			m.State.SetOptions(a.rules(&m.Parsed))
@@ -66,7 +66,8 @@ func (a *activity) findTimer(m *feature.Map) {
 	}
 }
 
-// areBeside is option.Set.AreBeside for bound maps. Two lists without a group hold no connection together.
+// areBeside reports whether two maps may hold parts of the same connection, see option.Set.AreBeside. Two lists without a group
+// never do.
 func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
@@ -78,7 +79,8 @@ func isList(m *feature.Map) bool {
 	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
 }
 
-// changedBeside returns the map beside b whose elements changed last, or nil if none have.
+// changedBeside returns, of the maps that may share connections with m, the one whose elements changed last. It returns nil if no
+// element has changed.
 func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	at := int64(0)
 	for _, other := range a.host.Maps() {
@@ -89,7 +91,7 @@ func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	return latest
 }
 
-// updateBeside tells a map when the maps beside it last changed.
+// updateBeside tells m what activity the maps show that may share connections with it.
 func (a *activity) updateBeside(m *feature.Map) {
 	if m.Expire == 0 || m.State.Conns.Activity.Last() != 0 {
 		return
@@ -104,7 +106,7 @@ func (a *activity) updateBeside(m *feature.Map) {
 	}))
 }
 
-// expireProblem says why entries stay that are old enough to expire, or returns "".
+// expireProblem says why a map keeps entries that are old enough to expire, or returns "".
 func (a *activity) expireProblem(m *feature.Map) string {
 	switch now := a.host.Now(); {
 	case m.State.Conns.Activity.BlocksExpiry(now):
@@ -113,7 +115,7 @@ func (a *activity) expireProblem(m *feature.Map) string {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		if m.State.Conns.Activity.HidesUse() { // these show no packet, so the advice must not rely on them
+		if m.State.Conns.Activity.HidesUse() { // These options show no packets, so the advice must not rely on them.
 			declared.Refresh, declared.FieldList = 0, nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))

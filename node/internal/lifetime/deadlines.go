@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	sweepSlots = 1024 // A sweep reads so many slots in one iteration, which takes some milliseconds.
-	sweepPause = 9    // The next sweep waits so many times as long as the last one has occupied the event loop.
+	sweepSlots = 1024 // A sweep reads this many slots in one iteration, which takes some milliseconds.
+	sweepPause = 9    // The next sweep waits this many times as long as the last one has occupied the event loop.
 )
 
 // deadlines is the feature that keeps expired connections from being restored. The rules are in node/reconcile/conn_deadlines.go.
@@ -20,7 +20,7 @@ type deadlines struct {
 
 	restorer  reconcile.Restorer
 	sweeping  bool
-	nextSweep int64 // boot
+	nextSweep int64 // No sweep begins before this boot time.
 }
 
 func (f *deadlines) Subscribe(on *feature.Hooks) {
@@ -60,13 +60,13 @@ func (f *deadlines) restore() bool {
 	return f.restorer.Step(f.host.Wall(now), now)
 }
 
-// governed returns the maps whose entries deadlines govern.
+// governed returns the maps whose entries are subject to deadlines.
 func (f *deadlines) governed() []*feature.Map {
 	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Applies() })
 }
 
-// sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed
-// maps are new: no collector finds kept elements whose keeper is left out.
+// sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed maps
+// are new, because the program's collector would never find a dependent whose parent was left out.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	maps, now := f.governed(), f.host.Now()
 	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Refills() }) {
@@ -83,7 +83,7 @@ func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	}
 }
 
-// startSweep begins a sweep if b wants one. A sweep serves all maps.
+// startSweep begins a sweep if m needs one. A sweep serves all maps.
 func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
 	if f.sweeping || now < f.nextSweep || m.Kernel == nil || !m.State.Conns.Deadlines.WantsSweep() {
 		return
@@ -95,7 +95,7 @@ func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
 	})
 }
 
-// sweep finds out which entries belong only to expired connections. It runs beside the event loop.
+// sweep finds out which entries belong only to expired connections. It runs in the background.
 func (f *deadlines) sweep(ctx context.Context) error {
 	var maps []*feature.Map
 	var began, busy int64

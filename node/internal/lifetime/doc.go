@@ -12,11 +12,11 @@
 // becomes an entry with a version of A, which makes A the connection's owner. B's agent writes copies of both elements.
 //
 // Further packets. Packets change only the session, for example its time of the last packet. The agent on A sees that
-// activity in a scan, and refreshes the entry with a new version now and then (activity.go). Nothing shows that the
+// activity in a scan, and refreshes the entry with a new version now and then (reconcile.Conns.Age). Nothing shows that the
 // reverse mapping is in use. So a line of the option keeps links the two maps: the session is the parent, and the reverse
-// mapping is its dependent. A dependent has its parent's owner, and lives while any parent does (links.go). The option
-// only shares a dependent together with its parent (subsets.go). If programs count the parents in the dependent, the
-// agent corrects that count on each host (references.go).
+// mapping is its dependent. A dependent has its parent's owner, and lives while any parent does (links.go). If the option
+// "only" excludes a dependent, it is still replicated while a replicated parent refers to it (subsets.go). If programs count
+// the parents in the dependent, the agent corrects that count on each host (references.go).
 //
 // The standby's cleanup. B's program deletes the copies, because they look idle. Only the owner's deletes count, so
 // B's agent writes the copies again. If a bpf_timer does the cleanup, the agent stops the timer of each copy instead
@@ -40,7 +40,7 @@
 //     itself, unless the map seems to hold connections whose activity does not show (activity.go).
 //   - The connection's own deadline passes, and the program's collector deletes it. The agent does not restore an expired
 //     connection, not even after a reboot (deadlines.go).
-//   - An LRU map evicts an element. That ends nothing: the entry stays until it is among the oldest, see package lru.
+//   - An LRU map evicts an element. With evict=local, the entry stays until it is among the oldest, see package lru.
 //
 // A connection can be older than the agents. Its elements are then pre-existing, and several hosts may have different ones
 // for a key. The agents watch which host carries traffic, and keep stale connections out of its maps (preexisting.go).

@@ -8,11 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// surveySlots is how many slots of a store a survey reads in one iteration: about a millisecond.
+// markSlots is how many slots of a store a mark phase reads in one iteration, which takes about a millisecond.
 const markSlots = 4096
 
-// remnants is the feature that follows links for implied expiry, so that the elements of a connection end together. The
-// rules are in node/reconcile/conn_implied_expiry.go.
+// impliedExpiry is the feature that follows links for implied expiry, so that the elements of a connection are deleted together.
+// The rules are in node/reconcile/conn_implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
 	links *linkFollower
@@ -29,7 +29,7 @@ func (f *impliedExpiry) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(f.startMarkPhase)
 }
 
-// release releases what an entry of b refers to, also through other entries.
+// release tells the direct and indirect dependents of e, an entry of m, that their parent is gone.
 func (f *impliedExpiry) release(m *feature.Map, e crdt.Entry, now int64) {
 	for to, key := range f.links.dependents(m, e) {
 		if dependent, follow := to.State.Conns.ImpliedExpiry.Release(key, now); follow {
@@ -38,7 +38,7 @@ func (f *impliedExpiry) release(m *feature.Map, e crdt.Entry, now int64) {
 	}
 }
 
-// mark notes what an entry of b that stays refers to, also through other entries.
+// mark marks the direct and indirect dependents of e, an entry of m that stays, as still needed.
 func (f *impliedExpiry) mark(m *feature.Map, e crdt.Entry, began, wall, now int64) {
 	for to, key := range f.links.dependents(m, e) {
 		if dependent, follow := to.State.Conns.ImpliedExpiry.Mark(key, began, wall, now); follow {
@@ -47,7 +47,7 @@ func (f *impliedExpiry) mark(m *feature.Map, e crdt.Entry, began, wall, now int6
 	}
 }
 
-// startSurvey begins a survey if b wants one. A survey serves all maps, and only one runs at a time.
+// startMarkPhase begins a mark phase if m needs one. A mark phase serves all maps, and only one runs at a time.
 func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now int64) {
 	if f.marking || !m.State.Conns.ImpliedExpiry.WantsMarkPhase() {
 		return
@@ -63,7 +63,7 @@ func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now 
 		err := f.markAll(ctx, maps, now)
 		_ = f.host.Loop.Call(ctx, func() {
 			if f.marking = false; err != nil {
-				return // the next scan wants another survey
+				return // The next scan requests another mark phase.
 			}
 			for _, lease := range maps {
 				lease.Map.State.Conns.ImpliedExpiry.Marked(now)
@@ -72,7 +72,7 @@ func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now 
 	})
 }
 
-// survey marks what the entries of some maps refer to. It runs beside the event loop.
+// markAll marks the dependents of all entries that stay in these maps. It runs in the background.
 func (f *impliedExpiry) markAll(ctx context.Context, maps []feature.Lease, began int64) error {
 	for _, lease := range maps {
 		for slot, more := crdt.Slot(0), true; more; {

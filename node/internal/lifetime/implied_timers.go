@@ -11,33 +11,34 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// MapOptions.IdleTimeout implies MapOptions.Timer if the bpf_timer in an element deletes that element. Only the code of
-// the programs shows that. A timer can also sweep a table or reset a counter, and the agent's callback would break
-// both. So without that evidence, the agent leaves the timers alone.
+// MapOptions.IdleTimeout implies MapOptions.Timer if the bpf_timer in an element deletes that element. Only the code of the
+// programs shows what a timer does. A timer can also sweep a table or reset a counter, and the agent's callback would break both.
+// So without evidence from the code, the agent leaves the timers alone.
 //
-// The command drops the capabilities for reading programs after its start. So the evidence outlasts the kernel map.
+// The agent drops the capabilities for reading programs after its start. So it keeps the evidence when a loader replaces the
+// kernel map.
 //
-// HAZARD: a loader replaces the map with one of the same sizes, whose timers no longer delete. The agent manages these
+// HAZARD: a loader replaces the map with one of the same sizes, whose timers no longer delete. The agent manages them
 // until it restarts.
 
-// rereadLimit is the longest time between two attempts to find the programs.
+// maxProgramRetry is the longest time between two attempts to find the programs that use a map.
 const maxProgramRetry = time.Minute
 
-// impliedTimers is the feature that makes the agent manage such timers.
+// impliedTimers is the feature that makes the agent manage the timers that delete their elements.
 type impliedTimers struct {
 	host   feature.Host
 	kernel mapwatch.Kernel
-	apply  func(m *feature.Map) // the timers of b have changed
+	apply  func(m *feature.Map) // apply updates the rules of m after the idle time of its timers has changed.
 	maps   map[*feature.Map]*timerEvidence
 }
 
 // timerEvidence is what is known of the timers in the kernel maps at one target.
 type timerEvidence struct {
 	target  string
-	deletes bool          // a timer deletes its element
-	hidden  bool          // this agent cannot read the programs or start timers
-	retryAt int64         // boot: loaders load programs after their maps
-	pause   time.Duration // before retryAt
+	deletes bool          // A timer deletes its element.
+	hidden  bool          // This agent cannot read the programs, or cannot start timers.
+	retryAt int64         // The next attempt is at this boot time. Loaders load programs after their maps.
+	pause   time.Duration // pause is the wait before retryAt. It doubles with each attempt.
 }
 
 func newImpliedTimers(host feature.Host, kernel mapwatch.Kernel, a *activity) *impliedTimers {
@@ -52,7 +53,7 @@ func (f *impliedTimers) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }
 
-// update gives the timers of b the idle time that its options and its programs imply at present.
+// update gives the timers of m the idle time that the map's options and programs imply at present.
 func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	fields := m.Translation()
 	if !fields.MayImplyTimers() {
@@ -64,7 +65,7 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 		f.maps[m] = e
 	}
 	idle := m.ImpliedTimer()
-	if f.host.Targets().IsKept(m.Name) { // its elements are in use because of others
+	if f.host.Targets().IsKept(m.Name) { // A dependent lives as long as its parents, not by a timer.
 		idle = 0
 	}
 	if idle > 0 && !e.deletes && !e.hidden && now >= e.retryAt {
@@ -79,7 +80,8 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	f.apply(m)
 }
 
-// readPrograms can block for a second for each program that uses the map, the first time that it finds the program.
+// readPrograms finds out whether the timers of m delete their elements. It can block for a second for each program that it has
+// not read before.
 func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *timerEvidence, now int64) {
 	id := m.Kernel.IDs()[0]
 	uses, err := f.kernel.Uses(ctx, []uint32{id})

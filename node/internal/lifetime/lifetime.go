@@ -77,7 +77,7 @@ func (l *Lifetime) Rules(c *option.Parsed) reconcile.Options { return l.activity
 // ExpireProblem says why a map keeps entries that are old enough to expire, or returns "".
 func (l *Lifetime) ExpireProblem(m *feature.Map) string { return l.activity.expireProblem(m) }
 
-// CheckLinks returns an error for each link of maps whose parts do not make up a key of the other map. It skips a link if
+// CheckLinks returns an error for each link in maps whose parts do not make up a key of the dependent's map. It skips a link if
 // one of the two kernel maps is not bound yet; the status reports that link later.
 func (l *Lifetime) CheckLinks(maps option.Set) error { return l.links.check(maps) }
 

@@ -14,17 +14,17 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// link is an option.Link, compiled for one kernel map.
+// Link is an option.Link, compiled for one kernel map. It computes the key of a dependent from the parent's key and value.
 type Link struct {
-	Text   string // the line
-	To     string // name of the map that it leads to
-	Parts  string // of the key, as written
+	Text   string // Text is the line of the option keeps.
+	To     string // To is the name of the dependent's map.
+	Parts  string // Parts are the parts of the dependent's key, as the line has them.
 	Key    *schema.Reference
-	misses int // how many uses led to no element there; -1: one did
+	misses int // misses counts the uses of parents that led to no dependent. It is -1 once a use has led to one.
 }
 
-// After this many uses of elements that led to none in the other map, the status says so. Without
-// that, a mistake in Keeps would show only when connections in use lose a part of themselves.
+// MaxMisses is how many uses of parents may lead to no dependent before the status reports the link. Without that report, a
+// mistake in the option keeps would show only when live connections lose their dependents.
 const MaxMisses = 100
 
 // Compile compiles the links of c for a kernel map.
@@ -51,7 +51,7 @@ func Compile(c option.Parsed, m hostmap.Map) (links []Link, err error) {
 // Resolved reports whether the link has ever led to an element.
 func (l *Link) Resolved() bool { return l.misses < 0 }
 
-// Misfit returns an error if the parts of a link have another size than the keys of the map.
+// Misfit returns an error if the key that the link computes has another size than the keys of the map to.
 func (l *Link) Misfit(to hostmap.Map) error {
 	want := to.Watched()[0].Shape().KeyBytes
 	if l.Key.Bytes() == want {
@@ -68,8 +68,8 @@ func (l *Link) Misfit(to hostmap.Map) error {
 	return fmt.Errorf("keeps %s: these parts have %d bytes, and a key of %s has %d: %s", l.Text, l.Key.Bytes(), l.To, want, parts)
 }
 
-// compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the
-// kernel map or the configuration has changed.
+// compiled returns the links of a map, and compiles them again if the kernel map or the configuration has changed. A map with
+// links must have a kernel map.
 func (linked *linkedMap) compiled() []Link {
 	if m, s := linked.view, &linked.source; s.kernel != m.Kernel || s.types != m.Types || !slices.Equal(s.links, m.Links) {
 		s.links, s.types, s.kernel = m.Links, m.Types, m.Kernel
@@ -79,8 +79,7 @@ func (linked *linkedMap) compiled() []Link {
 	return linked.links
 }
 
-// check returns an error for each link of maps whose parts do not make up a key of the other map.
-// If one of the two kernel maps is not bound yet, the status says so later.
+// check implements Lifetime.CheckLinks.
 func (k *linkFollower) check(maps option.Set) error {
 	kernels := make(map[string]hostmap.Map)
 	for _, c := range maps {
@@ -93,7 +92,7 @@ func (k *linkFollower) check(maps option.Set) error {
 		if kernels[c.Name] == nil {
 			continue
 		}
-		links, _ := Compile(c, kernels[c.Name]) // checkTarget has returned its errors
+		links, _ := Compile(c, kernels[c.Name]) // The Node reports these errors when it binds the map.
 		for i := range links {
 			if to := kernels[links[i].To]; to != nil {
 				if err := links[i].Misfit(to); err != nil {
@@ -105,7 +104,7 @@ func (k *linkFollower) check(maps option.Set) error {
 	return errors.Join(faults...)
 }
 
-// noteLed notes whether a use of an element led to one of the other map.
+// noteResult records whether a link has led to an existing dependent, and sets or clears the fault of the parent's map.
 func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *feature.Map) {
 	entries, _ := to.State.Store.Len()
 	switch {
@@ -117,7 +116,7 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 			linked.err = nil
 		}
 		l.misses = -1
-	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }): // as with one map for TCP and one for UDP
+	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }): // The dependent is in another map, as with one map for TCP and one for UDP.
 		l.misses = 0
 	case to == linked.view && k.worksInTwin(linked, l):
 		if l.misses >= MaxMisses {
@@ -132,7 +131,7 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 }
 
 // worksInTwin reports whether a link from a map to itself has led to an element in the map for the other version of IP.
-// Then the line is right, and the program stores only one direction of this map's connections.
+// If so, the link is right, and the program stores only one direction of this map's connections.
 func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	for name, twin := range k.byName {
 		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.misses < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, linked.view.Name) {
@@ -142,7 +141,7 @@ func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	return false
 }
 
-// isMisled reports whether a link to the named map has led to none of its elements so far, although it was followed.
+// isMisled reports whether a link to the named map has been followed, and has never led to an element.
 func (k *linkFollower) isMisled(name string) bool {
 	return slices.ContainsFunc(k.maps, func(parent *linkedMap) bool {
 		return slices.ContainsFunc(parent.links, func(l Link) bool { return l.To == name && l.misses > 0 })

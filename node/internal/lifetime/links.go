@@ -13,29 +13,28 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A NAT has two or three tables, and the packets of a connection change one of them or none.
-// With MapOptions.Keeps, an element that a program writes or uses keeps the elements that it refers to,
-// whichever host that is on: see reconcile.Conns.Keep.
+// A NAT has two or three tables, and the packets of a connection change at most one of them. With MapOptions.Keeps, a parent that
+// a program writes or uses on any host keeps its dependents alive, see reconcile.Conns.Keep.
 
-// keeps is the feature that follows links between maps. It notes each entry that got a new version, and follows
-// its links at the end of the iteration. So maps without links cost nothing.
+// linkFollower is the feature that follows links between maps. It notes each parent that got a new version, and follows the
+// parent's links at the end of the iteration. So maps without links cost nothing.
 type linkFollower struct {
 	host     feature.Host
 	activity *activity
 
-	maps   []*linkedMap // every map, in the order of the Node's
+	maps   []*linkedMap // maps has every map, in the order of Host.Maps.
 	byName map[string]*linkedMap
-	used   []use // see keepUsed
+	used   []use // used has the parents whose links followUses has yet to follow.
 }
 
-// linkedMap is what keeps knows of one map, which may have links, be their target, or neither.
+// linkedMap is what linkFollower knows of one map, which may hold parents, dependents, both or neither.
 type linkedMap struct {
 	view    *feature.Map
-	pending []pendingDependent // the oldest first
-	err     error              // nil: the links are right
+	pending []pendingDependent // pending is ordered by age, the oldest first.
+	err     error              // err says what is wrong with the links, or is nil.
 
-	links      []Link // see compiled
-	generation int    // how often they were compiled
+	links      []Link // The method compiled keeps links up to date.
+	generation int    // generation counts how often the links were compiled.
 	source     struct {
 		links  []option.Link
 		types  string
@@ -43,15 +42,15 @@ type linkedMap struct {
 	}
 }
 
-// awaitedKey is a key that an element of this host has led to, before there was an entry. A program writes the
-// elements of a connection one after the other.
+// pendingDependent is a dependent that had no entry yet when a parent on this host led to it. That happens because a program
+// writes the elements of a connection one after the other.
 type pendingDependent struct {
 	key []byte
 	by  crdt.Version
-	at  int64 // boot
+	at  int64 // The link was followed at this boot time.
 
 	from *linkedMap
-	link *Link // of from
+	link *Link // link is one of from.links.
 }
 
 // linkedElement is an element of a map that has links.
@@ -60,8 +59,7 @@ type linkedElement struct {
 	slot crdt.Slot
 }
 
-// use is an element, and the version that shows its use: its own, or that of an element that refers
-// to it.
+// use is an element, and the version that shows its use: the element's own version, or that of a parent.
 type use struct {
 	linkedElement
 	by crdt.Version
@@ -89,7 +87,7 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	on.Reloaded.Add(func(context.Context) {
 		for _, linked := range k.maps {
 			if len(linked.view.Links) == 0 {
-				linked.compiled() // drops the earlier links and their error; nothing else compiles a map without links
+				linked.compiled() // This drops the earlier links and their error. Nothing else compiles a map without links.
 			}
 		}
 	})
@@ -105,7 +103,7 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// keeper returns the state of a map that has links, and nil for other maps.
+// asParent returns the state of a map that has links, and nil for other maps.
 func (k *linkFollower) asParent(m *feature.Map) *linkedMap {
 	if len(m.Links) == 0 {
 		return nil
@@ -113,7 +111,7 @@ func (k *linkFollower) asParent(m *feature.Map) *linkedMap {
 	return k.byName[m.Name]
 }
 
-// linksOf returns the links of a map; nil if it has none, or no kernel map.
+// linksOf returns the links of a map. It returns nil if the map has no links, or no kernel map.
 func (k *linkFollower) linksOf(m *feature.Map) []Link {
 	if linked := k.asParent(m); linked != nil && m.Kernel != nil {
 		return linked.compiled()
@@ -121,7 +119,7 @@ func (k *linkFollower) linksOf(m *feature.Map) []Link {
 	return nil
 }
 
-// referents yields the maps and keys that an entry of b refers to.
+// dependents yields the map and the key of each dependent of e, an entry of m.
 func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*feature.Map, []byte] {
 	return func(yield func(*feature.Map, []byte) bool) {
 		for _, l := range k.linksOf(m) {
@@ -134,7 +132,7 @@ func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*featu
 	}
 }
 
-// referentsOf is referents for package reconcile.
+// dependentsOf returns the method dependents in the form that package reconcile takes.
 func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
 	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
 		return func(yield func(*reconcile.Map, []byte) bool) {
@@ -143,7 +141,7 @@ func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
 	}
 }
 
-// noteUsed notes the entries that won.
+// noteUsed notes the parents that got a new version, for followUses.
 func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	linked := k.asParent(m)
 	if linked == nil {
@@ -152,14 +150,14 @@ func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	for _, slot := range r.Spread {
 		if e, known := m.State.Store.At(slot); known && !e.Deleted && !m.State.Standby.IsRelease(e, r.From) {
 			k.used = append(k.used, use{linkedElement{linked, slot}, e.Version})
-			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self { // after a stall, a new entry can expire before the next scan
+			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self { // After a stall, a new entry can expire before the next scan.
 				k.noteUntilTimer(linked, e.Key, k.host.Wall(k.host.Now()))
 			}
 		}
 	}
 }
 
-// noteTimed notes a use of the scanned elements that show no use until their timer ends them.
+// noteTimerUses notes a use of each scanned parent that counts as in use until its timer deletes it.
 func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
 	linked := k.asParent(m)
 	if linked == nil {
@@ -177,8 +175,9 @@ func (k *linkFollower) noteUntilTimer(linked *linkedMap, key []byte, wall int64)
 	}
 }
 
-// keepShortLived follows the links of an element that a program has deleted, if it was written after some time (boot), and so in
-// this iteration: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
+// followShortLived follows the links of a parent that a program has written and deleted within this iteration, which noteUsed
+// never sees. The dependents then count as parts of a connection, and can expire. after is the boot time of the iteration's first
+// record.
 func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, now int64) {
 	slot, known := linked.view.State.Store.Find(key)
 	if e, _ := linked.view.State.Store.At(slot); known && e.Version.Member == k.host.Self && e.Version.Time.Wall >= k.host.Wall(after) {
@@ -186,9 +185,9 @@ func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, no
 	}
 }
 
-// keepUsed follows the links of the noted entries, and those of the elements that they lead to,
-// each once for a version: they may go in circles. It reports whether there were any. The event loop then executes
-// what follows, which may note others. That ends: what has just got a version gets no other.
+// followUses follows the links of the noted parents, and those of their dependents. Links may form a cycle, so it visits each
+// element once for a version. It reports whether any parent was noted. The event loop then carries out the results, which may
+// note further parents. That process ends, because an entry that has just got a version gets no other.
 func (k *linkFollower) followUses() bool {
 	if len(k.used) == 0 {
 		return false
@@ -206,7 +205,7 @@ func (k *linkFollower) followUses() bool {
 	return true
 }
 
-// keep follows the links of one element, and notes the kept elements that keep others.
+// follow keeps the dependents of one parent alive, and notes those that are parents themselves.
 func (k *linkFollower) follow(u use, wall, now int64) {
 	linked, m := u.of, u.of.view
 	if m.Kernel == nil {
@@ -215,7 +214,7 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 	links := linked.compiled()
 	for i := range links {
 		l := &links[i]
-		e, known := m.State.Store.At(u.slot) // anew each time: Keep may merge into this map, too
+		e, known := m.State.Store.At(u.slot) // Read the entry for each link, because Keep may merge into this map, too.
 		if !known || e.Deleted {
 			return
 		}
@@ -229,12 +228,12 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			continue
 		}
 		there := k.keepDependent(to, key, u.by, wall, now)
-		if there || u.by.Member == k.host.Self { // else the other entry may still be on its way
+		if there || u.by.Member == k.host.Self { // The dependent of a remote parent may still be on its way.
 			k.noteResult(linked, l, there, to.view)
 			if !there && to.view.Expire > 0 {
 				to.pending = append(to.pending, pendingDependent{key, u.by, now, linked, l})
 			}
-			// Without a search, the kept element and its own links would stay unknown until the next scan of its map.
+			// Without a search, the dependent and its own links would stay unknown until the next scan of its map.
 			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
 			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
 				to.view.State.Search(key, now)
@@ -243,7 +242,7 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 	}
 }
 
-// keepKey keeps one element, and notes it if it keeps others. It returns false if there is no such entry.
+// keepDependent keeps one dependent alive, and notes it if it is a parent itself. It returns false if the key has no entry.
 func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
 	slot, there := linked.view.State.Conns.Keep(key, by, wall, now)
 	if there && len(linked.view.Links) > 0 {
@@ -252,7 +251,7 @@ func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Vers
 	return there
 }
 
-// keepAwaited keeps the awaited elements that a scan has had the time to find.
+// keepPending retries the pending dependents of m that a scan has had the time to find.
 func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64) {
 	for linked := k.byName[m.Name]; len(linked.pending) > 0 && linked.pending[0].at+int64(feature.Tick) < m.Scans.ReadFrom; linked.pending = linked.pending[1:] {
 		if a := linked.pending[0]; k.keepDependent(linked, a.key, a.by, k.host.Wall(now), now) {
@@ -261,9 +260,9 @@ func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64)
 	}
 }
 
-// advanceWatermark tells the maps up to when each use of elements is known. Only a scan finds what a program uses in
-// place, and gives it a version once in each Refresh. All maps wait for all of these scans: an element can keep
-// another one through a third.
+// advanceWatermark tells the maps up to what time all uses of elements are known. Only a scan finds a use that changes an element
+// in place, and such a use gets a version once in each Refresh. All maps wait for all of these scans, because a parent can keep a
+// dependent alive through a third map.
 func (k *linkFollower) advanceWatermark(now int64) {
 	at, scanned := now, now
 	for _, linked := range k.maps {
@@ -272,7 +271,7 @@ func (k *linkFollower) advanceWatermark(now int64) {
 		case isParent && m.State.Unsettled.Reviving():
 			return
 		case !isParent && m.Refresh == 0 && !k.host.Targets().HasBeside(&m.Parsed):
-		case m.Scans.ReadFrom == 0: // its first scan is not over
+		case m.Scans.ReadFrom == 0: // The map's first scan is not over.
 			return
 		default:
 			at = min(at, m.Scans.ReadFrom-int64(m.Refresh))
@@ -289,7 +288,7 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	}
 }
 
-// hasMuteKeeper reports whether elements whose use does not show keep those of m, also through other maps.
+// hasSilentParent reports whether a map's elements have direct or indirect parents whose activity does not show.
 func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
 	reached := []*linkedMap{linked}
 	for i := 0; i < len(reached); i++ {

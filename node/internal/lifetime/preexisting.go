@@ -10,32 +10,32 @@ import (
 )
 
 const (
-	// An event is over, and is logged, when the agent has overridden no element for overrideQuiet. One that does not end is
+	// Overrides are logged together, once the agent has overridden no element for overrideQuiet. While they continue, they are
 	// logged once in each overrideEvery.
 	overrideQuiet = int64(feature.Tick / 2)
 	overrideEvery = int64(time.Minute)
 )
 
-// foundFeature runs the scans that decide between elements that several hosts had before their agents ran, see
-// reconcile.Preexisting. It logs what the agent does to the elements of loaders and programs.
+// preexisting is the feature that runs the scans that decide between elements that several hosts had before their agents ran, see
+// reconcile.Preexisting. It also logs overrides: the agent's changes to what loaders and programs had written.
 type preexisting struct {
 	host       feature.Host
 	scan       func(context.Context, *feature.Map)
-	living     func(name string) map[string]int64 // the other living members that have a map
+	living     func(name string) map[string]int64 // living returns the other living members that have the named map.
 	wasStandby func(*feature.Map) bool
-	stateless  bool // there is no state directory
+	stateless  bool // The agent has no state directory.
 	maps       map[*feature.Map]*preexistingMap
 }
 
-// foundMap is what foundFeature knows of one map. Times are boot.
+// preexistingMap is what the feature knows of one map. Times are on the boot clock.
 type preexistingMap struct {
-	resolved int64 // when the scan began after which Resolve was last called
-	withheld bool  // the withheld entries were logged
+	resolved int64 // resolved is the start of the latest scan that the method resolve has handled.
+	withheld bool  // The log has reported the withheld entries.
 
-	counted       reconcile.Overrides // and not logged yet
-	began, latest int64               // when the first and the latest of these were counted
-	sharedAt      int64               // when Overrides.Shared was last logged; 0: never
-	shared        int                 // since then
+	counted       reconcile.Overrides // These overrides are not logged yet.
+	began, latest int64               // The first and the latest of them were counted at these times.
+	sharedAt      int64               // Overrides.Shared was last logged at this time, or never if it is 0.
+	shared        int                 // shared sums Overrides.Shared since sharedAt.
 }
 
 func (f *preexisting) Subscribe(on *feature.Hooks) {
@@ -49,7 +49,7 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 	on.Maintain.Add(func(ctx context.Context, m *feature.Map, now int64) {
 		if m.State.Conns.Preexisting.Disputes() > 0 || m.State.Conns.Stale.Applies() {
-			f.resolve(m) // a busy map always has unsettled keys
+			f.resolve(m) // Handled does not suffice, because a busy map always has unsettled keys.
 		}
 		if m.State.Conns.Preexisting.Undecided() && m.State.Conns.Preexisting.Observed(now) {
 			f.scan(ctx, m)
@@ -58,7 +58,8 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// resolve decides disputes and withheld entries, once after each scan.
+// resolve decides between conflicting pre-existing elements, and which stale connections stay out of the kernel map. It acts once
+// after each scan.
 func (f *preexisting) resolve(m *feature.Map) {
 	state := f.maps[m]
 	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
@@ -69,7 +70,7 @@ func (f *preexisting) resolve(m *feature.Map) {
 	for other := range f.maps {
 		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
 	}
-	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds() // Add reads a whole store
+	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds() // Writers.Add reads a whole store.
 	for other := range f.maps {
 		if busy = busy || other.State.Conns.Preexisting.Changing(); matters && f.sharedByAll(m, other) {
 			anywhere.Add(other.State.Store)
@@ -91,8 +92,8 @@ func (f *preexisting) resolve(m *feature.Map) {
 	})
 }
 
-// sharedByAll reports whether all living members of b have the map other, too. Only such a map is evidence: members that weigh
-// different evidence can outbid each other indefinitely.
+// sharedByAll reports whether all living members that have m also have other. Only such a map is evidence, because members that
+// weigh different evidence can outbid each other indefinitely.
 func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	have := f.living(other.Name)
 	for member := range f.living(m.Name) {
@@ -103,7 +104,7 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	return true
 }
 
-// report logs the overrides of a map when their event is over.
+// report logs the overrides of a map once they have paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
 	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
 	if state == nil {
@@ -122,7 +123,7 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
-	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) { // a cleanup deletes a few at each run
+	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) { // A program's cleanup deletes a few elements each time.
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", m.Name, "added", state.shared)
 		state.sharedAt, state.shared = now, 0

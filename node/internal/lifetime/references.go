@@ -15,22 +15,23 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs count in a binding how many connections use it, and free it at zero. That number cannot be
-// replicated: a host without packets ends a connection and counts down, and the agent undoes only the delete. Nor does the
-// agent's timer count down. So each host has its own (schema.Field.References), and the agent keeps it at the number of
-// entries that keep the element.
+// Some programs count in a dependent how many connections use it, and free the dependent at zero. That count cannot be
+// replicated: a host without packets deletes a connection and decrements the count, and the agent undoes only the delete. The
+// agent's timer does not decrement it either. So each host has its own count (schema.Field.References), and the agent keeps it
+// equal to the number of the dependent's parents.
 //
-// Too few references end live connections, and too many only keep a port until Expire. So the agent raises a count at once.
-// It lowers one only after a connection has ended, and once a scan has shown that programs have begun no other one.
+// A count that is too low ends live connections, while one that is too high only keeps a port until Expire. So the agent raises a
+// count at once. It lowers a count only after a connection has ended, and once a scan has shown that programs have begun no other
+// connection.
 //
-// The agent changes a count only in an adopted binding: the agent has written the binding or a connection that keeps it,
-// or another host has used such a connection. Programs count all other references themselves, so a wrong field cannot
-// harm a host that has carried all traffic.
+// The agent changes the count only in an adopted dependent: the agent has written the dependent or one of its parents, or another
+// host has used such a parent. Programs maintain all other counts themselves, so a wrongly declared field cannot harm a host that
+// has carried all traffic.
 
-// referencesLimit is how many counts one iteration looks at for no event of its own.
+// referencesLimit is how many counts of a map one round of maintenance checks for raising, and how many for lowering.
 const referencesLimit = 4096
 
-// referenceCounter is the feature that does this.
+// referenceCounter is the feature that corrects the reference counts in dependents.
 type referenceCounter struct {
 	host  feature.Host
 	links *linkFollower
@@ -47,33 +48,33 @@ func (c *referenceCounter) Subscribe(on *feature.Hooks) {
 // references are the counts in the elements of one kernel map.
 type references struct {
 	field   *hostmap.References
-	self    string          // the node ID
-	adopted map[string]bool // by the keys of bindings, in the form of the store
+	self    string          // self is this member's node ID.
+	adopted map[string]bool // adopted has the keys of the adopted dependents. All keys here are in shared form.
 
-	from   []parentMap          // what the rest is made of
-	keyOf  map[reference]string // in the form of the store
-	counts map[string]int       // by these keys
-	due    []string             // keys to look at
-	ended  map[string]excess    // keys that have lost a reference
+	from   []parentMap          // The fields below are derived from these maps.
+	keyOf  map[reference]string // keyOf has the dependent to which each reference leads.
+	counts map[string]int       // counts has the number of parents of each dependent.
+	due    []string             // The counts of these dependents may be too low.
+	ended  map[string]excess    // These dependents have lost a parent, so their counts may be too high.
 	err    error
 }
 
-// excess is by how much a count was too high at some time (boot); zero: that was not looked at yet.
+// excess says by how much a count was too high, and at which boot time. It is zero until the count has been read.
 type excess struct{ by, since int64 }
 
-// keeperOf is a map that keeps another one, as it was configured and bound.
+// parentMap is a map of parents, with one compilation of its links.
 type parentMap struct {
 	of         *linkedMap
-	generation int // of its links
+	generation int // generation is linkedMap.generation.
 }
 
-// reference is what one line of Keeps makes of one element.
+// reference is one link of one parent.
 type reference struct {
 	linkedElement
 	link int
 }
 
-// of returns nil if b counts no references, or has no kernel map. Another kernel map begins with nothing.
+// of returns the counts of m, or nil if m has no reference count or no kernel map. The counts start empty for each kernel map.
 func (c *referenceCounter) of(m *feature.Map) *references {
 	field := m.Translation().References()
 	if field == nil {
@@ -93,7 +94,7 @@ func (c *referenceCounter) fault(m *feature.Map) error {
 	return nil
 }
 
-// follow corrects the counts that r may have made wrong, once that is carried out.
+// follow corrects the counts that carrying out r may have made wrong.
 func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	if own := c.of(m); own != nil {
 		own.followBindings(m, r)
@@ -120,7 +121,7 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 			}
 		}
 		for _, op := range r.Write {
-			if op.Delete { // no program counts down for it
+			if op.Delete { // No program decrements the count for the agent's delete.
 				adopt(op)
 			}
 		}
@@ -128,7 +129,7 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 			refs.note(to.view, reference{linkedElement{parent, slot}, i})
 		}
 		for _, op := range r.Write {
-			if !op.Delete { // it may undo a delete for which a program has counted down
+			if !op.Delete { // The write may undo a delete for which a program has decremented the count.
 				adopt(op)
 			}
 		}
@@ -136,7 +137,7 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// followBindings adopts the bindings that the agent has written, and forgets those that are gone.
+// followBindings adopts the dependents that the agent has written, and forgets the deleted ones.
 func (r *references) followBindings(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
 		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
@@ -152,7 +153,7 @@ func (r *references) followBindings(m *feature.Map, ready reconcile.Ready) {
 	r.raise(m, len(r.due)-before)
 }
 
-// note follows an entry that has changed.
+// note updates the counts after the entry of a parent has changed.
 func (r *references) note(to *feature.Map, ref reference) {
 	is := ""
 	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
@@ -178,7 +179,7 @@ func (r *references) note(to *feature.Map, ref reference) {
 	}
 }
 
-// maintain does each second what no event asks for.
+// maintain runs each second. It recounts if the parents' maps have changed, and corrects the counts that are due.
 func (c *referenceCounter) maintain(_ context.Context, m *feature.Map, _ int64) {
 	r := c.of(m)
 	if r == nil {
@@ -211,8 +212,8 @@ func (r *references) recount(m *feature.Map, from []parentMap) {
 	}
 }
 
-// surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
-// there is none, or if it is not adopted.
+// surplus returns by how much the count in a dependent is too high, and the dependent's key in host form. It returns 0 and nil if
+// the element is missing or not adopted.
 func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) {
 	if !r.adopted[key] {
 		return 0, nil
@@ -226,12 +227,12 @@ func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) 
 	if err != nil {
 		return 0, nil
 	}
-	// A program that has counted down too often has gone below zero.
+	// The count is signed, because a program may have decremented it below zero.
 	count, unused := layout.Layout{Kind: layout.Int, Bytes: r.field.Place.Bytes}.Load(value[r.field.Place.At:]), 64-8*r.field.Place.Bytes
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// raise raises the counts that are too low, of so many of the latest keys that are due.
+// raise raises the counts that are too low. keys is how many keys it takes from the end of r.due.
 func (r *references) raise(m *feature.Map, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
@@ -251,7 +252,7 @@ func (r *references) raise(m *feature.Map, keys int) {
 	r.add(ops)
 }
 
-// lowerCounts lowers the counts that were too high before the latest scans of the keepers began, and still are.
+// lowerCounts lowers the counts that were too high before the latest scans of the parents' maps began, and still are.
 func (c *referenceCounter) lowerCounts(m *feature.Map) {
 	r := c.of(m)
 	now := c.host.Now()
@@ -279,7 +280,7 @@ func (c *referenceCounter) lowerCounts(m *feature.Map) {
 		if by, own := r.surplus(m, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
-			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since
+			ops = append(ops, addOp(own, -min(by, was.by))) // The rest may belong to connections that have begun since.
 		} else if own == nil && r.counts[key] == 0 {
 			delete(r.adopted, key)
 		}
@@ -298,7 +299,7 @@ func (r *references) add(ops []mapwatch.WindowOp) {
 	r.field.Add(ops)
 	r.err = nil
 	for _, op := range ops {
-		if !errors.Is(op.Err, mapwatch.ErrNotFound) { // else the element has just ended
+		if !errors.Is(op.Err, mapwatch.ErrNotFound) { // A missing element has just been deleted.
 			r.err = cmp.Or(r.err, op.Err)
 		}
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// removed is the feature that looks for connections that began just before the agent deleted an element that they keep. The
-// rules are in node/reconcile/conn_deleted_dependents.go.
+// sharedDependents is the feature that looks for connections that began just before the agent deleted one of their dependents.
+// The rules are in node/reconcile/conn_deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
-	watermark func(*feature.Map) int64 // boot: the agent has read all inserts from before then
+	watermark func(*feature.Map) int64 // The agent has seen all inserts from before this boot time.
 	hurry     func(m *feature.Map, until int64)
 }
 
@@ -29,8 +29,8 @@ func (f *sharedDependents) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// followDeletes scans the keepers of a map early if a scan has found deletes in that map. The program has deleted their keepers, too,
-// and other hosts have half of each connection until the agent notices that.
+// followDeletes scans the parents' maps early if a scan has found deleted dependents in m. The program has deleted their parents,
+// too, and other hosts have half of each connection until the agent notices that.
 func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	deleted := func(slot crdt.Slot) bool { e, _ := m.State.Store.At(slot); return e.Deleted }
 	if m.IdleTimeout == 0 || !slices.ContainsFunc(r.Unrecorded, deleted) {
@@ -43,7 +43,7 @@ func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// eachKeeper calls do with the bound maps that keep elements of b, if any removed element of b is remembered.
+// eachParent calls do with each bound map that has a link to m. It does nothing unless m remembers a deleted dependent.
 func (f *sharedDependents) eachParent(m *feature.Map, do func(*feature.Map)) {
 	if m.State.Conns.DeletedDependents.Len() == 0 {
 		return

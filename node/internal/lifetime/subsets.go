@@ -8,12 +8,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// subsets is the feature for MapOptions.Only. It runs a hostmap.Holder for each such map, and for each link to one.
+// subsets is the feature for MapOptions.Only, which replicates only some elements of a map. It runs a hostmap.Holder for each
+// such map, and for each link to such a map.
 type subsets struct {
 	host    feature.Host
 	links   *linkFollower
 	holders []holder
-	current bool // no map or link has changed since holders were made
+	current bool // No map or link has changed since holders were made.
 }
 
 type holder struct {
@@ -43,7 +44,7 @@ func (f *subsets) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// each calls do with the holders whose entries are those of b.
+// each calls do with the holders that follow the entries of m.
 func (f *subsets) each(m *feature.Map, do func(holder)) {
 	for _, h := range f.update() {
 		if h.from == m {
@@ -58,7 +59,7 @@ func (f *subsets) update() []holder {
 		return f.holders
 	}
 	for _, h := range f.holders {
-		defer h.End() // a running scan must not miss a hold in between
+		defer h.End() // The old holders end last, so that a running scan sees no gap.
 	}
 	f.holders, f.current = nil, true
 	for _, m := range f.host.Maps() {

@@ -11,27 +11,27 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs start a bpf_timer when they insert an element, and it ends the element. A host without the packets of a
-// connection must not end it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. It runs again
-// when the packets come here:
+// Some programs start a bpf_timer when they insert an element, and the timer deletes the element. A host without the packets of a
+// connection must not delete it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. The timer
+// runs again when the packets reach this host:
 //
-//   - when a program of this host starts it, which a scan then sees (poll),
+//   - when a program of this host starts the timer, which timers.poll sees during a scan,
 //   - when a program of this host changes the element in place,
 //   - with ApplyTakeover, when this host carries all traffic.
 //
 // The kernel knows which timers run, so nothing has to be remembered. What a timer does is in mapwatch.Timers.
 
-// timers is the feature that does this.
+// timers is the feature that runs each bpf_timer only on the host that has the packets.
 type timers struct {
 	host   feature.Host
 	links  *linkFollower
-	active func(m *feature.Map) bool // this host carries all traffic of the map
+	active func(m *feature.Map) bool // active reports whether this host carries all traffic of the map.
 }
 
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
-		// A delete of these elements is due unless they are in use, so a mark in an LRU map does no harm.
+		// Polling marks an element of an LRU map as used. That does no harm here: these elements are deleted unless in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
@@ -61,21 +61,20 @@ func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 		m.Translation().ConfirmStopped(m.State, stopped)
 	}}
 	switch {
-	case m.Apply == option.ApplyTakeover: // the role says where timers run
+	case m.Apply == option.ApplyTakeover: // The role decides where timers run.
 	case first || m.Shape.Evicts():
 		hooks.Read = func(context.Context, scan.Chunk) {
 			if armed == nil && err == nil {
 				armed, err = t.Armed()
 			}
 		}
-	default: // to ask about an element does no harm
+	default: // The map does not evict, so polling every element does no harm.
 		armed = func([]byte) bool { return true }
 	}
 	return hooks
 }
 
-// follow stops and starts timers after r was carried out. Those that the kernel has no
-// memory for stay due.
+// follow stops and starts timers after r was carried out. A timer for which the kernel has no memory stays due.
 func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	t := m.Translation().ManagedTimers()
 	if t == nil {
@@ -93,7 +92,7 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 		case active:
 			t.Due[string(own)] = true
 		case m.Apply == option.ApplyTakeover:
-		case m.State.Conns.Owners.Owns(op.Key): // it came back after a reboot
+		case m.State.Conns.Owners.Owns(op.Key): // The agent has restored this host's own element after a reboot.
 			t.Due[string(own)] = true
 		default:
 			stop = append(stop, own)
@@ -101,13 +100,13 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 		}
 	}
 	if len(stop) > 0 {
-		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
+		_ = t.Stop(stop) // After an error, the next scan stops the timer, or counts the element as in use.
 	}
 	for _, own := range fields.HostKeysOf(m.State.Store, r.Used) {
 		t.Due[string(own)] = true
 	}
 	if adopted := fields.HostKeysOf(m.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
-		for _, own := range adopted { // only those can have failed that had no timer
+		for _, own := range adopted { // Only elements that had no timer can have failed.
 			t.Due[string(own)] = true
 		}
 	}
@@ -133,7 +132,8 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// poll finds the elements among some whose timers a program has started. It skips the keys, in host form, that are not armed.
+// poll finds out for which of the given keys a program has started the timer. It skips a key if armed, which takes the host form,
+// returns false.
 func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
 	fields := m.Translation()
 	t := fields.ManagedTimers()
@@ -162,7 +162,7 @@ func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed 
 	t.Unasked = err
 }
 
-// fault says why elements have no timer that should have one.
+// fault says why elements in use may lack a running timer, or returns nil.
 func (*timers) fault(m *feature.Map) error {
 	if t := m.Translation().ManagedTimers(); t != nil {
 		if err := cmp.Or(t.Err, t.Unasked, t.Unread); err != nil {
