@@ -5,9 +5,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/scan"
 )
 
-// onlyChanged begins a read that ignores unchanged elements, and returns the consumer of its chunks. Polls, quick scans
-// and use scans all work this way, and differ in what changes counts as a change. handle gets the changed elements of
-// each chunk that has some, in shared form.
+// onlyChanged begins a read that ignores unchanged elements, and returns the consumer of its chunks. Polls, quick scans and use
+// scans all work this way; the argument changes defines what counts as a change. handle gets the changed elements of each chunk
+// that has some, in shared form.
 func onlyChanged(changes *hostmap.Changes, handle func(elements) error) func(scan.Chunk) error {
 	changes.Begin()
 	return func(c scan.Chunk) error {

@@ -9,7 +9,7 @@ import (
 
 // delays measures how long the changes of one map stay unnoticed.
 type delays struct {
-	hooked  peak // This measures how late a hook's record, or the first change of a young key, was noticed.
+	hooked  peak // This measures how late a hook's record, or the first change of a recently inserted key, was noticed.
 	inserts gaps // This measures the time between two reads that can find a new key.
 	inPlace gaps // This measures the time between two reads that compare all values.
 }

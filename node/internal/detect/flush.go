@@ -10,11 +10,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Flush waits for flushTimeout at most.
+// flushTimeout limits how long Flush blocks.
 const flushTimeout = 3 * time.Second
 
-// flush merges every change that programs have made so far to some maps, from records and,
-// where changes may be missing, by a scan.
+// Flush merges every change that programs have made so far to the selected maps. It waits for the records, and scans the maps
+// whose records may be incomplete. It blocks.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()

@@ -7,22 +7,22 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Programs change elements in place, through the pointer that a lookup gave: a connection
-// tracker notes so that a connection is established. No hook sees that. So each second the
-// Node reads the maps with fields, and compares only what changed since the last time with
-// the store. Times and local fields, which change with each packet, do not count.
+// Programs change elements in place, through the pointer that a lookup returned. For example, a connection tracker marks a
+// connection as established that way. No hook sees such a write. So each second the Node reads the maps with fields, and compares
+// the elements that have changed since the last read with the store. Times and local fields, which change with each packet, do
+// not count.
 //
 // A BPF program could compare the elements inside the kernel. That would not be faster: most
 // of the time goes into cache misses at the elements (200 ns an element in both ways, on
 // Linux 6.18, with a program that changes all of them).
 
-// inPlace is the feature that finds these changes.
+// inPlace is the feature that finds changes that programs make through a pointer.
 type inPlace struct{ sc *Scanner }
 
 func (p inPlace) Subscribe(on *feature.Hooks) { on.Polling.Add(p.poll) }
 
-// poll passes the elements whose contents have changed to the map, like a scan, unless scans come as
-// often. It does not look for keys that are missing.
+// poll returns a Poller that compares changed elements with the store, or nil if scans come as often as polls. The Poller does
+// not look for missing keys.
 func (p inPlace) poll(ctx context.Context, lease feature.Lease) feature.Poller {
 	m, t := p.sc.byView[lease.Map], lease.Kernel.Fields()
 	if m.Scans.Interval <= PollInterval {

@@ -44,7 +44,7 @@ func (m *Map) Rebind() {
 	m.equal, m.uses, m.Scans.Count = nil, nil, 0
 }
 
-// EndScans ends the scans that are running. The first one of a kernel map will begin anew.
+// EndScans ends the running scans. If the kernel map's first scan is among them, that scan will begin anew.
 func (m *Map) EndScans() {
 	m.EndLeases()
 	m.equal, m.uses = nil, nil

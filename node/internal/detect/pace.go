@@ -15,7 +15,7 @@ const (
 	slowDown = 16
 )
 
-// Pace is what decides how often one map gets a quick scan.
+// pace has the inputs that decide how often one map gets a quick scan.
 type pace struct {
 	Maps    int           // This many maps share the budget equally, so that a large map cannot slow down a small one.
 	Regular float64       // The map's regular scans take this share of a core.
@@ -32,7 +32,7 @@ func (p pace) Period() time.Duration {
 	return max(minPeriod, p.Idle/slowDown, time.Duration(float64(p.Work)/share))
 }
 
-// Work is how long the last two scans of one kind took.
+// workTimes has the durations of the last two scans of one kind.
 type workTimes [2]time.Duration
 
 // Add notes the latest scan.

@@ -2,10 +2,10 @@ package detect
 
 import "time"
 
-// A Peak remembers a delay for one to two windows.
+// window is the unit of a peak's memory: a delay counts for one to two windows.
 const window = int64(5 * time.Second)
 
-// Peak is the longest delay of the last few seconds. The zero value has none.
+// peak is the longest delay of the last few seconds. The zero value has none.
 type peak struct {
 	index             int64 // This is the number of the current window.
 	current, previous time.Duration
@@ -32,7 +32,7 @@ func (p *peak) advance(now int64) {
 	}
 }
 
-// Gaps measures the time between the ends of whole reads of a map. Each read visits the elements in the same order, so no
+// gaps measures the time between the ends of whole reads of a map. Each read visits the elements in the same order, so no
 // element stays unread for much longer.
 type gaps struct {
 	ended int64

@@ -9,13 +9,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Programs change elements in place, and no hook sees that. For the features that must know of it (hooks.polling),
-// the scanner polls a map: it reads the kernel maps once a second, and all these features share the read.
+// Programs change elements in place, and no kernel hook sees that. For the features that must know of it (feature.Hooks.Polling),
+// the Scanner polls a map: it reads the kernel maps once a second, and all these features share the read.
 
 const (
-	PollInterval = time.Second // between the beginnings of two reads of a map
-	// A read takes pollRest times as long as its work, once that is more than an interval. So it uses
-	// 3 % of one CPU, and that much again for each further feature.
+	PollInterval = time.Second // PollInterval is the time between the starts of two polls of a map.
+	// The poll of a large map is stretched to about pollRest times its work, once that exceeds PollInterval. So a poll uses 3 %
+	// of one CPU, and as much again for each further feature.
 	pollRest = 40
 )
 
@@ -40,10 +40,10 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 // poll is the polling of one map.
 type poll struct {
 	m       feature.Lease
-	visit   feature.Lease // to begin a read: with m, each map would cost a visit of all maps each second
+	visit   feature.Lease // visit begins each read. With m, every poll would make the event loop iterate over all maps.
 	now     func() int64
 	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]
-	pollers []feature.Poller // one for each of wanted; nil: not so far
+	pollers []feature.Poller // pollers[i] is what wanted[i] has returned, or nil so far.
 }
 
 // join asks the features that have no poller yet, and reports whether any has one.
@@ -57,7 +57,7 @@ func (p *poll) join(ctx context.Context) (some bool) {
 	return some
 }
 
-// run polls until the map is bound anew or cannot be read. Then its next scan says why.
+// run polls until the map is bound anew or cannot be read. The next scan reports the error of an unreadable map.
 func (p *poll) run(ctx context.Context) {
 	maps := p.m.Kernel.Watched()
 	for {
@@ -73,7 +73,7 @@ func (p *poll) run(ctx context.Context) {
 	}
 }
 
-// read reads one of the watched maps.
+// read polls one of the map's kernel maps.
 func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	began := p.now()
 	var features []feature.PollHooks
@@ -94,7 +94,7 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	return ReadFor(ctx, scan.Reader{Now: p.now, Rest: scan.RestWhenBehind(share, began, PollInterval)}, m, features...)
 }
 
-// ReadFor reads a kernel map once for some features.
+// ReadFor reads a kernel map once, passes each chunk to all features, and then calls their Done. It blocks.
 func ReadFor(ctx context.Context, reader scan.Reader, m scan.Map, features ...feature.PollHooks) error {
 	consumers := make([]func(scan.Chunk) error, len(features))
 	for i, f := range features {

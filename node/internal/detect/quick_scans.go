@@ -16,7 +16,7 @@ import (
 // quickScans is the feature that finds new keys between two regular scans of a map without hooks, while programs add keys.
 //
 // A quick scan ignores old keys and deletes, and no other feature sees it. So counters are not sent more often, a list that is
-// flushed and refilled is not seen empty more often, and a rule that waits for some scans waits no shorter.
+// flushed and refilled is not seen empty more often, and rules that count scans do not act sooner.
 type quickScans struct {
 	host    feature.Host
 	sc      *Scanner
@@ -69,8 +69,8 @@ func (f *quickScans) needed(m *Map) bool {
 	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
 }
 
-// travelsWith reports whether the agent looks up the new elements of a map as soon as it finds their keepers. The keepers' map
-// can then have the budget of both. A map with links of its own may also have connections of its own.
+// travelsWith reports whether the agent looks up the new elements of dependent as soon as it finds their parents. The parents'
+// map can then have the budget of both. That excludes a map with links of its own, which may also hold connections of its own.
 func travelsWith(dependent, parent *Map) bool {
 	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
 }

@@ -6,12 +6,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Request is a scan that one or more callers of Node.Scan wait for. Its methods do
-// nothing on nil.
+// Request is a scan that one or more callers of Node.Scan wait for. Its methods do nothing on a nil Request.
 type Request struct {
 	Findings reconcile.Findings
-	Done     chan struct{} // closed when the whole map was read; keys may still be unsettled
-	Err      error         // why it was not read; set before done is closed
+	Done     chan struct{} // Done is closed when the scan has ended. Keys may still be unsettled.
+	Err      error         // Err says why the scan has failed. It is set before Done is closed.
 }
 
 // report returns where the scan counts its findings.

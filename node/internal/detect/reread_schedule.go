@@ -11,7 +11,7 @@ import (
 const (
 	reads = 13 // Each key is read this often.
 
-	// Youth is the age of a key at its last read. It covers a handshake whose first packet was lost.
+	// lastReadAge is the age of a key at its last read. It covers a handshake whose first packet was lost.
 	lastReadAge = 1600 * time.Millisecond
 
 	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not read again.
@@ -34,7 +34,7 @@ func ageAt(read int) time.Duration {
 	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, lastReadAge / time.Millisecond}[read]
 }
 
-// Key is a young key between two reads.
+// recentKey is a recently inserted key between two reads.
 type recentKey struct {
 	Slot    crdt.Slot
 	read    uint8 // This many reads are done.
@@ -43,7 +43,8 @@ type recentKey struct {
 	readAt  int64
 }
 
-// Rereads schedules the reads of young keys: soon after the insert, and then less and less often. The zero value is ready to use.
+// rereadSchedule schedules the reads of recently inserted keys: soon after the insert, and then less and less often. The zero
+// value is ready to use.
 type rereadSchedule struct {
 	queues [reads][]recentKey // Each queue waits for one read, and has its oldest key first.
 	len    int

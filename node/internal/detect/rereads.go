@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// youngLimit is how many keys of a map are read in one round. Rounds are at least settleTick apart.
+	// rereadLimit is how many keys of a map are read in one round. Rounds are at least feature.SettleTick apart.
 	rereadLimit = 512
 	// An iteration with bulkKeys new keys is a part of a bulk fill, or of a backlog. These keys are not read again.
 	bulkKeys = feature.MergeLimit
 )
 
-// rereads is the feature that reads young keys again. A connection tracker inserts an element for the first packet, and notes the
-// reply through a pointer, which no hook sees. Until the agent finds that change, another host would drop the connection's data.
+// rereads is the feature that reads recently inserted keys again. A connection tracker inserts an element for the first packet,
+// and notes the reply through a pointer, which no hook sees. Until the agent finds that change, another host would drop the
+// connection's data.
 type rereads struct {
 	host     feature.Host
 	sc       *Scanner
@@ -27,8 +28,8 @@ type rereads struct {
 	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
 }
 
-// youngKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the keys
-// that it receives, but must read all keys that its program inserts after a failover.
+// recentKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the
+// keys that it receives, but must read all keys that its program inserts after a failover.
 type recentKeys [reconcile.Origins]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
@@ -38,7 +39,7 @@ func (f *rereads) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.add)
 }
 
-// add schedules the young keys of an iteration.
+// add schedules the recently inserted keys of an iteration.
 func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	if len(r.Recent) == 0 || len(r.Recent) >= bulkKeys || m.Stage != feature.Live {
 		return
@@ -58,7 +59,7 @@ func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	f.schedule(recent, now)
 }
 
-// schedule makes the timer fire no later than the next due read of one map's young keys.
+// schedule makes the timer fire no later than the next due read of one map's recent keys.
 func (f *rereads) schedule(recent *recentKeys, now int64) {
 	due := int64(math.MaxInt64)
 	for i := range recent {

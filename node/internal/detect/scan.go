@@ -15,18 +15,18 @@ import (
 type scanPurpose uint8
 
 const (
-	scanCompare   scanPurpose = iota // at each interval, and after records were lost
-	scanImport                       // the first scan of a kernel map
-	scanFinal                        // before the member leaves
-	scanRequested                    // for Node.Scan: without rests
+	scanCompare   scanPurpose = iota // This scan runs at each interval, and after records were lost.
+	scanImport                       // This is the first scan of a kernel map.
+	scanFinal                        // Flush and ScanNow run this scan, without rests.
+	scanRequested                    // Node.Scan requests this scan, which has no rests.
 )
 
 const (
 	// After each chunk, a scanCompare rests this many times as long as the chunk took. So it
 	// uses a quarter of one CPU.
 	scanRest = 3
-	// It rests for maxScanRest at most. A chunk that took longer was not work: the host or
-	// the event loop was stalled.
+	// A rest lasts maxScanRest at most. A chunk that would need a longer rest was not work: the host or the event loop was
+	// stalled.
 	maxScanRest = time.Second
 )
 
@@ -35,12 +35,11 @@ func restBetweenChunks() scan.Rest {
 	return scan.RestAfterEach(throttle.Throttle{Factor: scanRest, MaxWork: maxScanRest / scanRest})
 }
 
-// scan passes a kernel map to the event loop, one chunk at a time, and then makes it find what
-// the kernel map lacks. It returns errReplaced if the map was bound anew meanwhile. kernel
-// nil means the present one. report may be nil.
+// scan passes a kernel map to the event loop, one chunk at a time, and then finds the entries that the kernel map lacks. It
+// returns feature.ErrReplaced if the map was bound anew meanwhile. A nil kernel means the present kernel map. report may be nil.
 func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
-	drained := false // this scan takes over b.Drained
+	drained := false // This scan takes over m.Drained.
 	vouched := true
 	var features []feature.ScanHooks
 	var lease feature.Lease
@@ -54,14 +53,14 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			return
 		}
 		if purpose != scanImport && (m.Stage == feature.Bound || m.Stage == feature.Importing) {
-			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
+			kernel = nil // The map was bound after this scan became due. Only its first scan can tell who wrote the contents.
 			return
 		}
 		drained, m.Drained, lease, vouched = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
 		m.scanBegan, m.equal, is.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
-		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // the last scan may be cut short before Unseen
+		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // A final scan may be cut short before Unseen.
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
 		}
@@ -107,7 +106,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		})
 	})
 	if err != nil {
-		if replaced := still(func() {}); replaced != nil { // it was closed then, hence err
+		if replaced := still(func() {}); replaced != nil { // A replaced kernel map is closed, which explains err.
 			return replaced
 		}
 		return err
@@ -130,14 +129,14 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.work.Add(work - waited)
 		m.noteScanned(began, sc.host.Now())
 		entries, _ := m.State.Store.Len()
-		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
-		// twice what another lacks.
+		// An import overwrites some of the elements that it has read. With several kernel maps, duplicates in one can hide a key
+		// that another lacks. In both cases, equal counts prove nothing.
 		settled := purpose != scanImport && len(kernel.Watched()) == 1
 		if settled && s.Equal() == entries && read == entries && is.store == m.State.Store.Digest() {
 			m.equal = &is
 		}
 		if !vouched && m.State.Standby.TrustsRemovals() {
-			sc.SaveState() // the next run can believe the kernel map
+			sc.SaveState() // The next run can trust the kernel map.
 		}
 		for _, f := range features {
 			if f.Done != nil {

@@ -20,7 +20,7 @@ type Config struct {
 	SyncClocks func()                              // SyncClocks must precede Host.Wall, because the wall clock may have been set.
 	LookUp     func()                              // LookUp looks up the unsettled keys that are due.
 	Imported   func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
-	SaveState  func()                              // Vouched runs when a scan has ended a standby's doubt about a kernel map.
+	SaveState  func()                              // SaveState runs when a scan has shown that the next run can trust a kernel map.
 }
 
 // Capture is what a Scanner knows about the records of the kernel hooks.

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Early scans take at most one part in hurryShare of the time.
+// hurryShare limits the early scans of a map to one part in hurryShare of the time.
 const hurryShare = 100
 
 // StartDue starts the scans that are due.
@@ -25,8 +25,8 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 	}
 }
 
-// outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
-// less will do: else a tick of StartDue that comes a little early would be left out.
+// outdated reports whether a scan is due. It allows a tenth of the interval less, so that a call of StartDue that comes a little
+// early does not skip the scan.
 func (m *Map) outdated(now int64) bool {
 	interval := m.ScansEvery()
 	if m.awaited > m.scanBegan {
@@ -35,12 +35,13 @@ func (m *Map) outdated(now int64) bool {
 	return now-m.scanBegan >= int64(interval-interval/10)
 }
 
-// hurry scans a map early if only a scan shows what programs have inserted until some time (boot), and its scans are short.
+// Hurry scans a map early, to find what programs have inserted before the boot time until. It does so only if the map has no
+// hooks, and its scans are short.
 func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
 		if m.awaited = until; m.outdated(sc.host.Now()) {
-			sc.start(context.Background(), m) // the end of the event loop ends the scan
+			sc.start(context.Background(), m) // The end of the event loop ends the scan.
 		}
 	}
 }
@@ -105,7 +106,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 }
 
 // ImportMaps scans every kernel map for the first time, before the cluster runs. See
-// reconcile.Map.Scanned for what becomes of their contents.
+// reconcile.Map.Scanned for what becomes of their contents. It blocks.
 func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	var maps []*Map
 	if err := sc.host.Loop.Call(ctx, func() { maps = sc.withKernel() }); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// equality is what a scan read when the kernel map held exactly the entries of the store. While
-// both are as they were then, no entries need to be compared.
+// equality is what a scan read when the kernel map held exactly the entries of the store. While neither has changed, no entries
+// need to be compared.
 type equality struct {
 	store  crdt.Digest
 	chunks []chunkHash
@@ -27,16 +27,15 @@ func (sc *Scanner) hashChunk(c scan.Chunk) chunkHash {
 // errChanged ends the reading of a kernel map that is no longer equal to the store.
 var errChanged = errors.New("the kernel map has changed")
 
-// unchanged reports whether the kernel map and the store are as a scan found them when they were
-// equal. It reads the kernel map up to the first chunk that has changed. Most maps are idle at
-// night: this takes them half the time of a scan.
+// unchanged reports whether the kernel map and the store are still as they were when a scan found them equal. It stops reading at
+// the first chunk that has changed. For an idle map, that takes half the time of a full scan.
 func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	var was *equality
 	var lease feature.Lease
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
 		_, ages := m.ScanLimit()
-		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages // to do than to compare
+		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages // The scan has more to do than to compare.
 		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
 			was, lease = m.equal, m.Lease(sc.host.Loop.Call)
 		}
@@ -52,7 +51,7 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 		return nil
 	})
 	if err != nil || len(left) > 0 {
-		return false, ctx.Err() // the scan that follows finds the reason
+		return false, ctx.Err() // The full scan that follows finds the cause.
 	}
 	return true, lease.Call(ctx, func() {
 		m.scanBegan = began

@@ -20,7 +20,7 @@ import (
 // entry is one Refresh old, which is two scans later at most. The third scan allows for scans that come a little early.
 const useRepeats = 3
 
-// useScanSuffices reports whether the scan that is due at now (boot) can be a use scan.
+// useScanSuffices reports whether the scan that is due at now can be a use scan.
 func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
 	t := m.Translation()
 	switch mode := sc.Capture.Mode(m.Map); {

@@ -12,23 +12,22 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// reconcile decides which entries of an LRU map stay (cache.go and drop.go there). Here it gets what it must know of
-// the other members.
+// Package reconcile decides which entries of an LRU map stay, in lru_cache.go and lru_drop.go. This file gives those rules what
+// they must know about the other members. A legacy member runs an earlier release, which takes a drop for a delete.
 
 const (
-	// Members take turns to ask those of earlier releases, this far apart. The first one leaves the others
-	// nothing to ask.
+	// Members take turns to query the legacy members, queryStagger apart. The first query leaves nothing for the others to ask.
 	queryStagger = 2 * time.Second
-	// If the store has not grown, they are asked again after this time.
+	// If the store has not grown, a query is repeated after queryInterval.
 	queryInterval = 10 * time.Second
 )
 
-// asking is the state of the questions to members of earlier releases, see dropUnheld.
+// legacyQuery is the state of one map's queries to legacy members, see dropUnheld.
 type legacyQuery struct {
 	running bool
-	due     int64 // boot: when this member's turn comes; 0: the store is within its bound
-	ended   int64 // boot: when the last answers came
-	left    int   // entries in the store after that
+	due     int64 // This member's turn comes at this boot time. It is 0 while no query is needed.
+	ended   int64 // The latest query ended at this boot time.
+	left    int   // The store had this many entries after that query.
 }
 
 // Peers is what a Cache asks the cluster.
@@ -41,18 +40,19 @@ type Peers interface {
 type Cache struct {
 	Host       feature.Host
 	Cluster    func() Peers
-	Unmet      func(living int, now int64) bool // members of the earlier run may be about to come back
-	RaiseFloor func(m *feature.Map, now int64)  // forgets the dropped entries that all members know of
+	Unmet      func(living int, now int64) bool // Unmet reports whether members that the last run knew may be about to return.
+	RaiseFloor func(m *feature.Map, now int64)  // RaiseFloor forgets the dropped entries that all members know of.
 
 	maps map[*feature.Map]*cacheState
 }
 
-// cacheState is about one LRU map.
+// cacheState is what a Cache knows of one map.
 type cacheState struct {
 	query    legacyQuery
-	missedAt int64 // wall: when a member that has this map was last dead
+	missedAt int64 // At this wall time, a member that has the map was last seen dead.
 }
 
+// Subscribe implements feature.Feature.
 func (c *Cache) Subscribe(on *feature.Hooks) {
 	c.maps = make(map[*feature.Map]*cacheState)
 	on.Added.Add(func(m *feature.Map) { c.maps[m] = new(cacheState) })
@@ -62,9 +62,9 @@ func (c *Cache) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(c.maintain)
 }
 
-// react lets an LRU map deal with the event of this iteration.
+// react ranks and drops the entries of an LRU map, if this iteration's event has made that due.
 func (c *Cache) react(m *feature.Map) {
-	if m.State.LRU.Cache.RankingDue() { // the entries may be those of a member that has just joined
+	if m.State.LRU.Cache.RankingDue() { // The entries may come from a member that has just joined.
 		c.updatePeers(m, c.Host.Now())
 	}
 	if m.State.LRU.Cache.Due() {
@@ -72,13 +72,13 @@ func (c *Cache) react(m *feature.Map) {
 	}
 }
 
-// updatePeers tells an LRU map about the other members. waits: no member of an earlier release is to be asked now.
+// updatePeers tells an LRU map about the other members. waits means that no legacy member may be queried now.
 func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, waits bool) {
 	others = c.Cluster().Capacities(m.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
 	peers.Filled = c.Host.Filled(m.Name) && !others.Living.Unknown
-	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
-	// drops back as it holds tombstones back: until there are too many.
+	// An unreachable member may be a legacy member, and may have any of the elements. It blocks drops as it blocks tombstones:
+	// until there are too many.
 	unmet := c.Unmet(others.Living.Members, now)
 	entries, _ := m.State.Store.Len()
 	capacity := m.State.LRU.Cache.Capacity()
@@ -93,7 +93,8 @@ func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities
 	return others, waits
 }
 
-// owners returns reconcile.Cache.Owns. members are those that are living or expected back, sorted.
+// owners returns the function for reconcile.Cache.Owns. members is the sorted list of the members that are alive or expected
+// back.
 func (c *Cache) owners(m *feature.Map, members []string) func(member string) bool {
 	copies, _ := m.Kernel.(*hostmap.Copies)
 	switch {
@@ -109,7 +110,7 @@ func (c *Cache) owners(m *feature.Map, members []string) func(member string) boo
 	return nil
 }
 
-// maintain does each second what an LRU map needs.
+// maintain runs each second. It drops old entries of an LRU map, queries legacy members, and forgets dropped entries.
 func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 	if !m.Shape.Evicts() {
 		return
@@ -131,12 +132,12 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 		}
 	}
 
-	if tombstones > capacity/16 { // each step of the floor reads the whole store
+	if tombstones > capacity/16 { // Raising the floor reads the whole store.
 		c.RaiseFloor(m, now)
 	}
 }
 
-// dropUnheld begins to drop the old entries that no member of an earlier release has in its kernel map. It does not block.
+// dropUnheld begins to drop the old entries that no legacy member has in its kernel map. It does not block.
 func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 	surplus := m.State.LRU.Surplus()
 	a := &c.maps[m].query
@@ -147,7 +148,7 @@ func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 			c.Host.Log.Debug("old entries stay", "map", m.Name, "error", err)
 		}
 		for some := range slices.Chunk(unheld, feature.MergeLimit) {
-			_ = c.Host.Loop.Call(ctx, func() { // it fails if the Node stops
+			_ = c.Host.Loop.Call(ctx, func() { // The call fails only if the Node stops.
 				now := c.Host.Now()
 				for _, e := range some {
 					m.State.LRU.Drop(e, now)

@@ -12,9 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sweeper is the feature that deletes what an earlier run has left in the maps of Into, and no entry stands for.
-// It does so once, when the store has all that the cluster knows. Keys that no member knows stay in
-// an LRU map, which evicts them by itself: an agent that lost its state may be the last one.
+// sweeper is the feature that deletes the elements without a live entry that an earlier run has left in the fallback maps (option
+// into). It runs once, after the initial sync. Keys that no member knows stay in an LRU map, which evicts them by itself: an
+// agent that has lost its state may be the last one that has them.
 type sweeper struct {
 	host  feature.Host
 	swept map[*feature.Map]*hostmap.Copies
