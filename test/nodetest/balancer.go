@@ -11,18 +11,22 @@ import (
 )
 
 const (
-	OwnPin       = "/sys/fs/bpf/own"
-	OthersPin    = "/sys/fs/bpf/others"
+	// OwnPin is the pin of the outer map that holds a Balancer's own maps.
+	OwnPin = "/sys/fs/bpf/own"
+	// OthersPin is the pin of the outer map that holds a Balancer's fallback maps.
+	OthersPin = "/sys/fs/bpf/others"
+	// BalancerCPUs is how many CPUs a Balancer has.
 	BalancerCPUs = 3
 )
 
-// Balancer is a member whose program has a map for each CPU, and with into another one for
-// elements of other hosts, which has room for a half of each value.
+// Balancer plays a load balancer with one LRU map for each CPU. With the option into, each CPU also has a fallback map for the
+// elements of other hosts, whose values are half as long.
 type Balancer struct {
 	*Host
 	Own, Others [BalancerCPUs]*fake.Map
 }
 
+// AddBalancer prepares the i-th member as a Balancer, with fallback maps if into is set. The caller starts it with Up.
 func (r *Rig) AddBalancer(i int, into bool) *Balancer {
 	b := &Balancer{Host: r.PrepareHost(i)}
 	b.Config.Maps = []node.MapConfig{{Target: OwnPin + "/*"}}
@@ -42,11 +46,12 @@ func (b *Balancer) Renew(pin string, maps *[BalancerCPUs]*fake.Map, valueBytes i
 	b.Kernel.SetInner(pin, maps[:]...)
 }
 
-// Half makes a value that a half of it tells.
+// Half returns a value of 8 bytes with n in each half, so that a fallback map's shorter value still has n.
 func Half(n int) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n)), uint32(n))
 }
 
+// Set writes an element into the own map of a CPU, as the program does.
 func (b *Balancer) Set(t *testing.T, cpu, key, value int) {
 	t.Helper()
 	if err := b.Own[cpu].Write(Number(key), Half(value), uint32(cpu)); err != nil {
@@ -54,8 +59,8 @@ func (b *Balancer) Set(t *testing.T, cpu, key, value int) {
 	}
 }
 
-// Find does what the program does with a packet that reaches a CPU. It returns 0 if it finds
-// nothing.
+// Find looks a key up as the program does for a packet on a CPU: in the own map, then in the fallback map. It returns 0 if
+// neither has the key.
 func (b *Balancer) Find(cpu, key int) int {
 	value, ok := b.Own[cpu].Get(Number(key))
 	if !ok && b.Others[cpu] != nil {

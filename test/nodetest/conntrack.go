@@ -17,16 +17,17 @@ import (
 type Tracker struct {
 	*FieldHost
 	Timeout time.Duration
-	Deleted int // by the collector
+	Deleted int // Deleted counts the deletes of Collect.
 }
 
+// AddTracker starts a Tracker with a timeout of one minute, on a host with that uptime.
 func (r *Rig) AddTracker(uptime time.Duration, options ...func(*node.Config)) *Tracker {
 	return &Tracker{Timeout: time.Minute, FieldHost: r.AddFieldHost(uptime, map[string]int{"eth0": 2}, append([]func(*node.Config){func(c *node.Config) {
 		c.Maps[0].Deletes, c.Maps[0].Refresh, c.Maps[0].Expire = node.DeletesNewest, 15*time.Second, 2*time.Minute
 	}}, options...)...)}
 }
 
-// Packet lets a packet of a flow pass. An unknown flow begins.
+// Packet lets a packet of a flow pass. The first packet inserts the flow, and later ones change it in place.
 func (h *Tracker) Packet(t *testing.T, flow uint32) {
 	t.Helper()
 	key, now := ConntrackKey(flow, 2), h.Uptime()
@@ -42,7 +43,7 @@ func (h *Tracker) Packet(t *testing.T, flow uint32) {
 	}
 }
 
-// Collect deletes what no packet has come for.
+// Collect deletes the flows that have had no packet for Timeout.
 func (h *Tracker) Collect(t *testing.T) {
 	t.Helper()
 	for key := range h.Map.Content() {
@@ -57,13 +58,16 @@ func (h *Tracker) Collect(t *testing.T) {
 }
 
 const (
-	TracksPin     = "/sys/fs/bpf/tracks"
+	// TracksPin is the pin of a second map, for tests that need one beside Pin.
+	TracksPin = "/sys/fs/bpf/tracks"
+	// SharedAddress is the last byte of an address whose flows are replicated, in tests of the option "only".
 	SharedAddress = 100
 )
 
-// TimedTracker is a tracker whose program ends flows by a timer in each, and not by a collector.
+// TimedTracker is a Tracker whose program deletes each flow by a bpf_timer, and not by a collector.
 type TimedTracker struct{ *Tracker }
 
+// AddTimedTracker is AddTracker for a TimedTracker, with the option timer.
 func (r *Rig) AddTimedTracker(uptime time.Duration, options ...func(*node.Config)) TimedTracker {
 	return TimedTracker{r.AddTracker(uptime, append([]func(*node.Config){func(c *node.Config) {
 		c.Maps[0].Expire, c.Maps[0].Timer = time.Hour, time.Minute
@@ -76,7 +80,7 @@ func (h TimedTracker) Packet(t *testing.T, flow uint32) {
 	_, known := h.Sees(flow, 2)
 	h.Tracker.Packet(t, flow)
 	err := h.Map.StartTimer(ConntrackKey(flow, 2), h.Timeout, !known)
-	if err != nil && !errors.Is(err, fake.ErrInvalid) { // it does not look whether there is a timer
+	if err != nil && !errors.Is(err, fake.ErrInvalid) { // The program does not check whether the element has a timer.
 		t.Fatal(err)
 	}
 }
@@ -91,6 +95,7 @@ type Conntrack struct {
 	State    uint32
 }
 
+// Bytes encodes c as the value of an element.
 func (c Conntrack) Bytes() []byte {
 	b := binary.NativeEndian.AppendUint64(nil, c.LastSeen)
 	for _, n := range []uint32{c.Seconds, c.Ifindex, c.Packets, c.State} {
@@ -99,11 +104,13 @@ func (c Conntrack) Bytes() []byte {
 	return b
 }
 
+// ParseConntrack is the reverse of Conntrack.Bytes.
 func ParseConntrack(b []byte) Conntrack {
 	n := binary.NativeEndian
 	return Conntrack{n.Uint64(b), n.Uint32(b[8:]), n.Uint32(b[12:]), n.Uint32(b[16:]), n.Uint32(b[20:])}
 }
 
+// ConntrackFields is the option fields for a map of ConntrackKey and Conntrack.
 const ConntrackFields = `
 key[4:8]: interface
 value[0:8]: time
@@ -112,7 +119,7 @@ value[12:16]: interface
 value[16:20]: local
 `
 
-// ConntrackKey has the index of an interface in its last 4 bytes.
+// ConntrackKey returns the key of a flow, with the index of an interface in its last 4 bytes.
 func ConntrackKey(flow, ifindex uint32) []byte {
 	return binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, flow), ifindex)
 }
@@ -121,14 +128,14 @@ func ConntrackKey(flow, ifindex uint32) []byte {
 type FieldHost struct {
 	*Member
 	booted     time.Time
-	Interfaces atomic.Value // map[string]int, which does not change
-	Second     atomic.Value // likewise
+	Interfaces atomic.Value // Interfaces holds HostFacts.Interfaces, a map[string]int. Replace the map to change it.
+	Second     atomic.Value // Second holds HostFacts.SecondNames in the same way.
 }
 
+// Uptime returns the time since the host booted.
 func (h *FieldHost) Uptime() time.Duration { return time.Since(h.booted) }
 
-// AddFieldHost starts one more Node with the fields of conntrack, on a host that booted so
-// long ago.
+// AddFieldHost starts one more member with ConntrackFields, on a host with that uptime.
 func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, options ...func(*node.Config)) *FieldHost {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{ValueBytes: 24})
 	h := NewFieldHost(&c, uptime, interfaces)
@@ -139,7 +146,7 @@ func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, opti
 	return h
 }
 
-// NewFieldHost gives the configuration the fields of conntrack and the facts of a new host.
+// NewFieldHost gives c the ConntrackFields and the facts of a new host. The caller starts the member, and sets Member.
 func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]int) *FieldHost {
 	h := &FieldHost{booted: time.Now().Add(-uptime)}
 	h.Interfaces.Store(interfaces)
@@ -151,7 +158,7 @@ func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]in
 	return h
 }
 
-// Sees is what a program on h finds for a flow on the interface with that index.
+// Sees returns what a program on h finds for a flow on the interface with that index.
 func (h *FieldHost) Sees(flow, ifindex uint32) (Conntrack, bool) {
 	b, ok := h.Map.Get(ConntrackKey(flow, ifindex))
 	if !ok {

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
+// BalancerDir is the directory whose pins a PatternHost replicates.
 const BalancerDir = "/sys/fs/bpf/lb/"
 
 // PatternHost prepares a member that replicates all maps of BalancerDir.
@@ -28,22 +29,25 @@ type Host struct {
 	Disk   *fakefs.Disk
 }
 
+// StartHost prepares the i-th member as a Host, and starts its agent.
 func (r *Rig) StartHost(i int) *Host {
 	l := r.PrepareHost(i)
 	l.Up()
 	return l
 }
 
+// PrepareHost returns the i-th member as a Host with the default map. The caller starts it with Up.
 func (r *Rig) PrepareHost(i int) *Host {
 	return r.HostOf(r.Prepare(i, mapwatch.Shape{}))
 }
 
+// HostOf makes a Host with an empty disk from the results of Prepare. It shortens TombstoneMinAge and ForgetAfter.
 func (r *Rig) HostOf(c node.Config, kernel *fake.Kernel, m *fake.Map) *Host {
 	c.TombstoneMinAge, c.ForgetAfter = time.Minute, 10*time.Minute
 	return &Host{Member: &Member{Kernel: kernel, Map: m}, Rig: r, Config: c, Disk: fakefs.New()}
 }
 
-// Down ends the agent, as kill -9 does or in order.
+// Down ends the agent and waits for it: as kill -9 does if kill is set, and otherwise in order.
 func (l *Host) Down(kill bool) {
 	if kill {
 		l.Kernel.Kill()
@@ -57,6 +61,7 @@ func (l *Host) Down(kill bool) {
 	l.Rig.Members = Without(l.Rig.Members, l.Member)
 }
 
+// Without returns a copy of nodes that lacks gone.
 func Without(nodes []*Member, gone *Member) (rest []*Member) {
 	for _, n := range nodes {
 		if n != gone {
@@ -66,7 +71,7 @@ func Without(nodes []*Member, gone *Member) (rest []*Member) {
 	return rest
 }
 
-// Up starts the agent again on the same host.
+// Up starts the agent, for the first time or after Down.
 func (l *Host) Up() {
 	if l.Node != nil {
 		transport, err := l.Rig.Net.Listen(l.Addr)
@@ -79,7 +84,7 @@ func (l *Host) Up() {
 	l.Member = l.Rig.Start(l.Config, l.Kernel, l.Map)
 }
 
-// Holds compares the kernel map with the wanted values, by key.
+// Holds fails the test unless the kernel map has exactly the wanted keys and values.
 func (l *Host) Holds(t *testing.T, want map[int]int) {
 	t.Helper()
 	content := make(map[string]string)

@@ -10,20 +10,21 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// UseOf is what a program does with a member of 8 bytes.
+// UseOf returns a program's use of the 8 bytes at an offset of the value.
 func UseOf(at int, does code.Doing) code.Use {
 	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }
 
-// DelayedWatch takes a second to make each Watch.
+// DelayedWatch is a kernel that takes a second to open each Watch.
 type DelayedWatch struct{ mapwatch.Kernel }
 
+// Watch implements mapwatch.Kernel.
 func (k *DelayedWatch) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
-	time.Sleep(time.Second) // synctest's clock
+	time.Sleep(time.Second) // The time is virtual.
 	return k.Kernel.Watch(maps, options)
 }
 
-// SomeKey returns some key of a map.
+// SomeKey returns the lowest of the keys 0 to 14 that a map has. If it has none, the test fails with i in the message.
 func SomeKey(t *testing.T, m *fake.Map, i int) int {
 	for n := range 15 {
 		if _, ok := m.Get(Number(n)); ok {
@@ -34,7 +35,7 @@ func SomeKey(t *testing.T, m *fake.Map, i int) int {
 	return 0
 }
 
-// WritePadded writes an element whose key and value end in zeros.
+// WritePadded writes an element, and pads its key and its value with zeros to the sizes of the map.
 func WritePadded(t *testing.T, m *fake.Map, key []byte, value ...[]byte) {
 	t.Helper()
 	k, v := make([]byte, m.Shape().KeyBytes), make([]byte, m.Shape().ValueBytes)

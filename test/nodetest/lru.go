@@ -8,9 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
+// LRUEntries is the max_entries of the map of AddLRU.
 const LRUEntries = 100
 
-// AddLRU starts one more node, with an LRU map.
+// AddLRU starts one more member, with an LRU map.
 func (r *Rig) AddLRU(evict node.Evict) *Member {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: LRUEntries})
 	c.Maps[0].Evict = evict
@@ -18,8 +19,8 @@ func (r *Rig) AddLRU(evict node.Evict) *Member {
 	return r.Start(c, kernel, m)
 }
 
-// Agree holds that all nodes hold the same entries, and that each kernel map has
-// those that it did not let go of.
+// Agree is Converge for LRU maps. It waits until all members have the same entries, and each kernel map has those that it has not
+// evicted.
 func (r *Rig) Agree(t *testing.T, within time.Duration) {
 	t.Helper()
 	for begin := time.Now(); ; Pass(10 * time.Millisecond) {

@@ -14,23 +14,22 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Changed starts one more node with a changed configuration.
+// Changed starts one more member with a changed configuration.
 func (r *Rig) Changed(change func(*node.Config)) *Member {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	change(&c)
 	return r.Start(c, kernel, m)
 }
 
-// ReplaceMap puts another map under the same pin, as a loader that starts again does.
-// That is never at the very moment at which the Node looks, whose steps are whole
-// milliseconds: what is written at once is in the map before it is bound.
+// ReplaceMap puts another map under the same pin, as a restarted loader does. It first waits for an odd time, because the Node
+// checks its pins at whole milliseconds. So what the test writes next is in the map before the Node binds it.
 func (n *Member) ReplaceMap(shape mapwatch.Shape) {
 	Pass(1234567)
 	shape.Target = Pin
 	n.Map = n.Kernel.AddMap(shape)
 }
 
-// RemoveKeys deletes keys [from, to) on a node.
+// RemoveKeys deletes the keys [from, to) from the member's kernel map.
 func (n *Member) RemoveKeys(t *testing.T, from, to int) {
 	t.Helper()
 	for key := from; key < to; key++ {
@@ -40,7 +39,7 @@ func (n *Member) RemoveKeys(t *testing.T, from, to int) {
 	}
 }
 
-// EntryAt is what the node has of a key.
+// EntryAt returns the member's entry for a key of the map "flows".
 func (n *Member) EntryAt(t *testing.T, key []byte) node.Entry {
 	t.Helper()
 	e, err := n.Entry(t.Context(), "flows", key)
@@ -50,11 +49,14 @@ func (n *Member) EntryAt(t *testing.T, key []byte) node.Entry {
 	return e
 }
 
+// Has reports whether the kernel map has this value at a key. A nil value stands for a missing key.
 func (n *Member) Has(key int, value []byte) bool {
 	got, _ := n.Map.Get(Number(key))
 	return bytes.Equal(got, value)
 }
 
+// Member is one running agent, with its fake kernel and the kernel map at Pin. Stop ends the agent, and Ended then receives the
+// result of Node.Run.
 type Member struct {
 	*node.Node
 	Kernel *fake.Kernel
@@ -65,7 +67,7 @@ type Member struct {
 	Ended  chan error
 }
 
-// OtherEntry is an entry of another member.
+// OtherEntry returns an entry of a member named "other", with Number(i) as key and value.
 func OtherEntry(i int, wall int64) crdt.Entry {
 	return crdt.Entry{Key: Number(i), Value: Number(i), Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "other"}}
 }
@@ -73,6 +75,7 @@ func OtherEntry(i int, wall int64) crdt.Entry {
 // Number makes an 8-byte key or value.
 func Number(n int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 
+// Write writes an element to the kernel map, as a program does.
 func (n *Member) Write(t *testing.T, key, value int) {
 	t.Helper()
 	if err := n.Map.Write(Number(key), Number(value), 0); err != nil {
@@ -80,7 +83,7 @@ func (n *Member) Write(t *testing.T, key, value int) {
 	}
 }
 
-// MapStatus is the Node's only map.
+// MapStatus returns the status of the member's first map.
 func (n *Member) MapStatus(t *testing.T) node.MapStatus {
 	t.Helper()
 	maps, err := n.Maps(t.Context())
@@ -100,7 +103,7 @@ func (n *Member) Network(t *testing.T) gossip.Stats {
 	return s.Network
 }
 
-// At is the number that a node's kernel map has at a key; -1 if it has none.
+// At returns the low 16 bits of the value at a key of the kernel map, or -1 if the key is missing.
 func (n *Member) At(key int) int {
 	v, ok := n.Map.Get(Number(key))
 	if !ok {
@@ -121,6 +124,7 @@ func (n *Member) Reconfigure(t *testing.T, change func(*node.Config)) {
 	}
 }
 
+// MapNames lists the member's maps and whether each is bound, as in "flows true;".
 func MapNames(t *testing.T, n *Member) (list string) {
 	t.Helper()
 	maps, err := n.Maps(t.Context())

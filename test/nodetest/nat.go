@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// AddNATWith starts a NAT whose options are not those that the manual recommends.
+// AddNATWith starts a NAT with the given options for its two maps, in place of those of PrepareNAT.
 func (r *Rig) AddNATWith(reverse, flows node.MapOptions) *NAT {
 	c, h := r.PrepareNAT(time.Hour)
 	c.Maps[0].MapOptions, c.Maps[1].MapOptions = reverse, flows
@@ -27,17 +27,20 @@ type RestartableNAT struct {
 	Agent *Host
 }
 
+// Up starts the NAT's agent.
 func (h RestartableNAT) Up() {
 	h.Agent.Up()
 	h.NAT.Member = h.Agent.Member
 }
 
+// Restart stops the agent in order, and starts it again a second later.
 func (h RestartableNAT) Restart() {
 	h.Agent.Down(false)
 	Pass(time.Second)
 	h.Up()
 }
 
+// WantHalves fails the test unless each host has exactly these halves of connection 1. when goes into the message.
 func WantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*NAT) {
 	t.Helper()
 	for _, h := range hosts {
@@ -47,22 +50,26 @@ func WantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*NAT)
 	}
 }
 
-// NAT is a host with a NAT of two tables. The forward one has a connection with the time of its last
-// packet, which packets change in place. The reverse one leads back, and no packet changes it.
+// NAT is a host with a NAT of two maps. The forward map has each connection with the time of its last packet, which packets
+// change in place. The map Reverse leads back to the connection, and no packet changes it.
 type NAT struct {
 	*Member
 	Reverse *fake.Map
 	Booted  time.Time
-	mine    map[uint32]time.Time // when this host last saw a packet of each connection
+	mine    map[uint32]time.Time // mine has when this host last saw a packet of each connection.
 }
 
 const (
-	NATTimeout  = 45 * time.Second
-	ReversePin  = "/sys/fs/bpf/reverse"
-	natAddress  = "\xc0\x00\x02\x01"
+	// NATTimeout is how long NAT.Collect keeps an idle connection.
+	NATTimeout = 45 * time.Second
+	// ReversePin is the pin of NAT.Reverse.
+	ReversePin = "/sys/fs/bpf/reverse"
+	natAddress = "\xc0\x00\x02\x01"
+	// NATReverses is the link from a forward element to its reverse element, for the option keeps.
 	NATReverses = "reverse=0xc0000201+value[8:12]"
 )
 
+// PrepareNAT returns the configuration and the maps of one more NAT, and starts no agent. Maps[0] is the reverse map.
 func (r *Rig) PrepareNAT(uptime time.Duration) (node.Config, *NAT) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
 	h := &NAT{Booted: time.Now().Add(-uptime), mine: make(map[uint32]time.Time), Member: &Member{Kernel: kernel, Map: m}}
@@ -73,12 +80,14 @@ func (r *Rig) PrepareNAT(uptime time.Duration) (node.Config, *NAT) {
 	return c, h
 }
 
+// AddNAT starts one more NAT, on a host with that uptime.
 func (r *Rig) AddNAT(uptime time.Duration) *NAT {
 	c, h := r.PrepareNAT(uptime)
 	h.Member = r.Start(c, h.Kernel, h.Map)
 	return h
 }
 
+// NATKeys returns the keys of a connection in the two maps of a NAT.
 func NATKeys(id uint32) (forward, reverse []byte) {
 	forward = binary.NativeEndian.AppendUint32(nil, id)
 	return forward, append([]byte(natAddress), binary.NativeEndian.AppendUint32(nil, 40000+id)...)
@@ -116,8 +125,8 @@ func (h *NAT) Packet(t *testing.T, id uint32) {
 	}
 }
 
-// Collect is the clean-up of a daemon. It deletes both halves of what it takes for idle: by the time in
-// the map, or by what its own host has seen.
+// Collect plays the program's cleanup, and deletes both halves of each idle connection. If own is set, only the packets that this
+// host has seen count; otherwise the time in the map does.
 func (h *NAT) Collect(t *testing.T, own bool) {
 	t.Helper()
 	for key, value := range h.Map.Content() {
@@ -128,7 +137,7 @@ func (h *NAT) Collect(t *testing.T, own bool) {
 		}
 		if idle > NATTimeout {
 			forward, reverse := NATKeys(id)
-			_ = h.Reverse.Remove(reverse, 0) // it may be gone
+			_ = h.Reverse.Remove(reverse, 0) // The element may be gone already.
 			if err := h.Map.Remove(forward, 0); err != nil {
 				t.Fatal(err)
 			}
@@ -136,7 +145,7 @@ func (h *NAT) Collect(t *testing.T, own bool) {
 	}
 }
 
-// Whole wants both halves of connections on a host.
+// Whole fails the test unless the host has both halves of these connections.
 func (h *NAT) Whole(t *testing.T, when string, ids ...uint32) {
 	t.Helper()
 	for _, id := range ids {
@@ -156,11 +165,14 @@ func IdleConnection(t *testing.T, change ...func(*node.Config, *NAT)) (owner, ot
 	return owner, other
 }
 
+// NATFields is the option fields for a NAT's forward map.
 const NATFields = "value[0:8]: time\nvalue[12:16]: local"
 
 var (
+	// OwnersDeletes are options for a NAT's forward map with which only the owner's deletes count, and nothing expires.
 	OwnersDeletes = node.MapOptions{Fields: NATFields, Deletes: node.DeletesNewest, Refresh: 10 * time.Second, Keeps: NATReverses}
-	IdleTimeout   = node.MapOptions{Fields: NATFields, IdleTimeout: NATTimeout, Keeps: NATReverses}
+	// IdleTimeout are options for a NAT's forward map that rely on the option idle-timeout.
+	IdleTimeout = node.MapOptions{Fields: NATFields, IdleTimeout: NATTimeout, Keeps: NATReverses}
 )
 
 // AddOwnedNAT adds a NAT whose members are forgotten after a minute, and whose tombstones are collected soon.
@@ -183,6 +195,7 @@ func (h *NAT) End() {
 	_, _ = h.Reverse.Remove(reverse, 0), h.Map.Remove(forward, 0)
 }
 
+// BecomeActive gives the host the active role.
 func (h *NAT) BecomeActive(t *testing.T) {
 	t.Helper()
 	if _, err := h.SetRole(t.Context(), node.RoleActive); err != nil {
@@ -190,7 +203,7 @@ func (h *NAT) BecomeActive(t *testing.T) {
 	}
 }
 
-// Connect begins a connection with the port that packet gives to the connection portOf.
+// Connect begins the connection id with the port that Packet would give to the connection portOf.
 func (h *NAT) Connect(t *testing.T, id, portOf uint32) {
 	t.Helper()
 	forward, _ := NATKeys(id)

@@ -6,7 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// ValuesOf returns what each CPU has for a key; nil: there is no element.
+// ValuesOf returns the value of each CPU for a key, or nil if the key is missing.
 func ValuesOf(m *fake.Map, key []byte) (values []uint64) {
 	element, there := m.Get(key)
 	for cpu := range m.Shape().CPUs {
@@ -25,6 +25,7 @@ func Everywhere(m *fake.Map, value uint64) (element []byte) {
 	return element
 }
 
+// PerCPUKey returns n as a key of m, padded with zeros.
 func PerCPUKey(m *fake.Map, n uint32) []byte {
 	return append(binary.NativeEndian.AppendUint32(nil, n), make([]byte, m.Shape().KeyBytes-4)...)
 }

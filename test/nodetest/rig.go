@@ -19,6 +19,7 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
+// Addrs returns the addresses of the members with these indexes.
 func (r *Rig) Addrs(nodes ...int) (addrs []string) {
 	for _, i := range nodes {
 		addrs = append(addrs, r.Members[i].Addr)
@@ -26,6 +27,7 @@ func (r *Rig) Addrs(nodes ...int) (addrs []string) {
 	return addrs
 }
 
+// Pin is the pin of the map "flows", which each prepared member replicates.
 const Pin = "/sys/fs/bpf/flows"
 
 // Rig is a cluster of real Nodes and memberlists on a simulated network, each
@@ -35,12 +37,12 @@ type Rig struct {
 	Net     *simnet.Network
 	Members []*Member
 	seed    uint64
-	opened  atomic.Uint64 // Nodes so far: each gets a random stream of its own
+	opened  atomic.Uint64 // opened counts the Nodes, so that each gets a random stream of its own.
 
-	Packets atomic.Uint64 // counted so far: each draws its CPU from a stream of its own
+	Packets atomic.Uint64 // Packets counts a test's packets, so that each can draw its CPU from a random stream of its own.
 }
 
-// New must run inside a synctest bubble.
+// New returns a Rig without members, and stops all members when the test ends. It must run inside a synctest bubble.
 func New(t *testing.T, seed uint64, link simnet.Link) *Rig {
 	r := &Rig{T: t, Net: simnet.New(seed, link), seed: seed}
 	t.Cleanup(func() {
@@ -53,12 +55,12 @@ func New(t *testing.T, seed uint64, link simnet.Link) *Rig {
 			}
 			n.Kernel.Close()
 		}
-		Pass(time.Minute) // memberlist's probes outlive its Shutdown
+		Pass(time.Minute) // The probes of memberlist outlive its Shutdown.
 	})
 	return r
 }
 
-// Prepare returns the configuration of the i-th node and its fake kernel.
+// Prepare returns the configuration of the i-th member, its fake kernel and its map at Pin. All members join member 0.
 func (r *Rig) Prepare(i int, shape mapwatch.Shape) (node.Config, *fake.Kernel, *fake.Map) {
 	kernel := fake.NewKernel(nil)
 	shape.Target = Pin
@@ -82,11 +84,12 @@ func (r *Rig) Prepare(i int, shape mapwatch.Shape) (node.Config, *fake.Kernel, *
 	return c, kernel, m
 }
 
-// Start runs a node with the given configuration.
+// Start opens and runs a member with the given configuration.
 func (r *Rig) Start(c node.Config, kernel *fake.Kernel, m *fake.Map) *Member {
 	return r.RunNode(r.Open(c), c, kernel, m)
 }
 
+// Open returns a new Node, whose random numbers follow from the Rig's seed unless c has a source. The Node does not run yet.
 func (r *Rig) Open(c node.Config) *node.Node {
 	if c.Random == nil {
 		c.Random = rand.NewPCG(r.seed, testseed.Base()+r.opened.Add(1))
@@ -98,6 +101,7 @@ func (r *Rig) Open(c node.Config) *node.Node {
 	return member
 }
 
+// RunNode runs a Node from Open in the background, and adds it to Members.
 func (r *Rig) RunNode(member *node.Node, c node.Config, kernel *fake.Kernel, m *fake.Map) *Member {
 	ctx, stop := context.WithCancel(context.Background())
 	n := &Member{Node: member, Kernel: kernel, Map: m, Name: c.Node, Addr: c.Bind.String(), Stop: stop, Ended: make(chan error, 1)}
@@ -106,7 +110,7 @@ func (r *Rig) RunNode(member *node.Node, c node.Config, kernel *fake.Kernel, m *
 	return n
 }
 
-// Add starts one more node as prepared.
+// Add starts one more member with the configuration of Prepare.
 func (r *Rig) Add() *Member {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	return r.Start(c, kernel, m)
@@ -114,12 +118,11 @@ func (r *Rig) Add() *Member {
 
 // Pass lets virtual time pass.
 func Pass(d time.Duration) {
-	time.Sleep(d) // synctest's clock: nobody waits
+	time.Sleep(d) // The time is virtual.
 	synctest.Wait()
 }
 
-// differ says how the nodes differ, or "" when all are equal, in the kernel and
-// in the store, and nothing is in doubt.
+// differ says how the members differ. It returns "" if their kernel maps and stores are equal, and no key is unsettled.
 func (r *Rig) differ(t *testing.T) string {
 	first := r.Members[0]
 	want, digest := first.Map.Content(), first.MapStatus(t).Digest
@@ -144,7 +147,7 @@ func (r *Rig) differ(t *testing.T) string {
 	return ""
 }
 
-// Converge lets time pass until all nodes are equal, and returns how long it took.
+// Converge lets time pass until all members are equal, and returns how long that took. It fails the test after within.
 func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 	t.Helper()
 	for begin := time.Now(); ; Pass(10 * time.Millisecond) {
@@ -158,8 +161,10 @@ func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 	}
 }
 
+// LAN is a link with the delay of a local network, and no loss.
 var LAN = simnet.Link{Delay: 200 * time.Microsecond, Jitter: 100 * time.Microsecond}
 
+// Until lets time pass until ok returns true. It fails the test after a minute, with what in the message.
 func Until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for range 600 {

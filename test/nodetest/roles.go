@@ -8,6 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
+// HandOverTo hands over to another host, and fails the test on an error.
 func (l *Host) HandOverTo(t *testing.T, to *Host) node.HandoverReport {
 	t.Helper()
 	report, err := l.Handover(t.Context(), to.Config.Node)
@@ -23,6 +24,7 @@ type Pair struct {
 	A, B *Host
 }
 
+// NewPair starts two hosts with apply=takeover, both on standby. change edits the configuration of each, and may be nil.
 func NewPair(t *testing.T, change func(*node.Config)) Pair {
 	r := New(t, 1, simnet.Link{Delay: time.Millisecond})
 	p := Pair{r, r.PrepareHost(0), r.PrepareHost(1)}
@@ -37,7 +39,7 @@ func NewPair(t *testing.T, change func(*node.Config)) Pair {
 	return p
 }
 
-// GiveRole gives a host a role, and holds that no report has an error.
+// GiveRole gives the member's only map a role, and fails the test if the report has an error.
 func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
 	t.Helper()
 	reports, err := n.SetRole(t.Context(), role)
@@ -50,13 +52,15 @@ func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
 	return reports[0]
 }
 
+// InSync waits until both hosts have the same entries, and A is healthy. A must then report that it is in sync, unless both hosts
+// have the same role.
 func (p Pair) InSync(t *testing.T) {
 	t.Helper()
-	Pass(5 * time.Second) // else it is still that of before the last write
+	Pass(5 * time.Second) // An earlier status could date from before the last write.
 	for begin := time.Now(); ; Pass(100 * time.Millisecond) {
 		s, err := p.A.Status(t.Context())
 		a, b := p.A.MapStatus(t), p.B.MapStatus(t)
-		sameRole := a.Role != "" && a.Role == b.Role // then no host is active, or both are
+		sameRole := a.Role != "" && a.Role == b.Role // No host is active, or both are.
 		if err == nil && s.InSync != sameRole && s.Healthy && a.Digest == b.Digest {
 			return
 		}

@@ -11,9 +11,10 @@ import (
 )
 
 const (
+	// PortsPin is the pin of a Router's list of free ports.
 	PortsPin = portlist.Pin
-	FreeOwn  = 20 // local connections that package ports needs for a validation
-	FreeVain = 20 // ports that a list never had, before the status says so
+	FreeOwn  = 20 // FreeOwn is how many local connections package ports needs for a validation.
+	FreeVain = 20 // FreeVain is how many ports may be missing from a list before the status says so.
 )
 
 // Router is a host with a NAT: it takes the port of each new connection out of a list, and puts it back
@@ -21,14 +22,16 @@ const (
 type Router struct {
 	*Host
 	Ports portlist.List
-	Size  int    // of the list at first
-	List  string // its type
+	Size  int    // Size is how many ports the list has at first.
+	List  string // List is the map type of the list.
 }
 
+// AddRouter starts a Router whose list is a queue of size ports.
 func (r *Rig) AddRouter(size int, options ...func(*node.Config)) *Router {
 	return r.AddRouterWith(mapwatch.TypeQueue, size, options...)
 }
 
+// AddRouterWith is AddRouter for a list of another type.
 func (r *Rig) AddRouterWith(list string, size int, options ...func(*node.Config)) *Router {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 2, ValueBytes: 4, MaxEntries: 2 * size})
 	c.Maps[0].Free = PortsPin + "=key+0x0000"
@@ -46,7 +49,7 @@ func (h *Router) LoadPorts() {
 	h.Ports = portlist.Add(h.Rig.T, h.Kernel, h.List, 4, h.Size, 2*h.Size)
 }
 
-// Connect begins a connection. It fails if its port is in use.
+// Connect begins a connection. The test fails if the list yields a port that is in use.
 func (h *Router) Connect(t *testing.T, client uint32) (key []byte) {
 	t.Helper()
 	port, err := h.Ports.Pop()
@@ -73,7 +76,7 @@ func (h *Router) End(t *testing.T, key []byte) {
 	}
 }
 
-// Check holds the law: each port is free or in use, and none is both, or twice in the list.
+// Check fails the test unless each port is either in use or once in the list of free ports.
 func (h *Router) Check(t *testing.T, when string) {
 	t.Helper()
 	seen := make(map[string]int)

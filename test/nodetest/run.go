@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// WithHooksAndScans runs a story in a bubble, with records of changes and without.
+// WithHooksAndScans runs a story twice, each time in a synctest bubble: with kernel hooks, and with scans alone. The story
+// applies mode to the configuration of its members.
 func WithHooksAndScans(t *testing.T, story func(t *testing.T, mode func(*node.Config))) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
 		t.Run(string(mode), func(t *testing.T) {
@@ -23,11 +24,10 @@ func WithHooksAndScans(t *testing.T, story func(t *testing.T, mode func(*node.Co
 	}
 }
 
-// Exhaustive reports whether the tests of sizes and times that a change is not to
-// wait for shall run.
+// Exhaustive reports whether the slow tests should run, which MAPGOSSIP_EXHAUSTIVE asks for.
 func Exhaustive() bool { return os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" }
 
-// Seeds yields those of the random stories that a test shall run: all if long, else a twelfth.
+// Seeds yields the seeds of the random stories that a test should run: all of them if Exhaustive, and otherwise a twelfth.
 func Seeds(all uint64) iter.Seq[uint64] {
 	if Exhaustive() {
 		return seed.Range(all)

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// WantNoDeletes holds that nobody took a replaced map for deletes.
+// WantNoDeletes checks that no member has a tombstone, as it would after taking a replaced map for deletes.
 func (r *Rig) WantNoDeletes(t *testing.T) {
 	t.Helper()
 	for _, n := range r.Members {
@@ -21,8 +21,8 @@ func (r *Rig) WantNoDeletes(t *testing.T) {
 	}
 }
 
-// WantSync waits until every node says whether the cluster is in sync. Then each reason that
-// is wanted of a member must be told by all nodes.
+// WantSync waits up to 30 s until Status.InSync equals inSync on all members, and all of them give this reason why the named
+// member is not in sync.
 func (r *Rig) WantSync(t *testing.T, inSync bool, member, reason string) {
 	t.Helper()
 	odd := ""
@@ -53,13 +53,14 @@ func (r *Rig) WantSync(t *testing.T, inSync bool, member, reason string) {
 	t.Fatalf("want in sync %t, %s %q: %s", inSync, member, reason, odd)
 }
 
-// Green reports whether the member finds nothing wrong, on any surface.
+// Green reports whether the member is in sync, ready and healthy.
 func Green(t *testing.T, n *Host) bool {
 	t.Helper()
 	s, err := n.Status(t.Context())
 	return err == nil && s.InSync && s.Ready && s.Healthy
 }
 
+// AllGreen returns a condition for Until: all of these hosts are Green.
 func AllGreen(t *testing.T, nodes ...*Host) func() bool {
 	return func() bool {
 		return !slices.ContainsFunc(nodes, func(n *Host) bool { return !Green(t, n) })
@@ -111,7 +112,7 @@ func WantRehearsal(t *testing.T, r node.Rehearsal, want string) {
 	}
 }
 
-// WantFit checks that a host is fit, or that it is unfit for a reason with some text.
+// WantFit checks that a host is fit if unless is empty, and otherwise that it is unfit for a reason that contains unless.
 func WantFit(t *testing.T, h *Host, unless string) {
 	t.Helper()
 	s, err := h.Status(t.Context())
@@ -123,7 +124,7 @@ func WantFit(t *testing.T, h *Host, unless string) {
 	}
 }
 
-// WantVerdicts checks that exactly these verdicts of a member are no, and that a finding has the text.
+// WantVerdicts checks that a member fails exactly the verdicts in want, and that a finding contains the text.
 func WantVerdicts(t *testing.T, l *Host, want finding.Severity, text string) {
 	t.Helper()
 	s, err := l.Status(t.Context())
