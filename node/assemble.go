@@ -21,8 +21,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// assemble makes the parts of a Node, the lowest first. It opens nothing. A part calls a higher one only through
-// a function that is set at the end.
+// assemble makes the parts of a Node, each after the parts that it depends on. It opens nothing. A part calls a later part only
+// through a function that is set at the end.
 func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *rand.Rand) {
 	c, seed := &n.config, maphash.MakeSeed()
 	view := host.NewView(c.Host, c.Now)

@@ -31,8 +31,8 @@ type auditor struct {
 	kernel   mapwatch.Kernel
 	sampling *sampling
 
-	constants audit.Constants          // New reads them, because an agent drops the capability for that afterwards.
-	unshared  atomic.Pointer[[]string] // see auditUnshared; nil: not known
+	constants audit.Constants          // constants are read during New, because an agent drops the capability afterwards.
+	unshared  atomic.Pointer[[]string] // unshared is the result of auditUnshared, or nil if unknown.
 }
 
 func (au *auditor) Subscribe(on *feature.Hooks) {
@@ -43,7 +43,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(func(ctx context.Context) {
-		if au.unshared.Swap(new([]string)) != nil { // they may have it now
+		if au.unshared.Swap(new([]string)) != nil { // The new configuration may include those maps.
 			ctx = context.WithoutCancel(ctx)
 			au.loop.Go(func() {
 				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
@@ -62,13 +62,13 @@ func (au *auditor) unsharedMaps() []string {
 	return []string{}
 }
 
-// setup runs on the event loop, or before Run.
+// setup returns the input of an audit. It runs on the event loop, or before Run.
 func (au *auditor) setup() audit.Setup {
 	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Constants: au.constants, Configured: au.maps.configured, NewView: au.sampling.newView}
 	for b := range au.maps.withKernel() {
 		if b.Stage != feature.Leaving {
 			c := b.Parsed
-			c.Timer = b.Translation().TimerIdle() // it may be implied
+			c.Timer = b.Translation().TimerIdle() // The option may be implied.
 			s.Maps = append(s.Maps, audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView()))
 		}
 	}
@@ -81,14 +81,14 @@ func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
 	return s, err
 }
 
-// settled is called after each scan of b. It reports whether that was the one after which programs are read: loaders
-// load them after their maps, so all maps have had some scans by then.
+// settled reports whether the latest scan of b has completed the first scans of all live maps. The programs are read only then,
+// because loaders load programs after their maps.
 func (au *auditor) settled(b *feature.Map) bool {
 	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
-// auditPrograms audits the programs for the status. So the status also names missing fields if nothing happens
-// in the maps, whose samples are all that an agent without that privilege has.
+// auditPrograms audits the programs for the status. The status can then name missing fields even in idle maps, which samples
+// cannot show. An agent that may not read programs has only the samples.
 func (au *auditor) auditPrograms(ctx context.Context) {
 	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {
@@ -109,11 +109,11 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 			return nil
 		}
 		r, _ := audit.Run(ctx, setup)
-		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable) // an agent gives that privilege up on purpose
+		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable) // An agent drops that privilege on purpose.
 		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
-			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // the status of the map has it
+			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
 		}).Lines()
-		if au.unshared.CompareAndSwap(was, &unshared) { // else Reload may have changed the configuration
+		if au.unshared.CompareAndSwap(was, &unshared) { // If the swap fails, Reload may have changed the configuration.
 			return list
 		}
 	}

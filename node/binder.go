@@ -62,7 +62,7 @@ func (bd *binder) openMaps() error {
 	if slices.ContainsFunc(bd.maps.configured.Configs(), option.IsPattern) {
 		taken, _ = bd.checkTargets(bd.maps.configured) // openTargets reports the errors
 	}
-	bd.maps.targets = bd.patterns.expand(bd.maps.configured, taken) // first, because a map can inherit from those of a pattern
+	bd.maps.targets = bd.patterns.expand(bd.maps.configured, taken) // Expand first, because a map can inherit options from the maps of a pattern.
 	var explicit, matched option.Set
 	for _, c := range bd.maps.targets {
 		if slices.ContainsFunc(bd.maps.configured, func(o option.Parsed) bool { return o.Target == c.Target }) {
@@ -96,10 +96,10 @@ func (bd *binder) openTargets(targets option.Set) error {
 	return errors.Join(faults...)
 }
 
-// mayCome reports whether the map may come later, after Open has failed with err.
+// mayCome reports whether a map may still appear, after opening its target has failed with err.
 func mayCome(c option.Parsed, err error) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
-	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // no later map gets this ID
+	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // No later map gets the same ID.
 }
 
 // checkTarget returns an error if m cannot be the map that c describes: another name has it
@@ -215,9 +215,9 @@ func (bd *binder) bindDue(ctx context.Context) {
 			switch {
 			case !b.Replaced || m != nil:
 				b.Replaced = false
-			case err != nil: // its successor is gone again, and its loader may have emptied it
+			case err != nil: // The replacement is gone again, and the loader may have emptied the old kernel map.
 				b.capture.validFrom = ignoreAll
-			default: // the target leads back to it. Another Watch takes its records again
+			default: // The target leads back to the old kernel map. Another Watch takes its records again.
 				if b.Replaced = false; b.capture.validFrom == ignoreAll {
 					bd.capture.outdate()
 				}
@@ -295,7 +295,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.Shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.Shape.ID)
 	b.Kernel, b.Shape, b.Stage, b.gone = m, m.Shape(), feature.Bound, nil
 	b.scan.Drained, b.capture.validFrom = false, bd.clock.now()
-	if fresh { // until then, the Watch reports changes of the old kernel map
+	if fresh { // Until it is replaced, the Watch reports changes of the old kernel map.
 		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false
 	}
 	m.Instruct(b.State)
@@ -309,8 +309,8 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	}
 }
 
-// setOutline records and announces an outline that fits the entries of b. The counts have the map's keys, so they
-// have its outline, too.
+// setOutline records and announces the field layout (package outline) that fits the entries of b. The store of counts has the
+// map's keys, so it gets the same outline.
 func (bd *binder) setOutline(b *binding, text string) {
 	b.outline = text
 	bd.cluster.SetOutline(b.Name, text)
@@ -319,8 +319,7 @@ func (bd *binder) setOutline(b *binding, text string) {
 	}
 }
 
-// rebind makes b take the contents of its kernel map as those of a new one. The first scan is
-// due.
+// rebind makes b treat its kernel map as a new one, whose first scan is due.
 func (bd *binder) rebind(b *binding) {
 	bd.clock.read()
 	now := bd.clock.now()
@@ -340,8 +339,8 @@ func (bd *binder) rebind(b *binding) {
 // With ignoreAll as capture.validFrom, every record is ignored.
 const ignoreAll = math.MaxInt64
 
-// importDue starts the first scan of kernel maps that were bound after the start and are
-// captured by now. Later it announces them to the cluster.
+// importDue starts the first scan of each kernel map that was bound after the start and is captured by now. A later call
+// announces the map to the cluster.
 func (bd *binder) importDue(ctx context.Context) {
 	for _, b := range bd.maps.all {
 		if !bd.capture.covers(b) || !bd.maps.imported {
@@ -413,8 +412,8 @@ func (bd *binder) reportLacking() {
 	bd.cluster.SetParts(bd.parts())
 }
 
-// parts returns how this member takes part in the maps of its configuration, and last, what it leaves
-// out. Pins of others can be many, and have names that no map of ours can have.
+// parts returns how this member takes part in the maps of its configuration. The pins that it leaves out come last, because they
+// can be many, and can have names that no replicated map may have.
 func (bd *binder) parts() (parts []gossip.Part) {
 	for _, c := range bd.maps.elsewhere {
 		if !option.IsPattern(c.MapConfig) {

@@ -43,7 +43,7 @@ type capturer struct {
 	watch       mapwatch.Watch        // nil: no kernel map is captured
 	batches     <-chan mapwatch.Batch // of watch; nil once it is closed
 	watched     []*binding            // the maps of watch, by mapwatch.Change.Map
-	upto        int64                 // see watermark
+	upto        int64                 // see Watermark
 	translation []byte                // memory for the keys and values of one batch
 	naming      bool                  // see nameWriters
 	replaying   bool                  // see awaitReplay; only New sets it

@@ -16,7 +16,7 @@ import (
 // clock, and fresh entries of the elements in which several hosts count.
 
 const (
-	windowStep = 25 * time.Millisecond // between two reads of such elements
+	windowStep = 25 * time.Millisecond // windowStep is the time between two reads of such elements.
 	windowRest = 3                     // after each step, a map rests at least this many times as long as the step took
 	// All members together publish about this many elements of a map in one step. The others wait for a later step or
 	// for the poll.

@@ -22,7 +22,7 @@ func (n *Node) StateOpened() <-chan struct{} {
 	return opened
 }
 
-// markOf returns the place that says whether the state is behind the kernel maps.
+// markOf returns the disk.Mark that says whether the saved state is behind the kernel maps.
 func markOf(config Config, id state.Identity) disk.Mark {
 	if mark, ok := config.StateFS.(disk.Mark); ok {
 		return mark
@@ -56,8 +56,8 @@ func (d *stateDir) recallRoles(kept *stateMeta) {
 	}
 }
 
-// reviseOutdated corrects what a state that is behind says about the kernel maps that have stayed.
-// The entries keep their versions, see reconcile.Behind.
+// reviseOutdated corrects what an outdated saved state says about the kernel maps that are still the same. The entries keep their
+// versions, see reconcile.Behind.
 func (d *stateDir) reviseOutdated(saved map[string]mapMeta) {
 	if !d.dir.OpenedBehind() {
 		return

@@ -56,12 +56,12 @@ type mapMeta struct {
 
 	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Standby.From
 
-	// An LRU map had all of the entries. Else the next run cannot tell which ones the kernel had
-	// evicted by now from those that programs delete until then. Earlier releases did not say.
+	// EvictedNone means that an LRU map held all entries. Without it, the next run cannot tell earlier evictions from the deletes
+	// that programs made while the agent was down. Earlier releases do not write it.
 	EvictedNone bool  `json:"evicted_none,omitempty"`
 	Horizon     int64 `json:"horizon,omitempty"` // reconcile.Cache.Horizon
 
-	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these option.ActivityOptions; empty: none has
+	ShowedUse string `json:"showed_use,omitempty"` // the option.ActivityOptions with which elements have shown activity; empty: none has
 	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
 
 	AgentTimers bool `json:"agent_timers,omitempty"` // reconcile.ImpliedExpiry.Adopts
@@ -71,8 +71,8 @@ type mapMeta struct {
 // each other have their own. ok is false if nothing tells the entries of that map from those of
 // another one.
 //
-// The first release had no key for it: a map's entries had the map's name. The next one took that
-// for an empty name, and went on with it. There, only the size of its keys tells a map.
+// The first release had no key "entries": a map's entries had the map's name. The next release took that
+// for an empty name, and kept using it. In such a state, only the key size identifies a map's entries.
 func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 	was := kept.Maps[name]
 	if was.Entries == nil {
@@ -120,7 +120,7 @@ func checkMetaVersion(text []byte) error {
 func openStateDir(c disk.Config) (*disk.Writer, *state.Saved, stateMeta, error) {
 	c.Check = checkMetaVersion
 	dir, saved, err := disk.Open(c)
-	if errors.Is(err, state.ErrLaterVersion) { // another start does not help
+	if errors.Is(err, state.ErrLaterVersion) { // A restart would not help.
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	if err != nil {

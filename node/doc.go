@@ -20,7 +20,7 @@
 //   - Capture reports what programs change in the kernel map, as records.
 //   - To apply an entry is to write it into the kernel map.
 //   - A scan reads a whole kernel map and compares it with the store.
-//   - A key is unsettled while the order of its writes is in doubt, see package reconcile.
+//   - A key is unsettled while the order of its writes is unknown, see package reconcile.
 //   - In anti-entropy, two members compare digests and exchange the entries that differ.
 //
 // # Types
@@ -32,7 +32,7 @@
 //   - replicator is what the event loop (package loop) runs: it merges, and writes to kernel maps.
 //   - binder opens kernel maps and follows their targets. matcher expands patterns for it.
 //   - capturer receives the records of what programs change.
-//   - scanner reads whole kernel maps, for the store and for features.
+//   - detect.Scanner reads whole kernel maps, for the store and for features.
 //   - progress tracks what all members have, and collects tombstones.
 //   - stateDir saves and restores.
 //   - hostDrift corrects fields when interfaces or clocks of this host move.
@@ -41,8 +41,25 @@
 // A binding is one map: its options, its reconcile.Map and its kernel map. Whether the kernel map has fields,
 // copies or a value for each CPU, only package hostmap knows.
 //
-// Everything else is a feature: counts, keeps, timers, ports, followers and more. A feature subscribes to
-// the hooks in feature.go, and features.go lists all features. The replicator names none of them.
+// # Features
+//
+// Everything else is a feature, which subscribes to the hooks of the event loop. features.go lists all
+// features, and the replicator names none of them. Features are packages below node/internal:
+//
+//	feature   the hooks, and the part of a binding that a feature sees
+//	detect    scans, polls and rereads, which find the changes that no kernel hook reports
+//	lifetime  connections: links, owners, timers, expiry and pre-existing elements
+//	lru       the bound on the store of an LRU map, and its fallback maps
+//
+// Some features stay in this package. They need the binder, the table or the Node itself, or only connect
+// another package to the event loop:
+//
+//   - Counts (counts*.go) have a second store, which the binder adds to the table as a binding.
+//   - Roles and handovers (takeover.go, handover*.go) are methods of the Node, and change the table's roles.
+//   - Followers (follow.go) serve Node.Follow, and make the capturer record the names of writers.
+//   - Ports (ports.go) connect package ports. A takeover waits for the ports of each binding.
+//   - The advisor's glue (sampling.go, audit.go, stale_pins.go) compares the table with the loaded programs.
+//   - Warnings about lists (lists.go) take the results of Node.Load.
 //
 // # One iteration of the event loop
 //
@@ -57,7 +74,7 @@
 //
 // # Stages of a map
 //
-// The table at type stage in binding.go has them. The binder checks each second where the
+// The table at feature.Stage has them. The binder checks each second where the
 // configured targets lead, because loaders pin a new map at each start. A new kernel map is
 // filled from the store. Where the cluster knows a key, its entry wins over what the loader
 // wrote; other keys are new.
@@ -94,13 +111,13 @@
 // key on all members. With EvictLocal, the entry stays in the store and on the other
 // members. If all members evicted an entry, no program would ever delete it. So members drop
 // the oldest entries, which deletes no element, and a store has fewer than twice max_entries
-// of the largest map. See cache.go and drop.go in package reconcile.
+// of the largest map. See package lru, and lru_cache.go and lru_drop.go in package reconcile.
 //
 // # Active and standby
 //
 // With ApplyTakeover, a host has a role for a map, see Node.SetRole. On standby, entries of
 // other members wait in the store, and what leaves the kernel map is not deleted. Package
-// reconcile has the rules, in takeover.go. Node.Handover is a planned move, see handover.go.
+// reconcile has the rules, in standby.go. Node.Handover is a planned move, see handover.go.
 //
 // HAZARD: after a takeover, and until a scan is over, a program deletes a key without a record.
 // The Node takes that for a removal on standby and writes the entry again.
@@ -130,7 +147,7 @@
 // that stalls or fails: see package internal/disk, and disk_behind.go for the next start.
 //
 // With Config.CapturePins, a record stays in the kernel's ring until its change is on disk. The
-// next run reads the ring before its first scan, see replay.go in package reconcile.
+// next run reads the ring before its first scan, see restart_replay.go in package reconcile.
 //
 // If the kernel map is still the same, programs made all differences while the Node was
 // down. These changes get their versions at the start. Any other kernel map, after a reboot

@@ -24,7 +24,7 @@ type hostDrift struct {
 	loop     *loop.Loop
 	carryOut func(writes int) // replicator.carryOut
 
-	missedAt int64 // boot: until then, this host may have missed something of others, see writeMoved
+	missedAt int64 // Until this boot time, this host may have missed remote changes, see writeMoved.
 }
 
 // begin is called once the maps that were there at the start have been read.
@@ -48,7 +48,7 @@ func (hd *hostDrift) followNames() {
 	if interfaces {
 		hd.view.ReadInterfaces()
 	}
-	// The first scan of a kernel map reads it by the names of before.
+	// The first scan of a kernel map uses the earlier names.
 	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
 	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
@@ -108,7 +108,7 @@ func (hd *hostDrift) followClocks() {
 			continue
 		}
 		names = append(names, b.Name)
-		b.scan.EndScans() // they have read times as they were
+		b.scan.EndScans() // Running scans have read the times by the old clocks.
 		b.State.ClocksMoved(func(dst, value []byte) []byte { return t.Schema().Value.Reread(dst, value, was, host) }, now)
 	}
 	if len(names) > 0 {
@@ -117,7 +117,7 @@ func (hd *hostDrift) followClocks() {
 	}
 }
 
-// writeMoved writes the elements of other members again that have wrong times since the clocks moved.
+// writeMoved rewrites the remote elements whose times are wrong since the clocks moved.
 func (hd *hostDrift) writeMoved(now int64) {
 	if len(hd.view.Earlier()) == 0 || !hd.maps.imported {
 		return

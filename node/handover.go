@@ -23,7 +23,7 @@ import (
 
 const (
 	handoverPoll  = 20 * time.Millisecond // between two queries whether the other member has finished a step
-	recallTimeout = 10 * time.Second      // to wait until the incoming host is on standby again; it follows later by itself
+	recallTimeout = 10 * time.Second      // how long to wait for the incoming host to return to standby; it does so later by itself
 )
 
 // HandoverReport is the result of Node.Handover. The JSON names are a contract.
@@ -72,9 +72,9 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 // offer is one call of Node.Handover.
 type offer struct {
 	to       string
-	maps     []string // with a role
-	all      []string // those without a role, too: they may have parts of the same connections
-	changes  uint64   // handover.changes at its begin
+	maps     []string // maps has the maps with a role.
+	all      []string // all also has the maps without a role, which may hold parts of the same connections.
+	changes  uint64   // changes is handover.changes when the offer began.
 	repeated bool     // this host was outgoing already
 	filling  bool     // the other member was asked to fill its maps
 }
@@ -147,7 +147,7 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 		if err := h.transfer(ctx, reconcile.Claim, o.maps...); err != nil {
 			return 0, interrupted(err)
 		}
-		steps = []wire.HandoverStep{wire.HandoverFill, wire.HandoverRefill} // the second one brings what came during the first
+		steps = []wire.HandoverStep{wire.HandoverFill, wire.HandoverRefill} // The second step brings what changed during the first.
 	}
 	for _, step := range steps {
 		o.filling = true
@@ -239,7 +239,8 @@ func (h *handover) recall(member string) error {
 	return nil
 }
 
-// notify has a member query this one's role now, so that 'members' shows it there. Else the next regular query does.
+// notify makes a member query this member's role now, so that 'mapgossip members' shows the role there before the next regular
+// query.
 func (h *handover) notify(ctx context.Context, member string) {
 	_, _ = h.query(ctx, member, wire.HandoverAsk{Step: wire.HandoverNotify})
 }
@@ -256,12 +257,12 @@ func (h *handover) notifyAll() {
 }
 
 // undo deletes the connections that have ended during a handover, if the traffic has stayed on this host. After an error, the
-// takeover restores them. incoming: see reconcile.Undo.
+// takeover restores those connections. For incoming, see reconcile.Undo.
 func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
 	undo := reconcile.Undo{Incoming: incoming}
 	if h.transfer(ctx, undo.Review, names...) == nil {
 		names = slices.Clone(names)
-		slices.Reverse(names) // as a group deletes: else a connection would still keep its deleted elements
+		slices.Reverse(names) // Delete in reverse order, as a group does, or a parent would still keep its deleted dependents.
 		_ = h.transfer(ctx, undo.Delete, names...)
 	}
 }

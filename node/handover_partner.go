@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// stepTimeout ends a step of a handover that hangs. The HTTP request of the command ends as soon.
+// stepTimeout ends a step of a handover that hangs. The command's HTTP request has the same limit.
 const stepTimeout = 10 * time.Minute
 
 // handover is the feature that takes the steps which the outgoing member asks for. During a handover, it also queries
@@ -27,7 +27,7 @@ type handover struct {
 	changes   uint64             // how often the roles were set; a decision from before a change is void
 	offered   string             // the member for which Node.Handover runs
 	step      wire.HandoverState // Busy, Written and Faults of the latest step
-	following bool               // follow runs
+	following bool               // The method follow is running.
 }
 
 func (h *handover) Subscribe(on *feature.Hooks) {
@@ -61,8 +61,8 @@ func (h *handover) background(work func(context.Context), done func()) {
 	})
 }
 
-// follow ends this host's part in a handover if the other member has ended its part, or a third one has taken over. r
-// are the roles of the named maps after so many changes.
+// follow ends this host's part in a handover if the other member has ended its part, or a third member has taken over. r has the
+// roles of the named maps, and changes is handover.changes from when r was read.
 func (h *handover) follow(ctx context.Context, r roles, names []string, changes uint64) {
 	n, partner, step := h.n, r.To, wire.HandoverPoll
 	if r.From != "" {
@@ -150,7 +150,7 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 	case wire.HandoverPoll, wire.HandoverNotify:
 		return nil
 	case wire.HandoverAwait:
-		// This agent has lost its state, or got 'standby' before the other one got 'takeover'. Its host may have the traffic.
+		// This agent has lost its state, or got 'standby' before the other agent got 'takeover'. This host may have the traffic.
 		if active || r.To != "" || h.step.Busy {
 			return nil
 		}
@@ -222,7 +222,7 @@ func (h *handover) conflicts(from string, names []string) (faults []string) {
 	return faults
 }
 
-// unfit exchanges with a member, and returns what speaks against a handover to this host then.
+// unfit exchanges entries with a member, and then returns the reasons against a handover to this host.
 func (h *handover) unfit(ctx context.Context, from string) []string {
 	if err := h.n.cluster.SyncWith(ctx, from); err != nil {
 		return []string{exchangeFault(from, err)}

@@ -26,7 +26,7 @@ type health struct {
 		Watermark() int64
 		fault() error
 	}
-	expireProblem func(*feature.Map) string // a problem with which the map lacks no entry
+	expireProblem func(*feature.Map) string // expireProblem reports a problem that leaves no entry missing.
 }
 
 // problem returns what is wrong with a map, or "". It is called each second, so it reads
@@ -106,19 +106,18 @@ func (h *health) onlyEntriesWait(b *binding) bool {
 		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
 }
 
-// A key that is written at this moment is in doubt, which takes some milliseconds. If the
-// kernel has not told all changes for longer than doubtLimit, or this agent is behind by as much
-// with its lookups, the key counts as missing.
+// doubtLimit is how long an unsettled key may wait for the kernel's records, or for its lookup, before it counts as missing. A
+// key that is just being written is normally unsettled for some milliseconds.
 const doubtLimit = time.Second
 
 // missing returns what a kernel map of this host should hold and does not.
 func (h *health) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
-		return gossip.Missing{} // it holds what this host's programs write, and nothing else
+		return gossip.Missing{} // The kernel map holds only what this host's programs write.
 	}
 	o := b.survey.Obstacles(b.State)
 	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Conns.Stale.Withheld()}
-	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() { // it evicts them when it takes over
+	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() { // The map would evict the excess at a takeover.
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {
 		m.Evicted = max(recent, excess)
@@ -133,7 +132,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 	return m
 }
 
-// reportMissing tells the cluster what changed of missing since the last call.
+// reportMissing tells the cluster about the maps whose missing entries have changed since the last call.
 func (h *health) reportMissing() {
 	for _, b := range h.maps.all {
 		if m := h.missing(b); m != b.reported {

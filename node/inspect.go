@@ -19,13 +19,13 @@ import (
 
 // Errors of methods that take the name of a map, a key or a member.
 var (
-	// ErrUnknownMap: this member replicates no map of that name.
+	// ErrUnknownMap means that this member replicates no map of that name.
 	ErrUnknownMap = errors.New("unknown map")
-	// ErrUnknownKey: neither this member's store nor its kernel map has the key.
+	// ErrUnknownKey means that neither this member's store nor its kernel map has the key.
 	ErrUnknownKey = errors.New("unknown key")
-	// ErrKey: the text or the bytes are no key of the map.
+	// ErrKey means that the text or the bytes are no key of the map.
 	ErrKey = keytext.ErrKey
-	// ErrUnknownMember: no living member has that name, or it is this one.
+	// ErrUnknownMember means that no other living member has that name.
 	ErrUnknownMember = errors.New("unknown member")
 )
 
@@ -44,8 +44,8 @@ func (s source) Read(ctx context.Context, f func(inspect.Map) error) error {
 }
 
 // Entries calls fn with all entries of a map, some at a time: at most 4,096 entries,
-// and at most 1 MiB of keys and values unless a single entry has more. tombstones
-// includes those. fn may keep the slice and may block: the event loop does not wait for it, and
+// and at most 1 MiB of keys and values unless a single entry has more. The argument tombstones
+// adds the deleted keys. fn may keep the slice and may block: the event loop does not wait for it, and
 // memory does not grow with the map. Entry.Kernel is nil.
 //
 // This is no snapshot of one moment. An entry that exists all the time is passed once, as
@@ -68,7 +68,7 @@ func (n *Node) Search(ctx context.Context, mapName string, q inspect.Query) (ins
 
 // Read calls fn with the store of a map. Nothing changes the store while fn runs; fn must
 // not write to it, must keep nothing of it and must return within some milliseconds,
-// because the Node waits for it. ErrUnknownMap, ErrStopped, or the cause of ctx's end.
+// because the Node waits for it. Errors: ErrUnknownMap, ErrStopped, or the cause of the end of ctx.
 func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error {
 	return n.maps.withMap(ctx, mapName, func(b *binding) error {
 		fn(b.State.Store)

@@ -24,10 +24,10 @@ type listWarnings struct {
 // listWarning is what the status says about one map.
 type listWarning struct {
 	missesRenewals bool
-	loaded         bool // An operator loads lists into the map, so the advice to do that is moot.
+	loaded         bool // An operator loads lists into the map, so the advice to do that is left out.
 	loadRefused    time.Time
 	purged         int
-	purgedAt       int64 // boot
+	purgedAt       int64 // The latest purge was at this boot time.
 }
 
 func (f *listWarnings) Subscribe(on *feature.Hooks) {

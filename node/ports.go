@@ -29,7 +29,7 @@ func (f *portsFeature) Subscribe(on *feature.Hooks) {
 			a.Maintain(portsReplica{f, b, a})
 		}
 	}
-	on.Imported.Add(maintain) // before a delete arrives: its tombstone does not say which port a restored entry had
+	on.Imported.Add(maintain) // This must precede any delete, whose tombstone does not say which port a restored entry had.
 	on.Checked.Add(maintain)
 	on.TakenOver.Add(func(b *feature.Map) {
 		if a := hostmap.Allocators(b.Kernel); a != nil {

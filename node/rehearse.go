@@ -17,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Rehearse says for another member what would happen if its host died now; for all of them without a name.
+// Rehearse says what would happen if another member's host died now. Without a name, it answers for each other member.
 // It changes nothing.
 //
 // This is no snapshot of one moment: what changes meanwhile may count or not.
@@ -140,7 +140,7 @@ type mapReader struct {
 	*crdt.Store
 	b      *binding
 	links  []lifetime.Link
-	linked []hostmap.Map // that each link leads to
+	linked []hostmap.Map // linked has the kernel map to which each link leads.
 	now    time.Time
 }
 

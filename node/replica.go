@@ -45,7 +45,7 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 
 // Merge merges entries of another member. It returns when those that won are on disk,
 // spread and applied; this slows down a member that sends too fast. It releases the event loop after each
-// mergeLimit entries. Merge keeps no memory of entries. It returns tombstones for entries that had been deleted.
+// feature.MergeLimit entries. Merge keeps no memory of entries. It returns tombstones for entries that had been deleted.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), feature.MergeLimit)]

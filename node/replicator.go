@@ -130,7 +130,7 @@ func (rp *replicator) finishIteration() {
 
 // carryOut does what the maps ask for, whatever the event was, in this order: entries go to
 // disk, then to the other members, then to the kernel, then to followers. See
-// reconcile.Ready. It hands at most so many writes at a time to the kernel; for 0, none.
+// reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
 func (rp *replicator) carryOut(writes int) {
 	for _, b := range rp.maps.all {
 		rp.carryOutMap(b, writes)
@@ -151,7 +151,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 	for r, more := b.State.Ready(writes); more; r, more = b.State.Ready(writes) {
 		rp.loop.Step()
 		if len(r.Lookup) > 0 {
-			now := rp.clock.now() // once: a system call for each key would take a fifth of the time
+			now := rp.clock.now() // Read the clock once: a system call for each key would take a fifth of the time.
 			for _, slot := range r.Lookup {
 				e, _ := b.State.Store.At(slot)
 				if found, ok := rp.lookUp(b, e.Key); ok && len(found) == 1 {
@@ -185,7 +185,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 			f(&b.Map, r)
 		}
 	}
-	if wrote { // until the disk says so, the next run takes a program's undoing of a write for a write that was not made
+	if wrote { // Without this note, the next run would mistake a write that a program has undone for one that was never made.
 		rp.disk.endApply()
 	}
 }
@@ -208,7 +208,7 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 		return
 	}
 	rp.clock.read()
-	if !rp.slowHost { // else once a second will do
+	if !rp.slowHost { // With a slow host, once a second will do.
 		rp.drift.followClocks()
 	}
 	now, first := rp.clock.now(), int64(0)
@@ -227,7 +227,7 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	}
 }
 
-// settle lets the maps settle keys: they have every change from before upto (boot).
+// settle lets the maps settle keys, now that they have every change from before the boot time upto.
 func (rp *replicator) settle(upto, now int64) {
 	for _, b := range rp.maps.all {
 		b.State.Settle(upto, now, rp.clock.wall)
@@ -289,10 +289,10 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 	return all
 }
 
-// lookUp reads a key until two reads in a row are equal, see the hazard of
-// mapwatch.Map.Lookup. What the kernel map is known to have held counts as the one before the
-// first. It returns false if none of four are, or if the kernel returns an error. If the CPUs of
-// a per-CPU map have different values, it returns that of each. last is a read that the caller has just made.
+// lookUp reads a key until two reads in a row are equal, see the hazard of mapwatch.Map.Lookup. What the kernel map is known to
+// have held counts as a read before the first. lookUp returns false after four reads without a match, or if the kernel returns an
+// error. If the CPUs of a per-CPU map have different values, it returns the value of each. last is a read that the caller has
+// just made.
 func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
 	for range 4 {
@@ -317,7 +317,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	rp.clock.compare(rp.cluster, rp.log)
 	now := rp.clock.now()
 	rp.drift.writeMoved(now)
-	rp.capture.advance(reconcile.IdleWatermark, rp.on.WantsBarrier) // an idle host must promise, too
+	rp.capture.advance(reconcile.IdleWatermark, rp.on.WantsBarrier) // The watermark of an idle host must advance, too.
 	rp.progress.update()
 	for _, f := range rp.on.Tick {
 		f(now)

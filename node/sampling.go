@@ -34,12 +34,12 @@ func (s *sampling) Subscribe(on *feature.Hooks) {
 	on.Scanning.Add(s.scanning)
 }
 
-// monitor returns the monitor of b. A scan can outlive its map, and then gets one that is not kept.
+// monitor returns the monitor of b. A scan can outlive its map, and then gets a temporary monitor.
 func (s *sampling) monitor(b *feature.Map) *advisor.Monitor {
 	return cmp.Or(s.monitors[b], &advisor.Monitor{})
 }
 
-// pending reports whether it is still open which fields b needs.
+// pending reports whether the advisor has yet to decide which fields b needs.
 func (s *sampling) pending(b *feature.Map) bool {
 	return !b.HasBuiltInProfile() && s.monitor(b).Pending()
 }

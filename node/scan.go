@@ -71,5 +71,5 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	return report, err
 }
 
-// If no key was settled for this long, Scan reports without the unsettled ones.
+// settleWait is how long Scan waits without any key being settled, before it reports without the unsettled keys.
 const settleWait = 3 * time.Second

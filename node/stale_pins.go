@@ -27,7 +27,7 @@ type stalePins struct {
 	kernel  mapwatch.Kernel
 	capture mapwatch.Mode
 
-	due     int64 // boot
+	due     int64 // The next check is due at this boot time.
 	running bool
 }
 
@@ -84,7 +84,7 @@ func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	}
 }
 
-// writtenShape returns the shape of the kernel map at the target. With the option into, hostShape has an ID that no kernel knows.
+// writtenShape returns the shape of the kernel map at the target. With the option into, HostShape has an ID that no kernel knows.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.HostShape()
 	s.ID, s.Target = b.Kernel.IDs()[0], b.Target

@@ -17,14 +17,14 @@ type table struct {
 	loop *loop.Loop
 
 	configured option.Set // may have patterns
-	targets    option.Set // what configured stands for, in the same order
+	targets    option.Set // targets is configured with its patterns expanded, in the same order.
 	elsewhere  option.Set // the maps that only other members are to have
 	local      option.Local
-	all        []*binding // those whose type and sizes are known, and those that are leaving
+	all        []*binding // all has the maps whose type and sizes are known, and those that are leaving.
 	byName     map[string]*binding
 	views      []*feature.Map           // views are what features see of all, in the same order.
 	counts     map[*feature.Map]*counts // counts has the maps with count fields, so that other maps skip the hooks of counts cheaply.
-	absent     []absentMap              // the others
+	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
 	namesAt    int64 // wall: when the interfaces and tables in force were last found to be right; 0: not known
 	imported   bool  // every map that was there at the start has been read

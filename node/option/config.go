@@ -45,7 +45,7 @@ type Deletes string
 
 const (
 	DeletesAll    Deletes = "all"
-	DeletesNewest Deletes = "newest" // those of entries whose newest version this member wrote
+	DeletesNewest Deletes = "newest" // only deletes of entries whose newest version this member wrote
 	DeletesNone   Deletes = "none"
 )
 
@@ -57,7 +57,7 @@ const (
 	ApplyTakeover Apply = "takeover" // when this host takes over from another one, see Node.SetRole
 )
 
-// MapOptions are the options of one map. The zero value means both, all, local, all and now,
+// MapOptions are the options of one map. The zero value means direction=both, events=all, evict=local, deletes=all and apply=now,
 // and that nothing is refreshed or expires.
 type MapOptions struct {
 	Direction Direction // Direction says whether this member sends changes, receives them, or both.
@@ -77,20 +77,19 @@ type MapOptions struct {
 	// refreshed, but not before a Time field in it. Elements that seem to be connections stay until
 	// they show that they are in use, see docs/maps.md. 0: never.
 	Expire time.Duration
-	// Timer is for maps whose programs end each element by a bpf_timer in its value. That timer runs only
-	// where the element was used last. One that has moved goes when it has been idle for so long.
-	// 0: they get none.
+	// Timer is for maps whose programs delete each element by a bpf_timer in its value. That timer runs only on the host that
+	// used the element last. An element that has moved to another host is deleted when it has been idle for this long. 0:
+	// elements that the agent writes get no timer.
 	Timer time.Duration
-	// Keeps says which elements of other maps an element refers to, one map a line: NAME=KEY. While
-	// the element is in use, they are, too. KEY is what makes up their key, joined by +: members or
-	// bytes of key and value as in Fields, and fixed bytes, such as value.address+key.port+0x0000.
-	// Maps that are named here have the same IdleTimeout, Deletes and Expire, unless they have their own,
-	// and their updates arrive first, as in a Group. Empty: none.
+	// Keeps links an element to its dependents in other maps, one map a line: NAME=KEY. While the element is in use, its
+	// dependents count as in use, too. KEY lists the parts of the dependent's key, joined by +: members or bytes of key and value
+	// as in Fields, and fixed bytes, such as value.address+key.port+0x0000. Maps that are named here have the same IdleTimeout,
+	// Deletes and Expire, unless they have their own, and their updates arrive first, as in a Group. Empty: none.
 	Keeps string
 
-	// Free is for programs that take free ports, addresses or the like out of lists, one a line: LIST=PORT. LIST is
-	// its target. PORT is what of an element is in it while the element is not there, made up as a KEY of
-	// Keeps. The agent takes it out when it writes an element, and gives it back when it deletes one.
+	// Free is for programs that allocate ports, addresses or the like from lists, one list a line: LIST=PORT. LIST is the target
+	// of the list. PORT is the part of an element that is in the list while the element does not exist, written like a KEY of
+	// Keeps. The agent takes the port out of the list when it writes an element, and puts it back when it deletes one.
 	//
 	// For programs that count ports up, it is MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY]: the
 	// agent moves the number in MAP away from ports in use.
@@ -122,9 +121,9 @@ type MapOptions struct {
 	// Exclude names pins that a pattern leaves out, one a line: the last element of their paths, or
 	// a whole path, with wildcards as in Target. Only for a pattern. Empty: none.
 	Exclude string
-	// Members are the members that are to have the map, one a line: node IDs, with wildcards as in
-	// path.Match. All others leave it out, so one configuration can serve all hosts, and no one misses
-	// it there. Empty: every member is to have the map.
+	// Members are the members that are to have the map, one a line: node IDs, with wildcards as in path.Match. All others leave
+	// the map out, and no member reports it missing there. So one configuration can serve all hosts. Empty: every member is to
+	// have the map.
 	Members string
 	// Profile names a program whose maps are known, see package profile. It sets Fields, and
 	// other options that are not set here. With a slash, or the ending .yaml or .yml, it is the path of a
@@ -160,7 +159,7 @@ func (o *MapOptions) KeepsLocal() bool {
 
 // FreeTargets returns the targets of the queues and numbers that Free names.
 func (o *MapOptions) FreeTargets() (targets []string) {
-	all, _ := syntax.ParseFree(o.Free) // Validate finds what is wrong
+	all, _ := syntax.ParseFree(o.Free) // Validate reports the errors.
 	for _, p := range all {
 		targets = append(targets, p.Target)
 	}

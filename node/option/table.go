@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option/syntax"
 )
 
-// Get returns the option of that name as Set takes it, several values one a line; "": it is as by default.
+// Get returns the value of the named option as Set takes it, with several values one a line. It returns "" for the default.
 func (o *MapOptions) Get(name string) string {
 	for _, option := range o.options() {
 		switch {
@@ -26,16 +26,16 @@ func (o *MapOptions) Get(name string) string {
 	return ""
 }
 
-// row is one option of a map, here and in the configuration file. After a change of a text, write
-// the pages that have it anew, see docs/contributing/architecture.md.
+// row describes one option of a map, for the command line and the configuration file. After changing a text, regenerate the pages
+// that show it, see docs/contributing/architecture.md.
 type row struct {
 	name    string
-	value   string   // what stands for the value in lists of options, unless there are choices
+	value   string   // the placeholder for the value in lists of options, unless there are choices
 	choices []string // the first is the default
 	without bool     // there is no default
 	several bool     // the text has a value a line; each Set adds one
 
-	text     *string // takes the value, or
+	text     *string // Either text or duration receives the value.
 	duration *time.Duration
 
 	help    string
@@ -218,7 +218,7 @@ can have one configuration (default: all members)`,
 	}
 }
 
-// values returns what stands for the value of an option.
+// values returns the placeholder for the value of an option.
 func (o row) values() string { return cmp.Or(o.value, strings.Join(o.choices, "|")) }
 
 // set reports whether the option has a value.
@@ -229,8 +229,8 @@ func (o row) set() bool {
 // Option describes an option of a map.
 type Option struct {
 	Name    string
-	Value   string // what stands for its value, such as DURATION or all|newest|none
-	Several bool   // it can be there several times
+	Value   string // the placeholder for its value, such as DURATION or all|newest|none
+	Several bool   // the option may be repeated
 	Help    string
 	Example string // as an item of maps in the configuration file has it
 }
@@ -247,8 +247,8 @@ func Options() (all []Option) {
 	return all
 }
 
-// Set sets the option of that name. One of its choices may be in capitals. Of the value it checks
-// only whether a duration is one; Validate does the rest.
+// Set sets the named option. A value that is one of the option's choices may be in capitals. Set checks only that a duration
+// parses; Validate checks the rest.
 func (o *MapOptions) Set(name, value string) error {
 	var known []string
 	for _, option := range o.options() {
@@ -280,7 +280,7 @@ func (o *MapOptions) Set(name, value string) error {
 	return fmt.Errorf("unknown option %q: a comma separates options, which are %s and %s", name, strings.Join(known[:last], ", "), known[last])
 }
 
-// Text returns the options as ParseMap reads them, with defaults and without what is off.
+// Text returns the options as ParseMap reads them. It includes defaults, and omits the options that are off.
 func (o MapOptions) Text() string {
 	var set []string
 	for _, option := range o.options() {
@@ -299,9 +299,8 @@ func (o MapOptions) Text() string {
 	return strings.Join(set, ",")
 }
 
-// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element
-// becomes the name. An option is NAME=VALUE, as Set takes them; one that can be there several times
-// is also NAME=VALUE,VALUE. Config.Validate checks the values.
+// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element becomes the name. An option is
+// NAME=VALUE, as Set takes it. An option that may be repeated can also be NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) {
 	head, options, _ := strings.Cut(text, ",")
 	name, target, named := strings.Cut(head, "=")

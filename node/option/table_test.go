@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// TestSeveralValues: commas separate the values of an option that can be there several times, as in
-// the configuration file.
+// TestSeveralValues checks that commas separate the values of a repeatable option, as in the configuration file.
 func TestSeveralValues(t *testing.T) {
 	m, err := ParseMap("/sys/fs/bpf/lb/*,members=lb-1, lb-2,exclude=*_stats,*_tmp,evict=delete")
 	if err != nil || m.Members != "lb-1\nlb-2" || m.Exclude != "*_stats\n*_tmp" || m.Evict != EvictDelete {
@@ -18,7 +17,7 @@ func TestSeveralValues(t *testing.T) {
 	}
 }
 
-// TestOptionsText: what Text says, ParseMap reads.
+// TestOptionsText checks that ParseMap reads what Text returns.
 func TestOptionsText(t *testing.T) {
 	o := MapOptions{Direction: DirectionReceive, Refresh: 20 * time.Second, Expire: 5 * time.Minute}
 	again, err := ParseMap("flows=/sys/fs/bpf/flows," + o.Text())
@@ -27,7 +26,7 @@ func TestOptionsText(t *testing.T) {
 	}
 }
 
-// TestGetOption: what Get returns is what Set takes, and defaults are left out.
+// TestGetOption checks that Set takes what Get returns, and that Get omits defaults.
 func TestGetOption(t *testing.T) {
 	o := MapOptions{Direction: DirectionBoth, Deletes: DeletesNewest, PerCPU: PerCPUSame, Expire: 90 * time.Minute, Refresh: 10 * time.Second, Keeps: "a=key\nb=value"}
 	for name, want := range map[string]string{

@@ -49,7 +49,7 @@ func Compile(fields []Field, key, value Type) (*Schema, error) {
 	return schema.Compile(fields, key, value)
 }
 
-// CheckReference returns an error if text is no reference in any map.
+// CheckReference returns an error if text cannot be a valid reference, whatever the map's types.
 func CheckReference(text string) error { return schema.CheckReference(text) }
 
 // CompileReference finds the pieces of a reference in a map's types.
@@ -57,7 +57,7 @@ func CompileReference(text string, key, value Type) (*Reference, error) {
 	return schema.CompileReference(text, key, value)
 }
 
-// CheckWhen returns an error if text is no condition in any map.
+// CheckWhen returns an error if text cannot be a valid condition, whatever the map's types.
 func CheckWhen(text string) error { return schema.CheckWhen(text) }
 
 // CompileWhen finds what conditions name in a map's types.
