@@ -43,7 +43,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(func(ctx context.Context) {
-		if au.unshared.Swap(new([]string)) != nil { // The new configuration may include those maps.
+		if au.unshared.Swap(new([]string)) != nil { // The new configuration may replicate a map that the audit has named.
 			ctx = context.WithoutCancel(ctx)
 			au.loop.Go(func() {
 				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
@@ -81,14 +81,14 @@ func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
 	return s, err
 }
 
-// settled reports whether the latest scan of b has completed the first scans of all live maps. The programs are read only then,
+// settled reports whether b has just become the last live map to reach advisor.SampledScans scans. The audit waits for that,
 // because loaders load programs after their maps.
 func (au *auditor) settled(b *feature.Map) bool {
 	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
-// auditPrograms audits the programs for the status. The status can then name missing fields even in idle maps, which samples
-// cannot show. An agent that may not read programs has only the samples.
+// auditPrograms audits the programs for the status. The status can then name missing fields even in an idle map, whose
+// samples show nothing. An agent that may not read programs has only the samples.
 func (au *auditor) auditPrograms(ctx context.Context) {
 	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {

@@ -339,8 +339,8 @@ func (bd *binder) rebind(b *binding) {
 // With ignoreAll as capture.validFrom, every record is ignored.
 const ignoreAll = math.MaxInt64
 
-// importDue starts the first scan of each kernel map that was bound after the start and is captured by now. A later call
-// announces the map to the cluster.
+// importDue starts the first scan of each kernel map that was bound after the start and is captured by now. It also
+// announces the live maps that the cluster does not know yet.
 func (bd *binder) importDue(ctx context.Context) {
 	for _, b := range bd.maps.all {
 		if !bd.capture.covers(b) || !bd.maps.imported {
@@ -413,7 +413,7 @@ func (bd *binder) reportLacking() {
 }
 
 // parts returns how this member takes part in the maps of its configuration. The pins that it leaves out come last, because they
-// can be many, and can have names that no replicated map may have.
+// can be many. It omits those whose names are not valid for a map.
 func (bd *binder) parts() (parts []gossip.Part) {
 	for _, c := range bd.maps.elsewhere {
 		if !option.IsPattern(c.MapConfig) {

@@ -44,14 +44,14 @@
 // # Features
 //
 // Everything else is a feature, which subscribes to the hooks of the event loop. features.go lists all
-// features, and the replicator names none of them. Features are packages below node/internal:
+// features, and the replicator names none of them. Most features are in the packages below node/internal:
 //
 //	feature   the hooks, and the part of a binding that a feature sees
 //	detect    scans, polls and rereads, which find the changes that no kernel hook reports
 //	lifetime  connections: links, owners, timers, expiry and pre-existing elements
 //	lru       the bound on the store of an LRU map, and its fallback maps
 //
-// Some features stay in this package. They need the binder, the table or the Node itself, or only connect
+// The other features are in this package. They need the binder, the table or the Node itself, or only connect
 // another package to the event loop:
 //
 //   - Counts (counts*.go) have a second store, which the binder adds to the table as a binding.

@@ -208,7 +208,7 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 		return
 	}
 	rp.clock.read()
-	if !rp.slowHost { // With a slow host, once a second will do.
+	if !rp.slowHost { // If Config.Host may be slow, the call in housekeep must do.
 		rp.drift.followClocks()
 	}
 	now, first := rp.clock.now(), int64(0)

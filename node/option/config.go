@@ -79,7 +79,7 @@ type MapOptions struct {
 	Expire time.Duration
 	// Timer is for maps whose programs delete each element by a bpf_timer in its value. That timer runs only on the host that
 	// used the element last. An element that has moved to another host is deleted when it has been idle for this long. 0:
-	// elements that the agent writes get no timer.
+	// elements that the agent writes get no timer, unless IdleTimeout implies this option.
 	Timer time.Duration
 	// Keeps links an element to its dependents in other maps, one map a line: NAME=KEY. While the element is in use, its
 	// dependents count as in use, too. KEY lists the parts of the dependent's key, joined by +: members or bytes of key and value

@@ -27,7 +27,7 @@ func (f Func) Subscribe(on *Hooks) { f(on) }
 type Hooks struct {
 	// These hooks follow the life of a map.
 	Added     Hook[func(m *Map)]              // The map is new. It may have no kernel map yet.
-	Rebound   Hook[func(m *Map)]              // The map has got another kernel map.
+	Rebound   Hook[func(m *Map)]              // The map has got another kernel map, or has reopened the same one.
 	Imported  Hook[func(m *Map)]              // The first scan of the map's kernel map has ended.
 	Redefined Hook[func(m *Map)]              // A reload has changed the map's target or meaning, see option.Parsed.SameMap.
 	Removed   Hook[func(m *Map)]              // The Node has forgotten the map.
@@ -37,7 +37,9 @@ type Hooks struct {
 	// Keys selects a map's KeyHooks. It runs for a new map, after a map's options have changed, and in SelectKeys.
 	Keys Hook[func(m *Map, on *KeyHooks)]
 
-	// These hooks run in each iteration, in this order. Saved, Writing and Executed run once for each reconcile.Ready.
+	// These hooks run in this order at the end of each iteration, except for a loop.Loop.Visit. All but Handled can also
+	// run earlier in the iteration, and more than once. Saved, Writing and Executed run once for each reconcile.Ready. Saved
+	// and Executed also run for the store of a map's counts, which is a Map that Added never announces.
 	Handled  Hook[func(m *Map)]                    // The iteration's event has been passed to the maps.
 	Saved    Hook[func(m *Map, r reconcile.Ready)] // r.Save is on disk, and nothing has been sent or written yet.
 	Writing  Hook[func(m *Map, r reconcile.Ready)] // r.Write is not empty, and goes to the kernel next.
@@ -45,7 +47,7 @@ type Hooks struct {
 	Flushed  Hook[func(m *Map)]                    // The map has no further Ready.
 	Finished Hook[func() (again bool)]             // No map has a Ready. A feature returns true if it has changed a map.
 
-	// These hooks run once in each Tick, in this order.
+	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks are being attached anew.
 	Tick     Hook[func(now int64)]                              // The Node is about to check where the targets lead.
 	Checked  Hook[func(m *Map)]                                 // The Node has checked the target of a map that had a kernel map.
 	Maintain Hook[func(ctx context.Context, m *Map, now int64)] // The Node has checked all targets.
@@ -63,8 +65,9 @@ type Hooks struct {
 	Scanned Hook[func(m *Map) func(context.Context)]
 	// Flushing runs in the background. It must merge all that programs have changed so far in the selected maps.
 	Flushing Hook[func(ctx context.Context, selected func(*Map) bool) error]
-	// Polling asks whether a feature wants to see a map's elements each second, and is asked again while it returns nil.
-	// A Poller serves until the map is bound anew or cannot be read, and then ctx ends. Neither function may change an entry.
+	// Polling asks whether a feature wants to see a map's elements each second, and runs again while it returns nil. It runs
+	// only for Live maps that have a Translation. A Poller serves until the map is bound anew or cannot be read, and then ctx
+	// ends. Neither the hook nor the Poller may change an entry.
 	Polling Hook[func(ctx context.Context, m Lease) Poller]
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 )
 
-// ErrReplaced means that a Lease has ended, because its map was bound anew.
+// ErrReplaced means that a Lease has ended, because its map was bound anew or Map.EndLeases was called.
 var ErrReplaced = errors.New("the map was replaced or got other options meanwhile; try again")
 
 // Lease lets background work use a map for as long as the map keeps its kernel map and its meaning. The work may read
@@ -31,7 +31,7 @@ func (m *Map) Lease(run func(context.Context, func()) error) Lease {
 // EndLeases makes all leases of the map fail from now on, even if the map keeps its kernel map.
 func (m *Map) EndLeases() { m.generation++ }
 
-// Call runs f on the event loop. If the map was bound anew since the lease began, or is about to be, Call returns
+// Call runs f on the event loop. If the lease has ended, or the map is about to be bound anew, Call returns
 // ErrReplaced instead.
 func (l Lease) Call(ctx context.Context, f func()) error {
 	replaced := ErrReplaced

@@ -11,7 +11,8 @@ import (
 )
 
 // Map is one replicated map: its options, its store and its kernel map. Features call the methods of State and Kernel,
-// and only read the fields. The address of a Map identifies it from the hook Added to the hook Removed.
+// and only read the fields; package detect alone also sets Stage and Scans. The address of a Map identifies it from the hook
+// Added to the hook Removed.
 type Map struct {
 	option.Parsed
 	State  *reconcile.Map // State has the store, and knows what the kernel map needs.
@@ -36,14 +37,15 @@ type Map struct {
 //	Waiting                 the target leads to a map of the same layout          Bound
 //	Bound                   capture has begun, and the first scan begins          Importing
 //	Importing               the first scan has read the whole map                 Live
-//	Importing               the first scan failed                                 Bound
+//	Importing               the first scan failed, or was interrupted             Bound
+//	Live                    a reload makes another first scan necessary           Bound
 //	Bound, Importing, Live  the target leads to another such map                  Bound
-//	Bound, Importing, Live  the map cannot be captured                            Waiting
+//	Bound, Importing, Live  the map cannot be captured, or a reload reopens it    Waiting
 //	any                     the target leads to a map of another layout           Leaving
 //	any                     the configuration no longer has the map               Leaving
 //
-// Each map that is there at the start is Live before the member joins the cluster. reconcile.Map.Rebind decides
-// whether the store or a new kernel map wins.
+// Each map that is there at the start skips Importing, and is Live before the member joins the cluster.
+// reconcile.Map.Rebind decides whether the store or a new kernel map wins.
 type Stage uint8
 
 // These are the stages of a Map.
@@ -60,7 +62,7 @@ type Scans struct {
 	Interval time.Duration // Interval is the time between two scans that the capture mode asks for, see Map.ScansEvery.
 	ReadFrom int64         // The latest complete scan began at ReadFrom, which is 0 until the first one has ended.
 	Early    bool          // The latest scan ran before its time, so it must not count as a sample.
-	Count    int           // Count is how many regular scans the kernel map has had, up to advisor.SampledScans+1.
+	Count    int           // Count counts the scans since the first one, except early ones, up to advisor.SampledScans+1.
 }
 
 // ScansEvery returns the time between two regular scans. Some options need them more often than the capture mode does.

@@ -58,7 +58,7 @@ func (a *activity) findTimer(m *feature.Map) {
 		return
 	}
 	_, value, err := option.HostTypes(m.MapConfig, m.Kernel.Watched()[0])
-	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // The Node reports err when it binds the map.
+	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // If err matters, the Node has refused the map.
 		a.timed[m.Name] = timed
 		for _, m := range a.host.Maps() {
 			m.State.SetOptions(a.rules(&m.Parsed))
@@ -91,7 +91,7 @@ func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	return latest
 }
 
-// updateBeside tells m what activity the maps show that may share connections with it.
+// updateBeside tells m about the activity in the maps that may share connections with m.
 func (a *activity) updateBeside(m *feature.Map) {
 	if m.Expire == 0 || m.State.Conns.Activity.Last() != 0 {
 		return

@@ -51,7 +51,7 @@ func Compile(c option.Parsed, m hostmap.Map) (links []Link, err error) {
 // Resolved reports whether the link has ever led to an element.
 func (l *Link) Resolved() bool { return l.misses < 0 }
 
-// Misfit returns an error if the key that the link computes has another size than the keys of the map to.
+// Misfit returns an error if the key that the link computes has another size than the keys of to, the dependent's map.
 func (l *Link) Misfit(to hostmap.Map) error {
 	want := to.Watched()[0].Shape().KeyBytes
 	if l.Key.Bytes() == want {
