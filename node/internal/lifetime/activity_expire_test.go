@@ -29,8 +29,8 @@ func wantFirstMapError(t *testing.T, want string, hosts ...*nodetest.NAT) {
 	}
 }
 
-// TestBlocklistExpires: nothing suggests that the elements of a map are connections. They are deleted at their age on all
-// hosts, and the status has no error at any time, whatever happens in an unrelated map.
+// TestBlocklistExpires checks that elements expire on all hosts if nothing suggests that they are connections. The status never
+// has an error, whatever happens in an unrelated map.
 func TestBlocklistExpires(t *testing.T) {
 	need.Long(t)
 	bans := node.MapOptions{Expire: time.Minute}
@@ -73,7 +73,7 @@ func TestBlocklistExpires(t *testing.T) {
 	}
 }
 
-// TestBlocklistExpiresWhileDown: a ban expires while one agent is down. That agent lifts the ban when it returns, and does not renew it.
+// TestBlocklistExpiresWhileDown checks that an agent lifts a ban that expired while the agent was down, and does not renew it.
 func TestBlocklistExpiresWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -93,8 +93,8 @@ func TestBlocklistExpiresWhileDown(t *testing.T) {
 	})
 }
 
-// TestConnectionsDoNotExpire: packets change nothing in an element, and one sign says that it is a connection. It stays, and the
-// status names the sign.
+// TestConnectionsDoNotExpire checks that an element whose packets show no activity does not expire if anything suggests that it
+// is a connection. The status names that evidence.
 func TestConnectionsDoNotExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -136,8 +136,8 @@ func TestConnectionsDoNotExpire(t *testing.T) {
 	}
 }
 
-// TestOptionsThatShowNoPacket: the options declare activity, but packets change only a bpf_timer. The program also writes the
-// element now and then. Neither table expires, and the status says what to write.
+// TestOptionsThatShowNoPacket checks that neither table expires if the options declare activity, but packets change only a
+// bpf_timer and the program rewrites the element now and then. The status says which option to add.
 func TestOptionsThatShowNoPacket(t *testing.T) {
 	for name, test := range map[string]struct {
 		fields   string
@@ -185,8 +185,8 @@ func TestOptionsThatShowNoPacket(t *testing.T) {
 	}
 }
 
-// TestSlowConnectionWithoutFields: both tables of a NAT have expire and no other option, and the only connection has a packet
-// now and then. One change in the first table is enough to protect the second.
+// TestSlowConnectionWithoutFields checks that one change in the first table of a NAT protects the second table from expiry. Both
+// tables have only the option expire, and the only connection has rare packets.
 func TestSlowConnectionWithoutFields(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -209,7 +209,8 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// TestNeighbourWithoutExpire: only the second table of a NAT has expire. A named group links it to the first, which packets change.
+// TestNeighbourWithoutExpire checks that a named group protects a table with expire, if the group links it to a table without
+// expire that packets change.
 func TestNeighbourWithoutExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -246,7 +247,8 @@ func TestNeighbourWithoutExpire(t *testing.T) {
 	}
 }
 
-// TestSignInNeighbour: both tables have expire. Packets change only local fields of the first, whose deletes=newest protects the second, too.
+// TestSignInNeighbour checks that deletes=newest on the first table also protects the second from expiry, although packets change
+// only local fields of the first.
 func TestSignInNeighbour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -261,8 +263,8 @@ func TestSignInNeighbour(t *testing.T) {
 	})
 }
 
-// TestRenewedBanInNeighbour: a ban in one blocklist gets another value more often than expire, just as the connection in
-// TestSlowConnectionWithoutFields does. The status of the other blocklist names the remedy, and the remedy works.
+// TestRenewedBanInNeighbour changes a ban more often than expire, so that it looks like the connection in
+// TestSlowConnectionWithoutFields. The status of the other blocklist must name a remedy that works.
 func TestRenewedBanInNeighbour(t *testing.T) {
 	for group, problem := range map[string]string{"": "give it a group of its own", "own": ""} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -289,8 +291,8 @@ func TestRenewedBanInNeighbour(t *testing.T) {
 	}
 }
 
-// TestRestartDoesNotExtendBan: the agent restarts shortly before a ban ends, and nothing changes in either of two blocklists.
-// Only a named group makes expire wait, and the status says so.
+// TestRestartDoesNotExtendBan checks that a restart shortly before a ban ends does not extend the ban, if neither of two
+// blocklists changes. Only a named group delays the expiry, and the status says so.
 func TestRestartDoesNotExtendBan(t *testing.T) {
 	for group, problem := range map[string]string{"": "", "bans": "waits until the agent has run"} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -316,8 +318,8 @@ func TestRestartDoesNotExtendBan(t *testing.T) {
 	}
 }
 
-// TestRestartSparesConnectionWithoutFields: both tables of a NAT have expire and no other option. The agent restarts between
-// two packets, when the element of the second table is older than expire.
+// TestRestartSparesConnectionWithoutFields checks that a connection survives a restart between two packets, when its element in
+// the second table is older than expire. Both tables have only the option expire.
 func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -336,8 +338,8 @@ func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// A standby returns with a state from a quiet time, is filled, and takes over between two packets. That the first table
-// showed no use then says nothing of its connections now.
+// TestStandbyWithOldStateSparesConnection checks that a connection survives if a standby returns with the state of a quiet time,
+// syncs, and takes over between two packets. The lack of activity in the saved state says nothing about the present connections.
 func TestStandbyWithOldStateSparesConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reverse := node.MapOptions{Expire: time.Minute}

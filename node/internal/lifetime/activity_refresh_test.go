@@ -14,10 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFlowsLiveWhereTheyAreUsed: for ten minutes, packets of a flow pass one host and none
-// the other, and the collectors of both delete what looks idle. The flow stays on both.
-// When its host is gone, it goes on where the packets come now; and what no host uses any
-// more goes everywhere.
+// TestFlowsLiveWhereTheyAreUsed checks that a flow stays on both hosts for ten minutes, although its packets pass only one and
+// both collectors delete what looks idle. After a failover the flow continues on the other host, and unused flows end everywhere.
 func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -85,9 +83,8 @@ func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 	})
 }
 
-// TestExpiredWhileCutOff: a host that was cut off, or whose agent stood still, comes back with
-// a flow in use that the others have given up by then. The flow survives there and comes back
-// to the others. A flow that it does not use goes.
+// TestExpiredWhileCutOff checks that a flow in use survives, and returns to the others, if they expired it while its host was cut
+// off or its agent stalled. An unused flow ends.
 func TestExpiredWhileCutOff(t *testing.T) {
 	need.Long(t)
 	for _, untimed := range []bool{false, true} {
@@ -132,9 +129,8 @@ func TestExpiredWhileCutOff(t *testing.T) {
 	}
 }
 
-// TestRestartWithoutState: an agent without a state directory is down for so long that the
-// others know old times of what its host carries, or have given it up. The flows in use
-// survive its return.
+// TestRestartWithoutState checks that flows in use survive the return of an agent without a state directory, even if the other
+// members have only old times for these flows or have expired them.
 func TestRestartWithoutState(t *testing.T) {
 	need.Long(t)
 	for _, down := range []int{90, 300} {
@@ -181,9 +177,8 @@ func restartWithoutState(t *testing.T, down int) {
 	}
 }
 
-// TestExpireWithoutFields: entries that no program writes any more go at their age, on all
-// members, also where one has no such option, and also if deletes of that time are forgotten by
-// then.
+// TestExpireWithoutFields checks that entries that no program rewrites expire on all members, even on a member without the
+// option, and even if tombstones of that age are already collected.
 func TestExpireWithoutFields(t *testing.T) {
 	need.Long(t)
 	for _, minAge := range []time.Duration{time.Hour, 5 * time.Second} {
@@ -198,7 +193,7 @@ func expireWithoutFields(t *testing.T, minAge time.Duration) {
 		if c.TombstoneMinAge = minAge; i < 2 {
 			c.Maps[0].Expire = time.Minute
 		}
-		if err := m.Write(nodetest.Number(100), nodetest.Number(i), 0); err != nil { // found at the start
+		if err := m.Write(nodetest.Number(100), nodetest.Number(i), 0); err != nil { // a pre-existing element
 			t.Fatal(err)
 		}
 		r.Start(c, kernel, m)
@@ -215,8 +210,8 @@ func expireWithoutFields(t *testing.T, minAge time.Duration) {
 	}
 }
 
-// TestShorterTimes: a program takes a time back, or makes a timeout shorter. The later time that
-// the other host has is no use of the element there.
+// TestShorterTimes lets a program set a time back, or shorten a timeout. The later time in the other host's copy must not count
+// as activity there.
 func TestShorterTimes(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 10 * time.Minute} {
 		t.Run(ahead.String(), func(t *testing.T) {

@@ -27,8 +27,8 @@ func addLastingNAT(r *nodetest.Rig, reverse, flows node.MapOptions) nodetest.Res
 	return n
 }
 
-// TestExpireWithoutKeeps: a NAT has expire on both tables, and nothing says that they belong together. Packets change
-// only one. No host loses the other, also if a member that knows only that table lets it expire. The status says why.
+// TestExpireWithoutKeeps checks that no host loses a NAT's reverse element if both tables have expire but no link, and packets
+// change only the first. That holds even if a member with only the reverse table expires it. The status says why.
 func TestExpireWithoutKeeps(t *testing.T) {
 	need.Long(t)
 	flows := node.MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
@@ -65,7 +65,8 @@ func TestExpireWithoutKeeps(t *testing.T) {
 	}
 }
 
-// TestExpireOfRewrittenElements: a program writes its elements anew while it uses them. That shows the use without fields, and the next run knows it.
+// TestExpireOfRewrittenElements checks that rewriting an element counts as activity without any fields, and that the next run
+// remembers this.
 func TestExpireOfRewrittenElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -91,7 +92,8 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 	})
 }
 
-// TestSignGoesWithItsOption: connections showed their use by refresh. Without that, they do not expire, whatever the last run saw.
+// TestSignGoesWithItsOption checks that connections stop expiring when refresh, which showed their activity, is removed, whatever
+// the last run saw.
 func TestSignGoesWithItsOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -109,8 +111,8 @@ func TestSignGoesWithItsOption(t *testing.T) {
 	})
 }
 
-// TestFoundElementAgainstOldDelete: an agent without state finds an element that another host deleted longer than expire ago.
-// A recent packet keeps the element. The future end of a ban does not.
+// TestFoundElementAgainstOldDelete lets an agent without state find an element that another host deleted longer than expire ago.
+// A recent packet must save the element, but the future end time of a ban must not.
 func TestFoundElementAgainstOldDelete(t *testing.T) {
 	for ahead, stays := range map[time.Duration]bool{-time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -141,8 +143,8 @@ func TestFoundElementAgainstOldDelete(t *testing.T) {
 	}
 }
 
-// TestExpireIsRefused: the configuration alone says that elements are connections, and that nothing can show their use. A released option gets a warning, because
-// the agent must start, and the program may write its elements anew.
+// TestExpireIsRefused checks that a configuration is refused if it declares connections whose activity nothing can show. A
+// released option only gets a warning, because the agent must start, and the program may rewrite its elements.
 func TestExpireIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		maps             []string
@@ -179,8 +181,8 @@ func TestExpireIsRefused(t *testing.T) {
 	}
 }
 
-// TestExpireWithWrongKeeps: keeps leads to other elements than those of the connections. The host whose program wrote these does
-// not lose them, nor do the others, and the status says so before a failover.
+// TestExpireWithWrongKeeps checks that no host loses a connection's dependent if keeps links to the wrong elements, and that the
+// status reports the mistake before a failover.
 func TestExpireWithWrongKeeps(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -206,7 +208,7 @@ func TestExpireWithWrongKeeps(t *testing.T) {
 	})
 }
 
-// TestWrongKeepsOfFound: the same for a connection that is older than the agents, and moves.
+// TestWrongKeepsOfFound checks that is TestExpireWithWrongKeeps for a pre-existing connection that moves to another host.
 func TestWrongKeepsOfFound(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -230,8 +232,8 @@ func TestWrongKeepsOfFound(t *testing.T) {
 	})
 }
 
-// TestExpireLeavesTimersAlone: packets change nothing but the timer of an element. Where that runs, it ends the connection,
-// and expire does not.
+// TestExpireLeavesTimersAlone checks that expire does not end a connection whose packets change only its timer. The running timer
+// ends it.
 func TestExpireLeavesTimersAlone(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -264,8 +266,8 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 	})
 }
 
-// TestKeptElementComesLate: the agent learns of a connection before it does of the element that this keeps, and no further
-// packet comes. That element is no orphan: it expires.
+// TestKeptElementComesLate checks that a dependent expires if the agent learns of it after its parent, and no further packet
+// comes. It must not count as an orphan.
 func TestKeptElementComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -287,7 +289,8 @@ func TestKeptElementComesLate(t *testing.T) {
 	})
 }
 
-// TestShortConnection: a connection begins and ends before the agent has a turn, and its program leaves the other element. That is no orphan either.
+// TestShortConnection checks that a dependent does not count as an orphan if its parent begins and ends within one iteration of
+// the event loop.
 func TestShortConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -307,7 +310,8 @@ func TestShortConnection(t *testing.T) {
 	})
 }
 
-// TestNoSignOfUse: elements of the second table are written again, and no packet did that. It does not let live ones expire.
+// TestNoSignOfUse checks that rewrites in the second table that no packet caused do not count as activity, which would let live
+// elements expire.
 func TestNoSignOfUse(t *testing.T) {
 	forward, other := nodetest.NATKeys(2)
 	for name, happen := range map[string]func(m *fake.Map) error{

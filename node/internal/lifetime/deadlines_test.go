@@ -104,7 +104,8 @@ func (h *collectedNAT) wantElements(t *testing.T, tracks, flows int) {
 	}
 }
 
-// TestDeadlinePassed: a collected connection stays out and is not missed, until its owner extends the deadline.
+// TestDeadlinePassed checks that a collected connection is neither restored nor reported missing, until its owner extends the
+// deadline.
 func TestDeadlinePassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -142,7 +143,8 @@ func TestDeadlinePassed(t *testing.T) {
 	})
 }
 
-// TestDeadlineJustPassed: within refresh, a collected connection is restored, unless a new connection has its port.
+// TestDeadlineJustPassed checks that a collected connection is restored if its deadline passed less than refresh ago, unless a
+// new connection has its port.
 func TestDeadlineJustPassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)
@@ -161,7 +163,7 @@ func TestDeadlineJustPassed(t *testing.T) {
 	})
 }
 
-// TestDeadlineOfAnotherKeeper: a kept element is restored if any of its keepers is live, or if it has none.
+// TestDeadlineOfAnotherKeeper checks that a dependent is restored if any of its parents is live, or if it has no parent.
 func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, time.Second)
@@ -178,8 +180,8 @@ func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	})
 }
 
-// TestDeadlineOrphans: the evicted elements of a deleted connection end on all hosts. Shared and static elements stay, as do
-// those that the owner still has.
+// TestDeadlineOrphans checks that the evicted elements of a deleted connection end on all hosts. Shared and static elements stay,
+// as do those that the owner still has.
 func TestDeadlineOrphans(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 200}, func(t *testing.T, a, b *collectedNAT) {
 		for client, port := range []int{100, 101, 102} {
@@ -215,7 +217,7 @@ func TestDeadlineOrphans(t *testing.T) {
 	})
 }
 
-// TestDeadlineOfEvicted: evicted connections make a host unfit until their deadline passes.
+// TestDeadlineOfEvicted checks that evicted connections make a host unfit until their deadline passes.
 func TestDeadlineOfEvicted(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 10*time.Second)
@@ -230,7 +232,8 @@ func TestDeadlineOfEvicted(t *testing.T) {
 	})
 }
 
-// TestDeadlineEvictedReturns: an idle connection whose copy a burst has evicted is restored once the collectors have made space.
+// TestDeadlineEvictedReturns checks that an idle connection whose copy a burst has evicted is restored once the collectors have
+// made space.
 func TestDeadlineEvictedReturns(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{200, 100}, func(t *testing.T, a, b *collectedNAT) {
@@ -252,7 +255,7 @@ func TestDeadlineEvictedReturns(t *testing.T) {
 	})
 }
 
-// TestDeadlineDeclaredWrongly: a time that is never in the future makes no connection expire.
+// TestDeadlineDeclaredWrongly checks that a time that is never in the future makes no connection expire.
 func TestDeadlineDeclaredWrongly(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 0)
@@ -266,7 +269,7 @@ func TestDeadlineDeclaredWrongly(t *testing.T) {
 	})
 }
 
-// TestDeadlineEvictedByOwner: a host whose kernel has evicted its own connection is fit again once the map has space.
+// TestDeadlineEvictedByOwner checks that a host whose kernel has evicted its own connection is fit again once the map has space.
 func TestDeadlineEvictedByOwner(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, _ *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -286,7 +289,8 @@ func TestDeadlineEvictedByOwner(t *testing.T) {
 	})
 }
 
-// TestDeadlineReloaded: members need not agree on a deadline, and without it the agent restores expired connections.
+// TestDeadlineReloaded checks that members need not agree on a deadline, and that an agent without one restores expired
+// connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)
@@ -306,7 +310,7 @@ func TestDeadlineReloaded(t *testing.T) {
 	})
 }
 
-// TestKeptCopiesOutlastOverflow: a slightly smaller standby always has a busy connection, and is fit.
+// TestKeptCopiesOutlastOverflow checks that a slightly smaller standby never loses a busy connection, and stays fit.
 func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{200, 196}, func(t *testing.T, a, b *collectedNAT) {
@@ -323,7 +327,8 @@ func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	})
 }
 
-// TestDroppedCopyIsNotPrivate: a port can be reused while the standby still has the reverse element of a dropped entry.
+// TestDroppedCopyIsNotPrivate checks that a port can be reused while the standby still has the reverse element of a dropped
+// entry.
 func TestDroppedCopyIsNotPrivate(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestStrandedElementEnds: an agent that restarts without state restores the reverse element of a connection that ended while
-// the agent was down. That element ends, unless a restored connection refers to it.
+// TestStrandedElementEnds restarts an agent without state, which then restores the reverse element of a connection that ended
+// during the downtime. That element must expire, unless a restored connection refers to it.
 func TestStrandedElementEnds(t *testing.T) {
 	need.Long(t)
 	for _, referred := range []bool{true, false} {
@@ -41,7 +41,8 @@ func TestStrandedElementEnds(t *testing.T) {
 	}
 }
 
-// TestWrongKeepsStrandsNothing: the agent has restored the reverse element of a connection in use, and keeps leads elsewhere.
+// TestWrongKeepsStrandsNothing checks that the restored reverse element of a connection in use does not expire, even if keeps
+// links to the wrong key.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -64,7 +65,8 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 	})
 }
 
-// TestPortForwardReplacesStrandedElement: another host writes a port forward over a restored element. A connection then uses it, and ends.
+// TestPortForwardReplacesStrandedElement checks that a port forward that another host writes over a restored element stays, even
+// after a connection has used it and ended.
 func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -92,7 +94,8 @@ func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	})
 }
 
-// TestBindingOutlivesMovedConnection: the program deletes a connection that has moved to its host, and keeps the binding.
+// TestBindingOutlivesMovedConnection checks that a binding stays if the program deletes only the connection that has moved to its
+// host.
 func TestBindingOutlivesMovedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -111,7 +114,8 @@ func TestBindingOutlivesMovedConnection(t *testing.T) {
 	})
 }
 
-// TestRestoredPortForwardStays: the agent fills a new kernel map with an element that no connection refers to.
+// TestRestoredPortForwardStays checks that an element that the agent restores into a new kernel map stays, although no connection
+// refers to it.
 func TestRestoredPortForwardStays(t *testing.T) {
 	need.Long(t)
 	for _, state := range []bool{true, false} {

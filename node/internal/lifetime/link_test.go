@@ -19,7 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKeepsInCircles: elements refer to each other, and each to itself, on a host with many maps.
+// TestKeepsInCircles checks that circular links are harmless: elements refer to each other and to themselves, on a host with many
+// maps.
 func TestKeepsInCircles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -40,7 +41,7 @@ func TestKeepsInCircles(t *testing.T) {
 	})
 }
 
-// TestKeepsReload: a reload refuses what a start would refuse.
+// TestKeepsReload checks that a reload refuses what a start would refuse.
 func TestKeepsReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -55,8 +56,7 @@ func TestKeepsReload(t *testing.T) {
 	})
 }
 
-// TestKeepsNothing: parts in the wrong order make keys that the other map does not have. The status
-// says so long before anything expires.
+// TestKeepsNothing checks that the status reports a link whose key parts are in the wrong order, long before anything expires.
 func TestKeepsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for keeps, want := range map[string]string{nodetest.NATReverses: "", "reverse=value[8:12]+0xc0000201": "lead to none there"} {
@@ -76,7 +76,8 @@ func TestKeepsNothing(t *testing.T) {
 	})
 }
 
-// TestKeepsOfATwin: a program stores both directions of IPv4 connections, and only one of IPv6. The same line is right for both maps.
+// TestKeepsOfATwin checks that one keeps line suits two maps, if a program stores both directions of IPv4 connections but only
+// one of IPv6.
 func TestKeepsOfATwin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -114,7 +115,7 @@ func TestKeepsOfATwin(t *testing.T) {
 	})
 }
 
-// TestKeepsFaults: what cannot be right is refused, and the error says how it can be.
+// TestKeepsFaults checks that an invalid keeps is refused with an error that names the remedy.
 func TestKeepsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -127,7 +128,7 @@ func TestKeepsFaults(t *testing.T) {
 		defer good.Transport.Shutdown()
 		for _, test := range []struct {
 			keeps  string
-			expire time.Duration // of the map that is kept
+			expire time.Duration // of the dependent map
 			want   string
 		}{
 			{"reverse", 0, `want the name of a map`},

@@ -15,9 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKeeps: the packets of a connection change one of its two elements. While they flow, no host
-// loses either, whatever the clean-ups of the others do, also after a planned move from a host that
-// wrote the reverse element last, and back. When they have ended, both elements go everywhere.
+// TestKeeps checks that no host loses a parent or its dependent while packets change the parent, whatever other hosts' cleanups
+// do. That also holds after planned moves in both directions. When the packets stop, both elements are deleted everywhere.
 func TestKeeps(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -60,9 +59,9 @@ func TestKeeps(t *testing.T) {
 	})
 }
 
-// TestKeepsAfterCut: while two hosts do not reach each other, a connection moves, and the clean-up of its
-// old host ends it there. The new host keeps both elements, and the old one gets them back. So it is with
-// two active hosts, and if both hosts of a pair have become active.
+// TestKeepsAfterCut moves a connection during a partition, and lets the old host's cleanup delete it there. The new host must
+// keep both elements, and the old host must get them back. The test covers two active hosts, and a pair whose hosts have both
+// become active.
 func TestKeepsAfterCut(t *testing.T) {
 	need.Long(t)
 	for _, apply := range []node.Apply{node.ApplyNow, node.ApplyTakeover} {
@@ -113,9 +112,8 @@ func keepsAfterCut(t *testing.T, apply node.Apply) {
 	}
 }
 
-// TestKeepsForOthers: the host that carries a connection says nothing of what belongs together, as
-// members of earlier versions do. The others see its connection, and end no part of it: neither by
-// expire nor by their clean-up after it has moved away from them.
+// TestKeepsForOthers checks that other members protect a connection whose owner has no keeps, as in earlier versions. They delete
+// no part of it, neither by expire nor by their cleanup after the connection has moved away from them.
 func TestKeepsForOthers(t *testing.T) {
 	need.Long(t)
 	for name, plain := range map[string]node.MapOptions{
@@ -157,8 +155,7 @@ func TestKeepsForOthers(t *testing.T) {
 	}
 }
 
-// TestKeepsOneOfMany: the connections of a client, on two hosts, have one binding. It lives as long as
-// the last of them.
+// TestKeepsOneOfMany checks that a binding that connections on two hosts share lives as long as the last of them.
 func TestKeepsOneOfMany(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -201,8 +198,8 @@ func TestKeepsOneOfMany(t *testing.T) {
 	})
 }
 
-// TestKeepsInFullMap: the reverse map of one host has no room for the connections of another. They do not
-// expire for that, and it gets them when it has room.
+// TestKeepsInFullMap checks that connections do not expire because another host's reverse map is full, and that this host gets
+// them once it has space.
 func TestKeepsInFullMap(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -236,8 +233,8 @@ func TestKeepsInFullMap(t *testing.T) {
 	})
 }
 
-// TestKeepsOnStandby: a host on standby gets whole connections when it takes over, however old they are,
-// and keeps them. Once their packets have ended, both hosts are without them.
+// TestKeepsOnStandby checks that a takeover writes whole connections, however old they are, and that the new host keeps them.
+// When their packets stop, both hosts delete them.
 func TestKeepsOnStandby(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -278,8 +275,8 @@ func TestKeepsOnStandby(t *testing.T) {
 	})
 }
 
-// TestKeptEndsAfterKill: an agent is killed after the entry of a kept element has ended, and before it has deleted the
-// element. The next run deletes the element, unless the connection is in use on its host.
+// TestKeptEndsAfterKill kills an agent after a dependent's entry was deleted, and before its element was. The next run must
+// delete the element, unless the connection is in use on its host.
 func TestKeptEndsAfterKill(t *testing.T) {
 	need.Long(t)
 	for name, inUse := range map[string]bool{"idle": false, "in use": true} {
@@ -331,8 +328,8 @@ func TestKeptEndsAfterKill(t *testing.T) {
 	}
 }
 
-// TestKeepsAfterRestart: the agent of the host that carries a connection was down for longer than the
-// other members keep what they hear nothing of. The connection stays whole, and they get it again.
+// TestKeepsAfterRestart checks that a connection stays whole if its owner's agent is down for so long that the other members
+// expire it, and that they get it again.
 func TestKeepsAfterRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestUsedJustBeforeTheDelete lets the owner end a connection before a scan of the other host has seen a packet there.
+// TestUsedJustBeforeTheDelete checks that a connection survives if its owner deletes it before a scan on the other host has seen
+// a packet there.
 func TestUsedJustBeforeTheDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t)
@@ -26,7 +27,8 @@ func TestUsedJustBeforeTheDelete(t *testing.T) {
 	})
 }
 
-// TestUnusedConnectionEnds holds that only a kept element waits, and that a stopping agent does not leave that element behind.
+// TestUnusedConnectionEnds checks that only the delete of a dependent waits, and that a stopping agent does not leave that
+// dependent behind.
 func TestUnusedConnectionEnds(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -45,7 +47,8 @@ func TestUnusedConnectionEnds(t *testing.T) {
 	}
 }
 
-// TestKeptElementEndsAlone deletes only a kept element. The other host waits for a scan, and its status stays right on standby.
+// TestKeptElementEndsAlone deletes only a dependent. The other host must wait for a scan, and its status must stay right on
+// standby.
 func TestKeptElementEndsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(c *node.Config, _ *nodetest.NAT) {
@@ -69,7 +72,8 @@ func TestKeptElementEndsAlone(t *testing.T) {
 	})
 }
 
-// TestChurnInFullKeptMap holds that kept elements which wait for their delete displace no new connection, and do not count as pending.
+// TestChurnInFullKeptMap checks that dependents which wait for their delete displace no new connection, and do not count as
+// pending.
 func TestChurnInFullKeptMap(t *testing.T) {
 	need.Long(t)
 	const live = 50
@@ -97,7 +101,8 @@ func TestChurnInFullKeptMap(t *testing.T) {
 	}
 }
 
-// TestKeeperTravelsWithKept scans only the keeper's map, after an insert on the owner's host and after a cleanup on the other host.
+// TestKeeperTravelsWithKept checks that a scan of only the parent's map leaves whole connections on the other host, both after an
+// insert on the owner and after a cleanup on the other host.
 func TestKeeperTravelsWithKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(_ *node.Config, h *nodetest.NAT) { h.Kernel.LimitCapture(mapwatch.ModeScan, "test") })
@@ -117,7 +122,8 @@ func TestKeeperTravelsWithKept(t *testing.T) {
 	})
 }
 
-// TestOthersCountsReviveNothing ends a connection just after the other host's agent has added its last packets to the copy.
+// TestOthersCountsReviveNothing checks that a connection stays deleted if it ends just after the other host's agent has added its
+// last packet counts to the copy.
 func TestOthersCountsReviveNothing(t *testing.T) {
 	need.Long(t)
 	for delay := time.Duration(0); delay < 4*time.Second; delay += 500 * time.Millisecond {

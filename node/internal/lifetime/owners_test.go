@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestCleanupWithoutOwner: the cleanup of another host counts once the owner is gone, and not before. The owner keeps the idle connection
-// when it returns, publishes it, and can end it.
+// TestCleanupWithoutOwner checks that the cleanup of another host counts once the owner is gone, and not before. The owner keeps
+// the idle connection when it returns, publishes it, and can end it.
 func TestCleanupWithoutOwner(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"left", "removed", "forgotten", "cut off"} {
@@ -81,7 +81,7 @@ func cleanupWithoutOwner(t *testing.T, how string, state bool, away time.Duratio
 	nodetest.WantHalves(t, "after the owner's cleanup", false, false, a.NAT, b.NAT)
 }
 
-// TestCleanupForUnknownOwner: an agent that never met the owner, or was restarted, knows that the owner is gone.
+// TestCleanupForUnknownOwner checks that an agent treats an owner as gone even if it never met that owner, or has restarted.
 func TestCleanupForUnknownOwner(t *testing.T) {
 	for _, restart := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -107,7 +107,8 @@ func TestCleanupForUnknownOwner(t *testing.T) {
 	}
 }
 
-// TestImpliedExpiry: of two connections of a host that has gone, one moves. The other one ends within twice the timeout, but never on its owner's host.
+// TestImpliedExpiry removes a host with two connections, of which one moves. The other connection must expire within twice the
+// timeout, but never on its owner's host.
 func TestImpliedExpiry(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -149,7 +150,7 @@ func TestImpliedExpiry(t *testing.T) {
 	}
 }
 
-// TestOwnerReturnsChanged: the other host has ended an idle connection without its owner, which keeps the connection all the same.
+// TestOwnerReturnsChanged checks that a returning owner keeps an idle connection that another host has deleted by proxy.
 func TestOwnerReturnsChanged(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"renamed", "killed and renamed", "before its pin", "without the option"} {
@@ -184,7 +185,7 @@ func TestOwnerReturnsChanged(t *testing.T) {
 	}
 }
 
-// addSharingNAT adds a NAT whose connections all keep one binding, through their reverse elements.
+// addSharingNAT adds a NAT whose connections all depend on one binding, through their reverse elements.
 func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.RestartableNAT, hasBinding func() bool, bind func()) {
 	const pin, client = "/sys/fs/bpf/clients", "host"
 	h = r.AddOwnedNAT(flows, func(c *node.Config, h *nodetest.NAT) {
@@ -197,7 +198,8 @@ func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.Restartab
 	return h, hasBinding, bind
 }
 
-// TestImpliedExpirySparesSharedBinding: the owner of a binding dies. The binding stays for as long as an idle connection of a living host.
+// TestImpliedExpirySparesSharedBinding checks that a binding whose owner has died stays as long as a living host has an idle
+// connection that uses it.
 func TestImpliedExpirySparesSharedBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -221,7 +223,8 @@ func TestImpliedExpirySparesSharedBinding(t *testing.T) {
 	})
 }
 
-// TestAgentTimerEndsLinkedElements: the agent's callback deletes one element of a connection that has moved. The others follow.
+// TestAgentTimerEndsLinkedElements checks that the other elements of a moved connection are deleted after the agent's timer has
+// deleted one of them.
 func TestAgentTimerEndsLinkedElements(t *testing.T) {
 	need.Long(t)
 	for _, story := range []string{"the owner lives", "the owner dies", "a restart", "a takeover"} {
@@ -265,7 +268,7 @@ func TestAgentTimerEndsLinkedElements(t *testing.T) {
 	}
 }
 
-// TestProgramsTimerLeavesBinding: what the program's own callback leaves on the owner's host stays.
+// TestProgramsTimerLeavesBinding checks that a binding stays if the program's own timer callback leaves it on the owner's host.
 func TestProgramsTimerLeavesBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -282,7 +285,8 @@ func TestProgramsTimerLeavesBinding(t *testing.T) {
 	})
 }
 
-// TestUndoneDeletesAreReported: the status says so if a cleanup deletes the same connection of another host again and again, and stays healthy.
+// TestUndoneDeletesAreReported checks that the status reports a cleanup that keeps deleting the same connection of another host,
+// and that the host stays healthy.
 func TestUndoneDeletesAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -306,7 +310,7 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 		nodetest.Pass(5 * time.Second)
 		a.Packet(t, 1)
 		nodetest.Pass(time.Second)
-		cleanUp(5, "") // a little earlier than the owner's
+		cleanUp(5, "") // a little earlier than the owner's cleanup
 		cleanUp(10, "name the time of the last packet")
 		a.Agent.Down(true)
 		cleanUp(15, "'mapgossip remove n1'")
@@ -317,8 +321,8 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 	})
 }
 
-// TestPortsWithoutOwner: a cleanup ends one connection of a host that has left, and implied expiry the other. Their ports are free, each
-// once, until the owner returns with both.
+// TestPortsWithoutOwner ends two connections of a host that has left, one by a cleanup and one by implied expiry. Each port must
+// be freed once, and stay free until the owner returns with both connections.
 func TestPortsWithoutOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -348,8 +352,8 @@ func TestPortsWithoutOwner(t *testing.T) {
 	})
 }
 
-// TestTimedOutElementAgainstOldDelete: an agent without state finds a connection that began after the last delete of its key, but
-// has timed out since. Another host has given the port to another client.
+// TestTimedOutElementAgainstOldDelete checks that an agent without state does not spread a pre-existing connection that has timed
+// out, although it is newer than the last delete of its key. Another host has given the port to another client.
 func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -371,8 +375,8 @@ func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	})
 }
 
-// TestFoundEntryAgainstUnseenInsert: a standby starts without state, and has an old element of a port that the active host has
-// used since its last scan.
+// TestFoundEntryAgainstUnseenInsert checks that a standby's pre-existing element does not replace the element that the active
+// host has inserted for the same port since its last scan.
 func TestFoundEntryAgainstUnseenInsert(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(c *node.Config) { c.Capture = mapwatch.ModeScan })

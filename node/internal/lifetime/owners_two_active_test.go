@@ -19,7 +19,7 @@ type timedPair struct {
 	a, b nodetest.RestartableNAT
 }
 
-// patient gives an agent the default times for absent members and tombstones.
+// patient gives an agent the default retention times for absent members and tombstones.
 func patient(c *node.Config, _ *nodetest.NAT) {
 	c.ForgetAfter, c.TombstoneMinAge = node.DefaultForgetAfter, node.DefaultTombstoneMinAge
 }
@@ -57,7 +57,8 @@ func carryTimed(t *testing.T, h *nodetest.NAT, when string, d time.Duration) {
 	}
 }
 
-// TestFormerActiveHostReturns: its program has ended a connection whose packets come to the other host.
+// TestFormerActiveHostReturns checks that a connection survives on the new host when the former active host returns, whose
+// program has deleted that connection.
 func TestFormerActiveHostReturns(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"cut off", "killed", "stopped"} {
@@ -89,7 +90,8 @@ func TestFormerActiveHostReturns(t *testing.T) {
 	}
 }
 
-// TestIsolatedStandbyReturns: it has taken over, but got no packet. It neither ends nor restores a connection of the other host.
+// TestIsolatedStandbyReturns checks that a standby that took over in isolation, and got no packet, neither deletes nor restores a
+// connection of the other host when it returns.
 func TestIsolatedStandbyReturns(t *testing.T) {
 	need.Long(t)
 	t.Run("live", func(t *testing.T) {

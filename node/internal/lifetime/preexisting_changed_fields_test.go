@@ -37,8 +37,8 @@ func setFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown
 	}
 }
 
-// TestChangedFields: the hosts get other fields, one after the other, and exchange nothing in between. The other host's old copies
-// neither bring back a connection that has ended meanwhile, nor replace one that has changed.
+// TestChangedFields changes the fields on one host after the other, so that they exchange nothing in between. The second host's
+// old copies must neither revive a connection that has ended meanwhile, nor replace one that has changed.
 func TestChangedFields(t *testing.T) {
 	need.Long(t)
 	for how, whileDown := range map[string]func(){"reload": nil, "restart": func() {}} {
@@ -59,7 +59,7 @@ func TestChangedFields(t *testing.T) {
 					owner.End()
 					key, _ := nodetest.NATKeys(2)
 					want, _ := owner.Map.Get(key)
-					clear(want[8:]) // among found elements, this would count as a blank
+					clear(want[8:]) // among pre-existing elements, this value would count as blank
 					if err := owner.Map.Write(key, want, 0); err != nil {
 						t.Fatal(err)
 					}
@@ -77,7 +77,8 @@ func TestChangedFields(t *testing.T) {
 	}
 }
 
-// TestChangedFieldsSpareNewElement: one host has deleted a key, and the other host's program inserts it while its agent is down.
+// TestChangedFieldsSpareNewElement checks that a change of fields keeps an element that a program inserts while its agent is
+// down, although the other host had deleted that key.
 func TestChangedFieldsSpareNewElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -93,7 +94,8 @@ func TestChangedFieldsSpareNewElement(t *testing.T) {
 	})
 }
 
-// TestChangedFieldsAfterFailover: the standby still has a connection that it began, and that ends on the active host.
+// TestChangedFieldsAfterFailover checks that a change of fields does not revive a connection that the standby began and still
+// has, and that has ended on the active host.
 func TestChangedFieldsAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(c *node.Config) { patient(c, nil) })
@@ -111,7 +113,8 @@ func TestChangedFieldsAfterFailover(t *testing.T) {
 	})
 }
 
-// TestChangedFieldsOnBusyHost: the only host with traffic changes another host's element while its agent is down.
+// TestChangedFieldsOnBusyHost checks that the only host with traffic wins if it changes another host's element while its agent
+// restarts with other fields.
 func TestChangedFieldsOnBusyHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)

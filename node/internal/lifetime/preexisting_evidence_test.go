@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFoundBesideUnsharedMap: two hosts have found different values, and one host writes to a map that the other one lacks. Only that
-// host knows of these writes, so they are no evidence: else each member would take itself for the winner.
+// TestFoundBesideUnsharedMap checks that writes to a map that the other host lacks do not decide between two pre-existing values.
+// Only one host knows of these writes, so each member would consider itself the winner.
 func TestFoundBesideUnsharedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -35,8 +35,8 @@ func TestFoundBesideUnsharedMap(t *testing.T) {
 	})
 }
 
-// TestQuietHostKeepsItsConnections: while the agent is down, a connection gets another port. The next agent has no state and
-// sees no packet, and the element still wins over the entry of the last run.
+// TestQuietHostKeepsItsConnections checks that an element that changed while the agent was down wins over the last run's entry,
+// even if the next agent has no state and sees no packet.
 func TestQuietHostKeepsItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -47,7 +47,8 @@ func (h *loadedHost) changeUnseen(t *testing.T, key int) {
 	}
 }
 
-// TestOtherOptionsRollNothingBack: a program changes its map just before and just after the options change.
+// TestOtherOptionsRollNothingBack checks that a program's changes just before and just after a change of options are not rolled
+// back.
 func TestOtherOptionsRollNothingBack(t *testing.T) {
 	need.Long(t)
 	for name, change := range map[string]func(*node.MapConfig){
@@ -92,7 +93,7 @@ func TestOtherOptionsRollNothingBack(t *testing.T) {
 	}
 }
 
-// TestChangesBeforeReloadCount: the old options decide about changes that no scan has seen before a reload.
+// TestChangesBeforeReloadCount checks that the old options decide about changes that no scan has seen before a reload.
 func TestChangesBeforeReloadCount(t *testing.T) {
 	need.Long(t)
 	for _, options := range []node.MapOptions{{Direction: node.DirectionReceive}, {Events: node.EventsUpdate}, {Fields: userFields}} {
@@ -112,7 +113,8 @@ func TestChangesBeforeReloadCount(t *testing.T) {
 	}
 }
 
-// TestReloadSpreadsNoOldElement: an element that is older than its entry is no change, also after refresh has changed what counts of a value.
+// TestReloadSpreadsNoOldElement checks that an element older than its entry is not published as a change, even after a reload of
+// refresh has changed which bytes of a value count.
 func TestReloadSpreadsNoOldElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := userPair(t, node.MapOptions{Fields: userFields}, mapwatch.ModeScan)
@@ -132,7 +134,8 @@ func TestReloadSpreadsNoOldElement(t *testing.T) {
 	})
 }
 
-// TestStandbyKeepsItsMap: after a restart or a reload, a standby reports no replaced map, and still holds the connections.
+// TestStandbyKeepsItsMap checks that after a restart or a reload, a standby reports no replaced map, and still holds the
+// connections.
 func TestStandbyKeepsItsMap(t *testing.T) {
 	for _, whileDown := range []func(){nil, func() {}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -150,7 +153,7 @@ func TestStandbyKeepsItsMap(t *testing.T) {
 	}
 }
 
-// TestReloadKeepsSubset: reopened maps share the same elements as before.
+// TestReloadKeepsSubset checks that reopened maps share the same elements as before.
 func TestReloadKeepsSubset(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		shared, private := flowOf(nodetest.SharedAddress, 1), flowOf(1, 1)

@@ -15,7 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestRestartedHostTakesPortForward: a busy host that began empty gets the port forward of a host that joins, also after a restart.
+// TestRestartedHostTakesPortForward checks that a busy host that began empty gets the port forward of a host that joins, also
+// after a restart.
 func TestRestartedHostTakesPortForward(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -42,8 +43,8 @@ func TestRestartedHostTakesPortForward(t *testing.T) {
 	})
 }
 
-// TestLeftovers: before the agents start, host a has connection 2 and host b has connection 1. A busy host takes no connection of
-// a host without traffic. In all other cases both hosts get both connections.
+// TestLeftovers starts agents on hosts that each have a pre-existing connection. A busy host must not take the connection of a
+// host without traffic. In all other cases, both hosts get both connections.
 func TestLeftovers(t *testing.T) {
 	for name, c := range map[string]struct{ busyA, busyB, withheld bool }{
 		"no traffic":      {},
@@ -86,8 +87,8 @@ func TestLeftovers(t *testing.T) {
 	}
 }
 
-// TestOnePortOnTwoQuietHosts: before the agents start, each host has given one port to another client. Neither loses its connection or
-// takes the other one, and a packet decides.
+// TestOnePortOnTwoQuietHosts starts agents on two idle hosts that have given one port to different clients. Each host must keep
+// its own connection, until a packet decides.
 func TestOnePortOnTwoQuietHosts(t *testing.T) {
 	need.Long(t)
 	for winner := range 2 {
@@ -126,8 +127,8 @@ func TestOnePortOnTwoQuietHosts(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileAgentHadNoState: the kernel map lacks a connection that this member wrote in its last run. That is a delete
-// only on a busy host, and only if the map is the one of that run.
+// TestRemovedWhileAgentHadNoState restarts an agent without state on a map that lacks one of its connections. That counts as a
+// delete only on a busy host, and only if the kernel map is that of the last run.
 func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct{ busy, reloaded, restored bool }{
@@ -160,7 +161,8 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	}
 }
 
-// TestFlushAfterLongDowntime: with expire, the age of an entry may be the downtime of its agent, so a flush deletes no connection.
+// TestFlushAfterLongDowntime checks that a flush deletes no connection after a long downtime. With expire, an entry may be old
+// only because its agent was down.
 func TestFlushAfterLongDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := nodetest.IdleTimeout
@@ -191,7 +193,8 @@ func TestFlushAfterLongDowntime(t *testing.T) {
 	})
 }
 
-// TestRemovedDuringAnUndoneHandover: the outgoing host removes connection 1. The takeover restores it unless the traffic has evidently stayed.
+// TestRemovedDuringAnUndoneHandover lets the outgoing host remove a connection, and then undoes the handover. The takeover must
+// restore the connection, unless the traffic has evidently stayed on this host.
 func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct {
@@ -227,7 +230,8 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	}
 }
 
-// TestUndoWithoutTheIncomingHost: that host cannot say whether it had packets, so only traffic without a pause shows that the address has stayed.
+// TestUndoWithoutTheIncomingHost undoes a handover while the incoming host cannot report its packets. Only uninterrupted traffic
+// then shows that the address has stayed.
 func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	for name, pauses := range map[string]bool{"steady traffic": false, "a pause": true} {
 		t.Run(name, func(t *testing.T) {
@@ -253,7 +257,7 @@ func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	}
 }
 
-// TestUndoBesideATimerMap: an empty map whose packets would change only timers says nothing about the traffic of the NAT.
+// TestUndoBesideATimerMap checks that an empty map whose packets would change only timers is no evidence about the NAT's traffic.
 func TestUndoBesideATimerMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -279,7 +283,8 @@ func TestUndoBesideATimerMap(t *testing.T) {
 	})
 }
 
-// TestUndoAfterDraining: most connections end one by one while packets flow. That is no flush, although no packet changes the reverse map.
+// TestUndoAfterDraining checks that connections that end one by one while packets flow do not count as a flush, although no
+// packet changes the reverse map.
 func TestUndoAfterDraining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, true)

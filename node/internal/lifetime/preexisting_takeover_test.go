@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFirstTakeover: the agents start on standby, beside a NAT that already has connections. Its program removes one. The
-// takeover restores that connection unless the traffic has evidently stayed on this host.
+// TestFirstTakeover starts agents on standby beside a NAT whose program then removes a pre-existing connection. The takeover must
+// restore that connection, unless the traffic has evidently stayed on this host.
 func TestFirstTakeover(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -20,8 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestDisputeIsNotInSync: while one host watches its map to decide between two found values, the maps differ. Neither
-// member says "in sync", although their exchanges are complete.
+// TestDisputeIsNotInSync checks that neither member reports "in sync" while one host watches its map to decide between two
+// pre-existing values. The maps differ, although the exchanges are complete.
 func TestDisputeIsNotInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -130,7 +130,8 @@ func (h *loadedHost) packet(t *testing.T, key int) {
 	}
 }
 
-// TestStartOrder: the element with evidence of use wins on all hosts, and its host never holds another one.
+// TestStartOrder checks that the pre-existing element with evidence of use wins on all hosts in any start order, and that its
+// host never holds the losing value.
 func TestStartOrder(t *testing.T) {
 	need.Long(t)
 	const blank, loggedIn = 0x11, 0x02
@@ -152,7 +153,7 @@ func TestStartOrder(t *testing.T) {
 		"packets over a later stamp":   {timed, "", stamped, idle, true},
 		"packets without fields":       {node.MapOptions{}, "array", stamped, idle, true},
 	} {
-		// The active host is n2, so the names are against it.
+		// The active host is n2, so a tie-break by name would go against it.
 		for _, start := range []struct {
 			order []int
 			gap   time.Duration
@@ -197,7 +198,8 @@ func TestStartOrder(t *testing.T) {
 	}
 }
 
-// TestStartWithoutEvidence: the same host wins in both orders. The other one logs one line, and its remedy works.
+// TestStartWithoutEvidence checks that without evidence the same host wins in both start orders. The losing host logs one line,
+// and the remedy in that line works.
 func TestStartWithoutEvidence(t *testing.T) {
 	for first := range 2 {
 		synctest.Test(t, func(t *testing.T) {
@@ -224,7 +226,8 @@ func TestStartWithoutEvidence(t *testing.T) {
 	}
 }
 
-// TestDeleteOfFound: the hosts that found an element have all deleted it, and only then it ends. Agents restart in between.
+// TestDeleteOfFound checks that a pre-existing element ends only when all hosts that had it have deleted it. Agents restart
+// between the deletes.
 func TestDeleteOfFound(t *testing.T) {
 	need.Long(t)
 	for _, finders := range [][]int{{0}, {0, 1}, {2, 0, 1}} { // in the order of their deletes
@@ -292,14 +295,14 @@ func (h *loadedHost) restart(t *testing.T, r *nodetest.Rig, meanwhile func()) {
 	nodetest.Pass(time.Second)
 }
 
-// TestRestartOfActiveHost: the agent of the host that carries the traffic restarts without state. What its program has written
-// meanwhile wins over the entries and tombstones of the agent's last run.
+// TestRestartOfActiveHost restarts the active host's agent without state. The program's writes during the downtime must win over
+// the entries and tombstones of the last run.
 func TestRestartOfActiveHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		hosts := loadedHosts(r, 2, userShape, node.MapOptions{Deletes: node.DeletesNewest})
 		a, b := hosts[0], hosts[1]
-		a.put(t, 3, user{state: 1}) // the last run has found it
+		a.put(t, 3, user{state: 1}) // pre-existing in the last run
 		a.begin(r)
 		b.begin(r)
 		nodetest.Pass(3 * time.Second)
@@ -325,7 +328,8 @@ func TestRestartOfActiveHost(t *testing.T) {
 	})
 }
 
-// TestReplacedBlocklist: a loader replaces a list by a shorter one. The agent logs what it restores, and the remedy works.
+// TestReplacedBlocklist lets a loader replace a list by a shorter one. The agent must log what it restores, with a remedy that
+// works.
 func TestReplacedBlocklist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -14,15 +14,15 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// The agent withholds or ends elements that look like the remains of old connections. These tests have live ones that look the same.
+// The agent withholds or deletes elements that look like stale connections. These tests have live connections that look the same.
 
 // withConnection gives a NAT a connection before its agent starts.
 func withConnection(t *testing.T, id uint32) func(*node.Config, *nodetest.NAT) {
 	return func(_ *node.Config, h *nodetest.NAT) { h.Packet(t, id) }
 }
 
-// TestPacketBeforeTakeover: the standby began with empty maps, and gets a packet just before the command. The takeover writes
-// the connections that the dead host had before its agent ran.
+// TestPacketBeforeTakeover checks that a takeover writes the dead host's pre-existing connections, even if the standby began with
+// empty maps and gets a packet just before the command.
 func TestPacketBeforeTakeover(t *testing.T) {
 	for _, how := range []string{"idle", "busy"} {
 		t.Run(how, func(t *testing.T) {
@@ -45,7 +45,8 @@ func TestPacketBeforeTakeover(t *testing.T) {
 	}
 }
 
-// TestHostThatBeganEmptyTakesAll: a host with a port forward and no traffic joins a busy one that began with empty maps.
+// TestHostThatBeganEmptyTakesAll checks that a busy host that began with empty maps takes the port forward of an idle host that
+// joins.
 func TestHostThatBeganEmptyTakesAll(t *testing.T) {
 	need.Long(t)
 	for name, apply := range map[string]node.MapOptions{"both active": {}, "pair": {Apply: node.ApplyTakeover}} {
@@ -75,7 +76,8 @@ func withPortForward(_ *node.Config, h *nodetest.NAT) {
 	_ = h.Reverse.Write(reverse, []byte("host"), 0)
 }
 
-// TestPortForwardOfAStandbyStays: the active host withholds an element that no program has removed.
+// TestPortForwardOfAStandbyStays checks that a standby keeps its port forward. The active host withholds that element, but no
+// program has removed it.
 func TestPortForwardOfAStandbyStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), nodetest.IdleTimeout
@@ -90,7 +92,8 @@ func TestPortForwardOfAStandbyStays(t *testing.T) {
 	})
 }
 
-// TestQuietHostTakesTimedConnections: packets change only timers, and the host without traffic has a static element.
+// TestQuietHostTakesTimedConnections checks that a host with a static element and no traffic takes the connections whose packets
+// change only timers.
 func TestQuietHostTakesTimedConnections(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -112,7 +115,8 @@ func TestQuietHostTakesTimedConnections(t *testing.T) {
 	})
 }
 
-// TestRestartAfterTheTrafficHasMoved: the old host's program removes a connection that is idle on the host that has the traffic now.
+// TestRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the old host's program removed before
+// its agent restarted without state.
 func TestRestartAfterTheTrafficHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -126,7 +130,8 @@ func TestRestartAfterTheTrafficHasMoved(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverRestoresPortForward: the outgoing host's program removes an element to which no connection refers.
+// TestUndoneHandoverRestoresPortForward checks that undoing a handover restores an element that the outgoing host's program has
+// removed, and to which no connection refers.
 func TestUndoneHandoverRestoresPortForward(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, true)
@@ -162,8 +167,8 @@ func startNATs(t *testing.T, pair bool) (a, b nodetest.RestartableNAT) {
 	return a, b
 }
 
-// TestPacketsAfterAnUndoneCleanup: the values have no times. The packets come to a host whose agent has just restored the connection,
-// and the dead owner's entry expires before the next scan.
+// TestPacketsAfterAnUndoneCleanup checks that a connection without time fields survives if packets reach a host whose agent has
+// just restored it, and the dead owner's entry expires before the next scan.
 func TestPacketsAfterAnUndoneCleanup(t *testing.T) {
 	need.Long(t)
 	for _, seconds := range []time.Duration{36, 37, 38} {
@@ -204,7 +209,8 @@ func pairOfNATs() node.MapOptions {
 	return o
 }
 
-// TestUndoAfterFlushBetweenScans: a flush and a late packet fall between two scans, so one element seems to have stayed.
+// TestUndoAfterFlushBetweenScans checks that undoing a handover restores flushed connections, even if a late packet before the
+// next scan makes one element seem to have stayed.
 func TestUndoAfterFlushBetweenScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -227,7 +233,8 @@ func TestUndoAfterFlushBetweenScans(t *testing.T) {
 	})
 }
 
-// TestUndoAfterPartition: the incoming host has used a connection, and the outgoing host could not learn of that.
+// TestUndoAfterPartition checks that a failback restores a connection that the incoming host has used during a partition, unknown
+// to the outgoing host.
 func TestUndoAfterPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -254,7 +261,8 @@ func TestUndoAfterPartition(t *testing.T) {
 	})
 }
 
-// TestRestartRestoresNoHalves: all connections end while the agent is down, and only the reverse map still has an element.
+// TestRestartRestoresNoHalves checks that no host is left with half a connection if all connections end while the agent is down,
+// and only the reverse map still has an element.
 func TestRestartRestoresNoHalves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -277,7 +285,8 @@ func TestRestartRestoresNoHalves(t *testing.T) {
 	})
 }
 
-// TestBusyRestartAfterTheTrafficHasMoved: the old host has removed an idle connection, and begins one of its own.
+// TestBusyRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the old host has removed, even if
+// the old host begins a connection after its restart.
 func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -297,7 +306,7 @@ func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 	})
 }
 
-// TestReloadAfterFailover: a host has inherited a found connection, and its loader replaces the maps.
+// TestReloadAfterFailover checks that a host gets an inherited pre-existing connection back when its loader replaces the maps.
 func TestReloadAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -318,7 +327,8 @@ func TestReloadAfterFailover(t *testing.T) {
 	})
 }
 
-// TestTakeoverOfSharedBinding: both hosts have found one binding that connections share, and the standby has a connection of its own.
+// TestTakeoverOfSharedBinding checks that a takeover writes the active host's connection if both hosts have one pre-existing
+// shared binding, and the standby has its own connection.
 func TestTakeoverOfSharedBinding(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"idle", "busy"} {
@@ -359,7 +369,8 @@ func TestTakeoverOfSharedBinding(t *testing.T) {
 	}
 }
 
-// TestTimedFailoverInFirstTimeout: packets change only timers, and the owner dies before any host has shown traffic.
+// TestTimedFailoverInFirstTimeout checks that a connection whose packets change only timers survives if its owner dies before any
+// host has shown traffic.
 func TestTimedFailoverInFirstTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
@@ -377,7 +388,8 @@ func TestTimedFailoverInFirstTimeout(t *testing.T) {
 	})
 }
 
-// TestRuleIsNoTraffic: an operator has written a ban on a host that has never had a packet.
+// TestRuleIsNoTraffic checks that an operator's ban does not count as traffic: a host that has never had a packet still takes
+// another host's pre-existing connection.
 func TestRuleIsNoTraffic(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -400,7 +412,8 @@ func TestRuleIsNoTraffic(t *testing.T) {
 	})
 }
 
-// TestFailbackOfFoundConnection: a host has found a connection, and flushes it on standby. The active host is cut off at that moment.
+// TestFailbackOfFoundConnection checks that a failback restores a pre-existing connection that the host flushed on standby, while
+// the active host was cut off.
 func TestFailbackOfFoundConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -422,7 +435,8 @@ func TestFailbackOfFoundConnection(t *testing.T) {
 	})
 }
 
-// TestActiveHostWinsThePort: both hosts of a pair have found another client on one port, and neither has traffic.
+// TestActiveHostWinsThePort checks that the active host wins if both hosts of a pair have a different pre-existing client on one
+// port, and neither has traffic.
 func TestActiveHostWinsThePort(t *testing.T) {
 	for active := range uint32(2) {
 		synctest.Test(t, func(t *testing.T) {

@@ -19,7 +19,8 @@ import (
 
 const bindingsPin = "/sys/fs/bpf/bindings"
 
-// bindingNAT is a NAT whose connections all use one binding, and count that in it. The timer of the last one frees it.
+// bindingNAT is a NAT whose connections all use one binding, which holds their count. The timer of the last connection frees the
+// binding.
 type bindingNAT struct {
 	*nodetest.Member
 	bindings *fake.Map
@@ -40,7 +41,7 @@ func addBindingNAT(t *testing.T, r *nodetest.Rig, apply node.Apply, field string
 	return h
 }
 
-// references returns the count; -1: there is no binding.
+// references returns the count in the binding, or -1 if there is no binding.
 func (h *bindingNAT) references() int {
 	if value, there := h.bindings.Get(theBinding); there {
 		return int(int32(binary.NativeEndian.Uint32(value[4:])))
@@ -62,7 +63,7 @@ func (h *bindingNAT) count(t *testing.T, by int) {
 	}
 }
 
-// flow lets packets of these connections pass for a while. Those that the host does not know begin.
+// flow passes packets of these connections for a while. It begins the connections that the host does not know.
 func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	for began := time.Now(); time.Since(began) < d; nodetest.Pass(time.Second) {
 		for _, id := range ids {
@@ -81,8 +82,8 @@ func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	}
 }
 
-// TestReferences: the count follows the connections on each host: when the timers of a host without packets
-// count down, when the agent's timer does not, and after a restart.
+// TestReferences checks that each host's reference count matches its connections: after the program's timers have decremented it
+// on an idle host, after the agent's timer has not, and after a restart.
 func TestReferences(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -130,8 +131,8 @@ func TestReferencesNeedKeeps(t *testing.T) {
 	}
 }
 
-// TestReferencesOfOneHostStay: the agent leaves a count alone while only connections of this host use the binding, so a wrong
-// field cannot harm the host that carries the traffic.
+// TestReferencesOfOneHostStay checks that the agent leaves a count alone while only connections of this host use the binding, so
+// a wrong field cannot harm the host that carries the traffic.
 func TestReferencesOfOneHostStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// sharingHosts returns two NATs. The first one has connection 1, and the second one has its copy. second is the
-// direction of its reverse map.
+// sharingHosts returns two NATs. The first has connection 1, and the second has a copy. The parameter second is the direction of
+// the second NAT's reverse map.
 func sharingHosts(t *testing.T, mode mapwatch.Mode, second node.Direction) (r *nodetest.Rig, owner, other *nodetest.NAT) {
 	r = nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	add := func(direction node.Direction) *nodetest.NAT {
@@ -57,8 +57,8 @@ func awaitRemoval(t *testing.T, h *nodetest.NAT) {
 	t.Fatal("the reverse element stays")
 }
 
-// TestSharedAsItEnds: a program finds a kept element, and begins a connection that shares it. Before the agent has seen
-// that connection, it deletes the element, whose last other connection has ended on another host.
+// TestSharedAsItEnds checks that the agent restores a dependent that a new local connection has begun to share. The agent had
+// deleted it before seeing that connection, because its last other parent had ended on another host.
 func TestSharedAsItEnds(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -87,8 +87,8 @@ func TestSharedAsItEnds(t *testing.T) {
 	}
 }
 
-// TestRemovedElementStaysAway: the agent restores no element that the program has written anew, or that it has
-// deleted long before the connection began.
+// TestRemovedElementStaysAway checks that the agent restores no dependent that the program has rewritten, or that was deleted
+// long before the new connection began.
 func TestRemovedElementStaysAway(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -118,7 +118,8 @@ func TestRemovedElementStaysAway(t *testing.T) {
 	}
 }
 
-// TestRestoreLosesToNewConnection: the owner has given the key to another client, and that write is still on its way.
+// TestRestoreLosesToNewConnection checks that a restored dependent loses to the owner's write that gives the key to another
+// client, even if that write is still in flight.
 func TestRestoreLosesToNewConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -142,7 +143,7 @@ func TestRestoreLosesToNewConnection(t *testing.T) {
 	})
 }
 
-// TestReceiverRestoresNothing: a map that only receives brings no element back to the host that has deleted it.
+// TestReceiverRestoresNothing checks that a map that only receives brings no element back to the host that has deleted it.
 func TestReceiverRestoresNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

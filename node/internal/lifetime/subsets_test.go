@@ -21,8 +21,8 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// egress is a host with a NAT of two tables. A flow has its public address, which is the shared one or the host's own.
-// Its track has the same key, and nothing that tells these apart.
+// egress is a host with a NAT of two tables. A flow holds its public address, which is either the shared address or the host's
+// own. The flow's track has the same key, and does not show which address it is.
 type egress struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -57,7 +57,7 @@ func (h *egress) end(key int) {
 	}
 }
 
-// want compares the two elements of a key; nil: absent.
+// want checks the flow and the track of a key. Nil means absent.
 func (h *egress) want(key int, flow, track []byte) {
 	h.Rig.T.Helper()
 	gotFlow, _ := h.Map.Get(nodetest.Number(key))
@@ -85,8 +85,8 @@ func startEgresses(hosts ...*egress) {
 	nodetest.Pass(5 * time.Second)
 }
 
-// TestOnlyAtRandom: each host has the shared connections of all hosts and its own private ones, and nothing else. Hosts use the
-// same keys for private connections, and keys change between the two kinds.
+// TestOnlyAtRandom checks that each host has the shared connections of all hosts and its own private ones, and nothing else.
+// Hosts use the same keys for private connections, and keys change between the two kinds.
 func TestOnlyAtRandom(t *testing.T) {
 	need.Long(t)
 	for seed := range uint64(3) {
@@ -132,7 +132,8 @@ func TestOnlyAtRandom(t *testing.T) {
 	}
 }
 
-// TestOnlyOneKey: an entry waits for a key that a private element has, and neither host's delete reaches the other's element.
+// TestOnlyOneKey checks that an entry waits while a private element has its key, and that neither host's delete affects the
+// other's element.
 func TestOnlyOneKey(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -162,7 +163,8 @@ func TestOnlyOneKey(t *testing.T) {
 	})
 }
 
-// TestOnlyFound: the partner of a found element is shared, and an old copy does not win over it after a start without state.
+// TestOnlyFound checks that the dependent of a pre-existing element is shared, and that an old copy does not win over it after a
+// start without state.
 func TestOnlyFound(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		first, later := flowOf(nodetest.SharedAddress, 1), flowOf(nodetest.SharedAddress, 2)
@@ -170,7 +172,7 @@ func TestOnlyFound(t *testing.T) {
 		a.open(2, first)
 		b.open(2, first)
 		a.open(3, flowOf(1, 1))
-		for _, h := range []*egress{a, b} { // the partners are read first
+		for _, h := range []*egress{a, b} { // the dependents are read first
 			h.Config.Maps[0], h.Config.Maps[1] = h.Config.Maps[1], h.Config.Maps[0]
 		}
 		startEgresses(a)
@@ -185,7 +187,7 @@ func TestOnlyFound(t *testing.T) {
 	})
 }
 
-// TestOnlyEvicted: private elements fill an LRU map, too, so a missing element was not necessarily deleted.
+// TestOnlyEvicted checks that an element that private elements have evicted from an LRU map does not count as deleted.
 func TestOnlyEvicted(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 90}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -201,7 +203,7 @@ func TestOnlyEvicted(t *testing.T) {
 	})
 }
 
-// TestOnlyReload: another condition deletes nothing, also while only one member has it.
+// TestOnlyReload checks that changing the condition of only deletes nothing, even while just one member has the new condition.
 func TestOnlyReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -226,7 +228,8 @@ func TestOnlyReload(t *testing.T) {
 	})
 }
 
-// TestOnlyRehearsal: on standby, no refused write shows that private elements have taken keys or capacity.
+// TestOnlyRehearsal checks that a rehearsal on standby counts the keys and the capacity that private elements have taken,
+// although no refused write shows that.
 func TestOnlyRehearsal(t *testing.T) {
 	for firstPrivate, want := range map[int]string{
 		4:   "4 of 6 connections after a takeover; 2 refused flows",
@@ -274,7 +277,8 @@ func TestOnlyRefused(t *testing.T) {
 	}
 }
 
-// TestOnlyCircle: a kept element that leads back does not share an element that the condition leaves out.
+// TestOnlyCircle checks that a link from a dependent back to its parent's map does not share an element that the condition
+// excludes.
 func TestOnlyCircle(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -294,7 +298,8 @@ func TestOnlyCircle(t *testing.T) {
 	})
 }
 
-// TestOnlyWrongLink: with a wrong link, the kept map has no entry at all. Of two links with one key, either may be right.
+// TestOnlyWrongLink checks that the status reports a wrong link, although the dependent map then has no entry at all. Of two
+// links with one key, either may be right.
 func TestOnlyWrongLink(t *testing.T) {
 	for keeps, wrong := range map[string]bool{"tracks=value[0:8]": true, "tracks=key[0:8]\nudp=key[0:8]": false} {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, _ *egress) {
@@ -316,7 +321,7 @@ func TestOnlyWrongLink(t *testing.T) {
 	}
 }
 
-// TestOnlyKeptKeyTaken: a kept entry waits for a private element, too, also after a restart.
+// TestOnlyKeptKeyTaken checks that a dependent's entry also waits while a private element has its key, even after a restart.
 func TestOnlyKeptKeyTaken(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -345,7 +350,7 @@ func TestOnlyKeptKeyTaken(t *testing.T) {
 	})
 }
 
-// TestOnlyPartnerWrittenAnew: packets come before the takeover, and the program's partner wins over the entry that waits.
+// TestOnlyPartnerWrittenAnew checks that a dependent that the program writes before the takeover wins over the waiting entry.
 func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -366,7 +371,7 @@ func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	})
 }
 
-// TestOnlyRefusedAtReload: an older copy does not become private because the kernel has refused to replace it.
+// TestOnlyRefusedAtReload checks that an older copy does not become private because the kernel has refused to replace it.
 func TestOnlyRefusedAtReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -386,7 +391,8 @@ func TestOnlyRefusedAtReload(t *testing.T) {
 	})
 }
 
-// TestOnlyReloadOnStandby: an entry that waits for the takeover must not make the private element with its key a shared one.
+// TestOnlyReloadOnStandby checks that a reload on standby does not share a private element just because an entry with its key
+// waits for the takeover.
 func TestOnlyReloadOnStandby(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
@@ -408,7 +414,8 @@ func TestOnlyReloadOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyTakenOnStandby: no refused write shows that a takeover would fail.
+// TestOnlyTakenOnStandby checks that a standby is unfit while a private element has the key of an entry, although no refused
+// write shows the conflict.
 func TestOnlyTakenOnStandby(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
@@ -424,8 +431,8 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyDeleteWaitsAtRestart: the copy of a kept element does not become private while its delete waits, and a private
-// successor does not become shared.
+// TestOnlyDeleteWaitsAtRestart checks that the copy of a dependent does not become private while its delete waits over a restart,
+// and that a private successor does not become shared.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

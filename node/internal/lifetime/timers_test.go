@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestAdoptedTimers: flows that another host began end where their packets come now, as they would
-// have ended there, and then everywhere. No host ends one whose packets come to another.
+// TestAdoptedTimers checks that flows from another host time out on the host that now gets their packets, and then end
+// everywhere. No host ends a flow whose packets reach another host.
 func TestAdoptedTimers(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -59,8 +59,8 @@ func TestAdoptedTimers(t *testing.T) {
 	})
 }
 
-// TestOnlyTimersShowUse: packets change nothing in a connection but its timer, and its callback deletes both halves. The traffic moves
-// to and fro while all hosts live, also while the agent there is down or cut off, and then its host dies.
+// TestOnlyTimersShowUse checks that a connection whose packets change only its timer survives moves between hosts, also to a host
+// whose agent is down or cut off, and a failover. It ends after its last packet.
 func TestOnlyTimersShowUse(t *testing.T) {
 	need.Long(t)
 	for name, flows := range map[string]node.MapOptions{
@@ -131,8 +131,8 @@ func beginTimed(t *testing.T, h *nodetest.NAT) {
 	}
 }
 
-// TestLateNewsOfAMove: one packet comes to another host, and a later one to the owner, which hears of the move only then. The connection has its
-// whole time after the last packet, and no more than twice that.
+// TestLateNewsOfAMove sends one packet to another host, and a later one to the owner, which learns of the move only then. The
+// connection must live at least one timeout after the last packet, and at most two.
 func TestLateNewsOfAMove(t *testing.T) {
 	need.Long(t)
 	for _, cut := range []bool{true, false} {
@@ -168,7 +168,8 @@ func TestLateNewsOfAMove(t *testing.T) {
 	}
 }
 
-// TestFirstStartLeavesTimers: a connection that is older than the agent keeps its program's callback, and does not expire while that timer runs.
+// TestFirstStartLeavesTimers checks that a connection that is older than the agent keeps its program's callback, and does not
+// expire while that timer runs.
 func TestFirstStartLeavesTimers(t *testing.T) {
 	for _, seconds := range []int{0, 200} {
 		synctest.Test(t, func(t *testing.T) {
@@ -192,8 +193,8 @@ func TestFirstStartLeavesTimers(t *testing.T) {
 	}
 }
 
-// TestTakeoverStartsTimers: a host that takes over has all traffic. So each flow that gets no packet
-// there is idle.
+// TestTakeoverStartsTimers checks that a takeover starts the timers of all flows. The new host has all traffic, so a flow without
+// a packet there is idle.
 func TestTakeoverStartsTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -226,7 +227,7 @@ func TestTakeoverStartsTimers(t *testing.T) {
 	})
 }
 
-// TestTimerRefused: options that contradict Timer, and maps without timers, are refused.
+// TestTimerRefused checks that options that contradict Timer, and maps without timers, are refused.
 func TestTimerRefused(t *testing.T) {
 	for _, change := range []func(*node.MapOptions){
 		func(o *node.MapOptions) { o.Refresh, o.Fields = 21*time.Second, "value[0:8]: time" },
@@ -256,8 +257,8 @@ func TestTimerRefused(t *testing.T) {
 	}
 }
 
-// TestTimerOfKept: nothing changes in an element that another one keeps, so its timer would end it
-// while it is in use.
+// TestTimerOfKept checks that the option timer is refused on a dependent map. Packets do not change a dependent, so its timer
+// would delete it while in use.
 func TestTimerOfKept(t *testing.T) {
 	c := node.DefaultConfig()
 	c.Node = "n"
