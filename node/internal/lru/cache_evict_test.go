@@ -13,8 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestEvictedAreBoundedForUpdates: an option that keeps deletes local does not
-// make a store grow without end that nobody deletes from.
+// TestEvictedAreBoundedForUpdates checks that the store stays bounded even if the option events keeps deletes local.
 func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 12, simnet.Link{Delay: time.Millisecond})
@@ -36,9 +35,8 @@ func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	})
 }
 
-// TestEvictDeleteThatDoesNotGoOut: an eviction cannot be a delete for the cluster
-// where deletes do not go out; on a map that follows the cluster, the two would
-// write and evict for ever.
+// TestEvictDeleteThatDoesNotGoOut checks that evict=delete is refused where deletes are not sent. On a map that only receives,
+// the agent would write and the kernel evict indefinitely.
 func TestEvictDeleteThatDoesNotGoOut(t *testing.T) {
 	for _, o := range []node.MapOptions{{Direction: node.DirectionReceive, Evict: node.EvictDelete}, {Events: node.EventsUpdate, Evict: node.EvictDelete}} {
 		c := node.DefaultConfig()
@@ -49,8 +47,8 @@ func TestEvictDeleteThatDoesNotGoOut(t *testing.T) {
 	}
 }
 
-// TestEvictLocal: what one member's map lets go of stays with the others, is not
-// written there again, and is back once it is written anew.
+// TestEvictLocal checks that an element that one member evicts stays on the others. The agent does not restore it until a program
+// writes it again.
 func TestEvictLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -82,7 +80,7 @@ func TestEvictLocal(t *testing.T) {
 		if s := b.MapStatus(t); s.Tombstones != 0 || s.Evicted != 8 {
 			t.Errorf("%d tombstones, %d evicted", s.Tombstones, s.Evicted)
 		}
-		if err := b.Map.Remove(nodetest.Number(50), 0); err != nil { // a delete is one, there as elsewhere
+		if err := b.Map.Remove(nodetest.Number(50), 0); err != nil { // a real delete is replicated as usual
 			t.Fatal(err)
 		}
 		r.Agree(t, time.Second)
@@ -92,7 +90,7 @@ func TestEvictLocal(t *testing.T) {
 	})
 }
 
-// TestEvictDelete: with that option an eviction is a delete.
+// TestEvictDelete checks that an eviction is replicated as a delete if the options ask for that.
 func TestEvictDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -110,8 +108,8 @@ func TestEvictDelete(t *testing.T) {
 	})
 }
 
-// TestEvictedAreBounded: members that insert for ever keep a bounded store, and
-// what is let go of first is deleted first.
+// TestEvictedAreBounded checks that the store stays bounded under endless inserts, and that the entry evicted first is deleted
+// first.
 func TestEvictedAreBounded(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -139,8 +137,8 @@ func TestEvictedAreBounded(t *testing.T) {
 	})
 }
 
-// TestDrainedLRU: many deletes at once, of which no record tells the keys, are
-// deletes and no evictions; what was evicted before stays elsewhere.
+// TestDrainedLRU checks that a mass delete whose records name no keys counts as deletes, and not as evictions. Elements evicted
+// earlier stay on other hosts.
 func TestDrainedLRU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -165,7 +163,7 @@ func TestDrainedLRU(t *testing.T) {
 	})
 }
 
-// TestLostEvictions: evictions that only a scan finds are no deletes.
+// TestLostEvictions checks that evictions which only a scan finds do not count as deletes.
 func TestLostEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 5, simnet.Link{Delay: time.Millisecond})
@@ -190,7 +188,7 @@ func TestLostEvictions(t *testing.T) {
 	})
 }
 
-// TestEvictedSurviveRestart: they are neither deleted nor written again.
+// TestEvictedSurviveRestart checks that evicted entries are neither deleted nor rewritten after a restart.
 func TestEvictedSurviveRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 6, simnet.Link{Delay: time.Millisecond})
@@ -218,15 +216,15 @@ func TestEvictedSurviveRestart(t *testing.T) {
 	})
 }
 
-// TestUnseenDeleteOfLRU: if no record tells of it, a key that is missing from an LRU map was deleted
-// if the map has never had enough elements to evict one, and else evicted. That holds for capture by
-// scan, lost records and restarts.
+// TestUnseenDeleteOfLRU checks that checks how a key that vanishes without a record is classified. It counts as deleted if the
+// LRU map has never been full enough to evict, and as evicted otherwise. The test covers capture by scan, lost records and
+// restarts.
 func TestUnseenDeleteOfLRU(t *testing.T) {
 	const evictsFrom = 80
 	for _, c := range []struct {
 		name     string
 		elements int // when a key goes missing
-		most     int // before, for a moment
+		most     int // the earlier peak
 		deleted  bool
 	}{
 		{"few elements", 50, 50, true},
@@ -245,7 +243,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 				t.Errorf("%d entries count as evicted", evicted)
 			}
 		}
-		// fill makes a write the elements, of which b loses all but c.elements and then key 0.
+		// fill lets host a write the elements. Host b then loses all but c.elements of them, and finally key 0.
 		fill := func(t *testing.T, r *nodetest.Rig, a *nodetest.Member) {
 			for i := range c.most {
 				a.Write(t, i, i)
@@ -301,8 +299,8 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 	}
 }
 
-// TestEvictedThenEmptied: a member evicts entries, and its programs delete almost all others. After a
-// restart, the state directory does not say which entries were evicted, so none of them is deleted.
+// TestEvictedThenEmptied lets a member evict entries, and its programs delete almost all others. The state directory does not say
+// which entries were evicted, so a restart must delete none of them.
 func TestEvictedThenEmptied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 9, simnet.Link{Delay: time.Millisecond})

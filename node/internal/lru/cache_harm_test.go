@@ -23,7 +23,8 @@ func (c *caches) wantValue(key, value int, hosts ...*nodetest.Host) {
 	}
 }
 
-// TestRestartWithKeptElement: the element of a dropped entry is no change that a program made while the agent was down.
+// TestRestartWithKeptElement checks that a restart does not mistake the element of a dropped entry for a change during the
+// downtime.
 func TestRestartWithKeptElement(t *testing.T) {
 	need.Long(t)
 	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
@@ -64,7 +65,8 @@ func TestRestartWithKeptElement(t *testing.T) {
 	}
 }
 
-// TestNoRenewalOverUnseenWrite: a host that only looks an element up does not win over a write behind a partition.
+// TestNoRenewalOverUnseenWrite checks that a host that only looks an element up does not win over a write on the other side of a
+// partition.
 func TestNoRenewalOverUnseenWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -92,8 +94,8 @@ func TestNoRenewalOverUnseenWrite(t *testing.T) {
 	})
 }
 
-// TestUnrecordedDeleteStays: without hooks, a delete in a full map looks like an eviction. Flows that came and went since
-// are no reason to write the entry again.
+// TestUnrecordedDeleteStays checks that the agent does not restore a deleted element just because other flows have come and gone.
+// Without hooks, a delete in a full map looks like an eviction.
 func TestUnrecordedDeleteStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -122,8 +124,8 @@ func TestUnrecordedDeleteStays(t *testing.T) {
 	})
 }
 
-// TestReturnToNewHost: while an agent is down, its flows are dropped. It returns to a host that has seen no drop, and whose
-// map is not full.
+// TestReturnToNewHost checks that a host keeps the flows that were dropped while its agent was down. The agent returns to a
+// member that has seen no drop, and whose map is not full.
 func TestReturnToNewHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -155,7 +157,8 @@ func TestReturnToNewHost(t *testing.T) {
 	})
 }
 
-// TestSmallCacheBesideNewLargeOne: a member drops nothing by its own size while it does not know that of another member.
+// TestSmallCacheBesideNewLargeOne checks that a member drops no entries for its own map size while it does not know another
+// member's size.
 func TestSmallCacheBesideNewLargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -172,7 +175,7 @@ func TestSmallCacheBesideNewLargeOne(t *testing.T) {
 	})
 }
 
-// TestDropOfEntriesOfOneScan: the entries that one scan finds have one wall time. They are not dropped all together.
+// TestDropOfEntriesOfOneScan checks that the entries of one scan are not all dropped together, although they have one wall time.
 func TestDropOfEntriesOfOneScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -204,7 +207,8 @@ func (c *caches) hashFallback() (*nodetest.Host, *fake.Map) {
 	return l, fallback
 }
 
-// TestHashFallbackAfterFailover: lookups in a hash map leave no trace, so the flows of a dead host stay there.
+// TestHashFallbackAfterFailover checks that a dead host's flows stay in a hash fallback map, because lookups there leave no
+// trace.
 func TestHashFallbackAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -221,8 +225,8 @@ func TestHashFallbackAfterFailover(t *testing.T) {
 	})
 }
 
-// TestHashFallbackGetsRoom: the agent removes its copies of the flows that their own host has evicted long ago. What a
-// program has changed is not its copy.
+// TestHashFallbackGetsRoom checks that the agent removes its copies of flows that their own host evicted long ago, but no element
+// that a program has changed.
 func TestHashFallbackGetsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -241,7 +245,8 @@ func TestHashFallbackGetsRoom(t *testing.T) {
 	})
 }
 
-// TestPortsOfLongLivedFlows: however many connections the active host's kernel spares, their ports are not free on standby.
+// TestPortsOfLongLivedFlows checks that the standby frees no port of a connection that is still in the active host's kernel map,
+// however many there are.
 func TestPortsOfLongLivedFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -281,7 +286,7 @@ func TestPortsOfLongLivedFlows(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlowsBesideDeadMember: a dead member that still counts keeps no flow in use from the living ones.
+// TestLongLivedFlowsBesideDeadMember checks that flows in use still reach the living members while a dead member counts.
 func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -322,7 +327,8 @@ func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 	})
 }
 
-// TestWriteOfDroppedKeyWhileDown: a program inserts a key again whose entry was dropped, while no agent runs.
+// TestWriteOfDroppedKeyWhileDown checks that a key is replicated if a program inserts it again after its entry was dropped, while
+// no agent runs.
 func TestWriteOfDroppedKeyWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)

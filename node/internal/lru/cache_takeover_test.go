@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestTakeoverIntoSmallCache: a takeover reports the elements that the LRU map has kept. Evictions are an error only if
-// the map is smaller than that of another member.
+// TestTakeoverIntoSmallCache checks that a takeover reports the elements that the LRU map has kept. Evictions are an error only
+// if the map is smaller than that of another member.
 func TestTakeoverIntoSmallCache(t *testing.T) {
 	for name, c := range map[string]struct {
 		activeSize int
@@ -38,8 +38,8 @@ func TestTakeoverIntoSmallCache(t *testing.T) {
 	}
 }
 
-// TestTakeoverKeepsLatest: a takeover writes more entries than the LRU map holds. The agent does not take the evictions
-// for deletes on standby: to write the oldest entries again would evict connections that the other host had.
+// TestTakeoverKeepsLatest lets a takeover write more entries than the LRU map holds. The agent must not mistake the evictions for
+// deletes on standby: rewriting the oldest entries would evict connections that the other host had.
 func TestTakeoverKeepsLatest(t *testing.T) {
 	for _, capture := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(capture), func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 				nodetest.Pass(time.Minute)
 				r.wantLatest(standby, nodetest.LRUEntries)
 
-				// Again. The elements from the first time keep their place in the order, so the oldest fifth is uncertain.
+				// In a second takeover, the elements from the first keep their LRU position, so the oldest fifth is uncertain.
 				if _, err := standby.SetRole(t.Context(), node.RoleStandby); err != nil {
 					t.Fatal(err)
 				}
@@ -70,8 +70,8 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 	}
 }
 
-// TestTakeoverAfterCleanupOfFullCache: a cleanup empties a full LRU map on standby, and no scan sees that before the
-// takeover. The oldest elements are restored, too.
+// TestTakeoverAfterCleanupOfFullCache checks that a takeover restores even the oldest elements after a cleanup has emptied a full
+// LRU map on standby, unseen by any scan.
 func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newCaches(t)
@@ -98,8 +98,8 @@ func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	})
 }
 
-// TestHandoverOfLongLivedFlow: new flows fill an LRU map several times before the address moves. A flow that only lookups use
-// stays in the new host's map.
+// TestHandoverOfLongLivedFlow checks that a flow that only lookups use stays in the new host's LRU map, although new flows fill
+// that map several times before the address moves.
 func TestHandoverOfLongLivedFlow(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		c := newCaches(t)

@@ -19,8 +19,8 @@ import (
 // caches is a rig whose nodes have LRU maps, and default options for tombstones.
 type caches struct {
 	*nodetest.Rig
-	hosts int // so far
-	flows int // likewise; the key of the next one
+	hosts int // hosts prepared so far
+	flows int // flows so far, and the key of the next flow
 }
 
 func newCaches(t *testing.T) *caches {
@@ -43,7 +43,7 @@ func (c *caches) join(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// see gives a host new flows, and calls meanwhile after each ten.
+// see gives a host new flows, and calls meanwhile after every ten.
 func (c *caches) see(l *nodetest.Host, flows int, meanwhile ...func()) {
 	for range flows / 10 {
 		for range 10 {
@@ -58,7 +58,7 @@ func (c *caches) see(l *nodetest.Host, flows int, meanwhile ...func()) {
 	}
 }
 
-// wantLatest fails unless a host's kernel map has so many of the latest flows.
+// wantLatest fails unless a host's kernel map has the given number of the latest flows.
 func (c *caches) wantLatest(l *nodetest.Host, flows int) {
 	c.T.Helper()
 	for key := c.flows - flows; key < c.flows; key++ {
@@ -93,8 +93,8 @@ func (c *caches) wantAtRest(maxEntries int) {
 	}
 }
 
-// TestCachesOfPastHosts: hosts come, see flows and go, with or without a goodbye. The stores stay within their bound, and a
-// new host gets the latest flows.
+// TestCachesOfPastHosts lets hosts join, see flows, and leave or crash. The stores must stay within their bound, and a new host
+// must get the latest flows.
 func TestCachesOfPastHosts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -122,7 +122,8 @@ func TestCachesOfPastHosts(t *testing.T) {
 	}
 }
 
-// TestFullCacheStaysInSync: at no moment does a host miss entries while flows come, and its agent writes each one once.
+// TestFullCacheStaysInSync checks that no host ever reports missing entries while flows arrive, and that its agent writes each
+// entry once.
 func TestFullCacheStaysInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -138,7 +139,7 @@ func TestFullCacheStaysInSync(t *testing.T) {
 	})
 }
 
-// TestRehearseFullCache: entries that are too old for any map end no connection.
+// TestRehearseFullCache checks that a rehearsal does not count entries that are too old for any map as lost connections.
 func TestRehearseFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -157,7 +158,7 @@ func TestRehearseFullCache(t *testing.T) {
 	})
 }
 
-// TestRecentEvictionIsMissed: a full map that evicts a recent entry is not in sync, until that entry is old.
+// TestRecentEvictionIsMissed checks that a full map that evicts a recent entry is not in sync, until that entry is old.
 func TestRecentEvictionIsMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -172,8 +173,8 @@ func TestRecentEvictionIsMissed(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlow: a flow that only lookups of one host use stays in all kernel maps, whoever wrote it. Once it is
-// idle, it goes like any other.
+// TestLongLivedFlow checks that a flow that only one host's lookups use stays in all kernel maps, whoever wrote it. Once idle, it
+// is evicted like any other.
 func TestLongLivedFlow(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -206,8 +207,8 @@ func TestLongLivedFlow(t *testing.T) {
 	}
 }
 
-// TestDropDeletesNoElement: the others drop all flows of a host whose kernel map gets no others. It keeps the elements,
-// and its scans do not publish them again.
+// TestDropDeletesNoElement checks that a host keeps its elements when the other members drop their entries, and that its scans do
+// not publish them again.
 func TestDropDeletesNoElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -231,7 +232,8 @@ func TestDropDeletesNoElement(t *testing.T) {
 	})
 }
 
-// TestReturnAfterDrops: while an agent is down, the others drop its flows and forget that. Its host still uses one.
+// TestReturnAfterDrops checks that a host keeps the flows that the others dropped and forgot while its agent was down. A flow in
+// use reaches the others again.
 func TestReturnAfterDrops(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -264,8 +266,8 @@ func TestReturnAfterDrops(t *testing.T) {
 	})
 }
 
-// TestCachesOfTwoSizes: the stores keep what the larger map holds. The host with the smaller one is not in sync, on standby
-// or not, once the larger one holds more than it can.
+// TestCachesOfTwoSizes checks that the stores keep as much as the larger map holds. The host with the smaller map is not in sync,
+// in either role, once the larger map holds more than fits there.
 func TestCachesOfTwoSizes(t *testing.T) {
 	need.Long(t)
 	for apply, reason := range map[node.Apply]string{"": "evicted 200 of the entries", node.ApplyTakeover: "lacks 200 of the entries"} {
@@ -288,7 +290,8 @@ func TestCachesOfTwoSizes(t *testing.T) {
 	}
 }
 
-// TestFullCachesAtFirstStart: hosts start with full maps of different flows. No one knows which of them are recent.
+// TestFullCachesAtFirstStart checks that hosts that start with full maps of different flows converge, although no member knows
+// which flows are recent.
 func TestFullCachesAtFirstStart(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -311,8 +314,8 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 	})
 }
 
-// TestCacheLaws: whatever happens to hosts whose programs only insert and look up, no kernel map loses an element but
-// by eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit.
+// TestCacheLaws applies random faults to hosts whose programs only insert and look up. Kernel maps may lose elements only by
+// eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit.
 func TestCacheLaws(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -383,9 +386,9 @@ func cacheStory(t *testing.T, random *rand.Rand) {
 	}
 }
 
-// TestCachesOfChangingHosts: hosts come, see flows, restart, stop and crash around full maps, and one of them keeps a few
-// connections in use. No kernel map loses an element but by eviction, the stores stay within their bound, and each
-// new host gets the latest flows and those in use.
+// TestCachesOfChangingHosts lets hosts with full maps join, restart, stop and crash, while one host keeps a few connections in
+// use. Kernel maps may lose elements only by eviction, and the stores stay within their bound. Each new host gets the latest
+// flows and those in use.
 func TestCachesOfChangingHosts(t *testing.T) {
 	need.Long(t)
 	stories := uint64(1)

@@ -26,7 +26,7 @@ func (c *caches) lruFallback(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// TestFallbackCapacity: a host is fit as long as its fallback map holds what the other host's own map holds.
+// TestFallbackCapacity checks that a host is fit as long as its fallback map holds what the other host's own map holds.
 func TestFallbackCapacity(t *testing.T) {
 	need.Long(t)
 	for name, test := range map[string]struct{ fallback, flows, missing int }{
@@ -90,8 +90,8 @@ func finds(t *testing.T, all []*nodetest.Balancer, want map[int]int) {
 	t.Fatalf("not within a minute:\n%s", wrong)
 }
 
-// TestCopies: programs with a map for each CPU find the latest value on every CPU of every host,
-// and older copies stay gone, also over scans, restarts and new maps.
+// TestCopies checks that programs with a map for each CPU find the latest value on every CPU of every host, and older copies stay
+// gone, also over scans, restarts and new maps.
 func TestCopies(t *testing.T) {
 	need.Long(t)
 	for _, into := range []bool{false, true} {
@@ -150,8 +150,8 @@ func TestCopies(t *testing.T) {
 	}
 }
 
-// TestIntoReplaced: with into, a single watched map can be replaced like any other, and the changes of
-// the new one are captured.
+// TestIntoReplaced checks that with into, a single watched map can be replaced like any other, and the changes of the new one are
+// captured.
 func TestIntoReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -183,8 +183,7 @@ func TestIntoReplaced(t *testing.T) {
 	})
 }
 
-// TestCopiesRandom: whatever programs write on which CPU and host, the last write wins
-// everywhere, also over restarts and evictions.
+// TestCopiesRandom checks that the last write wins everywhere, whichever CPU and host made it, also over restarts and evictions.
 func TestCopiesRandom(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(24) {
@@ -247,7 +246,7 @@ func TestCopiesRandom(t *testing.T) {
 	}
 }
 
-// TestCopiesRefused: what cannot be one map says so, and what to do.
+// TestCopiesRefused checks that maps that cannot be replicated as one are refused with the reason and a remedy.
 func TestCopiesRefused(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*nodetest.Balancer)
@@ -287,7 +286,7 @@ func TestCopiesRefused(t *testing.T) {
 	}
 }
 
-// TestCopiesShown: people see that an entry is there, though the program's own map lacks it.
+// TestCopiesShown checks that inspection shows an entry as present although the program's own map lacks it.
 func TestCopiesShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -309,7 +308,7 @@ func TestCopiesShown(t *testing.T) {
 	})
 }
 
-// TestRecordedCopyIsOverwritten: a record is enough to show which CPU's map has a key.
+// TestRecordedCopyIsOverwritten checks that a record is enough to show which CPU's map has a key.
 func TestRecordedCopyIsOverwritten(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
