@@ -10,9 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestChangesInPlace: a program changes the state of connections through a pointer, while
-// packets change the counters of all. The states are on the other host long before a scan
-// could find them, and nothing else is replicated.
+// TestChangesInPlace checks that changes of state through a pointer reach the other host long before a scan could find them.
+// Packets change the counters of all connections meanwhile, and those changes are not replicated.
 func TestChangesInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flows, changes = 300, 40

@@ -15,7 +15,8 @@ type traffic struct {
 	now int64
 }
 
-// run returns how many keys were read, and how many reads that took. changed says whether a key changes between two of its ages.
+// run returns how many keys were read, and how many reads that took. The function changed says whether a key changes between two
+// given ages.
 func (tr *traffic) run(length time.Duration, changed func(from, to time.Duration) bool) (keys, lookups int) {
 	for end := tr.now + int64(length); tr.now < end; tr.now += int64(time.Millisecond) {
 		tr.Add(0, tr.now)

@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestQuickScans holds how often a map is read in 10 s of inserts, what the agents report, and that an idle map is read as rarely as before.
+// TestQuickScans checks that checks how often a map is read during 10 s of inserts, and what the agents report. An idle map must
+// not be read more often than before.
 func TestQuickScans(t *testing.T) {
 	need.Long(t)
 	const ms = time.Millisecond
@@ -59,7 +60,8 @@ func TestQuickScans(t *testing.T) {
 	}
 }
 
-// TestQuickScansIgnoreOldKeys changes a counter all the time, and flushes and refills a list between two regular scans.
+// TestQuickScansIgnoreOldKeys checks that quick scans ignore old keys. A busy counter is sent only by the regular scans, and a
+// list that is flushed and refilled between two regular scans never shrinks on the other host.
 func TestQuickScansIgnoreOldKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const inserts = 100
@@ -89,7 +91,8 @@ func TestQuickScansIgnoreOldKeys(t *testing.T) {
 	})
 }
 
-// TestReusedPortTravelsWithItsSession gives the port of an ended connection to a new one, between two regular scans.
+// TestReusedPortTravelsWithItsSession gives the port of an ended connection to a new one between two regular scans. The other
+// host must get the port together with the new session.
 func TestReusedPortTravelsWithItsSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(_ *node.Config, h *nodetest.NAT) { h.Kernel.LimitCapture(mapwatch.ModeScan, "test") })

@@ -83,7 +83,7 @@ func (h firewallHost) holds(key, state int) bool {
 	return bytes.Equal(value, nodetest.Number(state))
 }
 
-// open inserts a key every 50 ms, from first on, and returns the next key.
+// open inserts a key every 50 ms, starting at first, and returns the next key.
 func (h firewallHost) open(t *testing.T, first int, length time.Duration) int {
 	for end := time.Now().Add(length); time.Now().Before(end); first++ {
 		h.Write(t, first, synSent)
@@ -92,8 +92,9 @@ func (h firewallHost) open(t *testing.T, first int, length time.Duration) int {
 	return first
 }
 
-// TestCrashUnderTraffic opens 200 connections a second. At each millisecond, it counts the established connections
-// that the other host would drop. Connections that live for 5.5 s would make 1,100 open ones.
+// TestCrashUnderTraffic checks that bounds the share of connections that a crash would lose, at 200 new connections a second. At
+// each millisecond, it counts the established connections that the other host would drop. The base is 1,100 open connections, as
+// with a lifetime of 5.5 s.
 func TestCrashUnderTraffic(t *testing.T) {
 	need.Long(t)
 	const gap, open, warm, length = 5, 1100, 1500, 3500 // The times are in milliseconds.
@@ -141,7 +142,8 @@ func TestCrashUnderTraffic(t *testing.T) {
 	}
 }
 
-// TestUnusualHandshakes has a reply that takes a second, a reused key, and a reply that passes the other host.
+// TestUnusualHandshakes checks that both hosts soon see a reply that takes a second, a reply on a reused key, and a reply that
+// passes the other host.
 func TestUnusualHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := firewalls(t, mapwatch.ModeFexit, mapwatch.Shape{})

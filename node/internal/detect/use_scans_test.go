@@ -21,8 +21,8 @@ func startUseScans(t *testing.T) (a, b *nodetest.Tracker) {
 	return a, b
 }
 
-// TestUseScansSendLastPacket: the time of a flow's last packet reaches the other host without a full scan, even if
-// the packet came before the entry was due for a refresh.
+// TestUseScansSendLastPacket checks that the time of a flow's last packet reaches the other host without a full scan, even if the
+// packet came before the entry was due for a refresh.
 func TestUseScansSendLastPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flows = 60
@@ -45,7 +45,8 @@ func TestUseScansSendLastPacket(t *testing.T) {
 	})
 }
 
-// TestFullScansBesideUseScans: a counted loss causes a full scan at once, and an uncounted loss is found at the scan interval.
+// TestFullScansBesideUseScans checks that a counted loss causes a full scan at once, and that an uncounted loss is found at the
+// scan interval.
 func TestFullScansBesideUseScans(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
