@@ -62,7 +62,8 @@ func (h affinityHost) wantRows(t *testing.T, when string, complete bool) {
 	}
 }
 
-// TestAffinityOfNodePort: a node may lack another node's NodePort at every moment, but no service in the shared range.
+// TestAffinityOfNodePort checks that a missing row for another node's NodePort never counts as a fault, while a missing service
+// in the shared range does.
 func TestAffinityOfNodePort(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -91,7 +92,8 @@ func TestAffinityOfNodePort(t *testing.T) {
 	})
 }
 
-// TestAffinityOutlivesRows: Cilium never collects affinity entries. They stop counting when their owner lacks the row, too.
+// TestAffinityOutlivesRows checks that affinity entries stop counting as missing once their owner lacks the row, too. Cilium
+// never collects them.
 func TestAffinityOutlivesRows(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

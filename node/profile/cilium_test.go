@@ -79,7 +79,8 @@ func (h ciliumHost) cleanUp(t *testing.T) {
 	nodetest.Pass(time.Minute)
 }
 
-// TestCiliumEgress: only the three elements of the gateway's connection travel, and only their owner deletes them.
+// TestCiliumEgress checks that only the three elements of the gateway's connection are replicated, and only their owner deletes
+// them.
 func TestCiliumEgress(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -118,7 +119,7 @@ func TestCiliumEgress(t *testing.T) {
 	})
 }
 
-// TestCiliumDSR: only the choice of a backend travels, and it gets the other node's numbers.
+// TestCiliumDSR checks that only the choice of a backend is replicated, translated to the other node's numbers.
 func TestCiliumDSR(t *testing.T) {
 	need.Long(t)
 	eachCiliumFamily(t, func(t *testing.T, r *nodetest.Rig, f ciliumFamily) {
@@ -149,7 +150,7 @@ func TestCiliumDSR(t *testing.T) {
 	})
 }
 
-// TestCiliumByPattern: the SNAT map inherits options from maps that a pattern finds, and is opened once, with them.
+// TestCiliumByPattern checks that the SNAT map inherits options from maps that a pattern finds, and is opened once, with them.
 func TestCiliumByPattern(t *testing.T) {
 	eachCiliumFamily(t, func(t *testing.T, r *nodetest.Rig, f ciliumFamily) {
 		a, b := prepareCilium(r, 0, f, "cilium-egress"), prepareCilium(r, 1, f, "cilium-egress")

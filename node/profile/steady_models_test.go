@@ -91,7 +91,7 @@ type flowModel struct {
 	expired func(value []byte) bool
 }
 
-// stamping makes packets write the time to an offset, in nanoseconds.
+// stamping makes packets write the time in nanoseconds at an offset of the value.
 func (p *flowModel) stamping(at int) *flowModel {
 	p.onPacket = func(v []byte) { binary.NativeEndian.PutUint64(v[at:], uint64(p.h.uptime())) }
 	p.idle = func(v []byte) time.Duration { return p.h.uptime() - time.Duration(binary.NativeEndian.Uint64(v[at:])) }
@@ -245,7 +245,8 @@ func modelLoxilb(h *steadyHost) steadyProgram {
 	return p.stamping(216).closing(32)
 }
 
-// modelNAT64 sees no end of a connection. Its timeout of two hours and the profile's refresh are both divided by 150.
+// modelNAT64 models a program that never sees a connection close. Its timeout of two hours and the profile's refresh are both
+// divided by 150.
 func modelNAT64(h *steadyHost) steadyProgram {
 	state := h.share(h.pin("v6_state_map", mapwatch.TypeHash, 16, 16, 254), node.MapOptions{Refresh: 2 * time.Second})
 	reverse := h.share(h.pin("v4_reversemap", mapwatch.TypeHash, 4, 16, 254), node.MapOptions{})
@@ -305,7 +306,8 @@ func modelCiliumEgress(h *steadyHost) steadyProgram {
 	return egressModel{p}
 }
 
-// collect follows the outgoing SNAT element to the one for replies, and deletes that whoever has the port now.
+// collect follows the outgoing SNAT element to the element for replies, and deletes that even if another connection has the port
+// by now.
 func (p egressModel) collect(f *steadyFlow) {
 	if all := p.elements(f); p.hasExpired(f) {
 		if all[2].remove(); all[1].exists() {

@@ -24,10 +24,10 @@ import (
 type steadyModel struct {
 	profile, variant string
 	load             func(*steadyHost) steadyProgram
-	capacity         int // is how many connections fill the owner's maps.
+	capacity         int // This many connections fill the owner's maps.
 
-	tooSmall         bool // means that the standby cannot hold the live connections, and must say so.
-	collectsOnDemand bool // means that only a host with traffic deletes expired connections.
+	tooSmall         bool // The standby cannot hold the live connections, and must say so.
+	collectsOnDemand bool // Only a host with traffic deletes expired connections.
 	lingers          lingering
 }
 
@@ -135,7 +135,7 @@ func newSteadyRun(t *testing.T, model steadyModel, mode mapwatch.Mode) *steadyRu
 
 func (h *steadyHost) ifindex() int { return 200 + h.index }
 
-// assume does what keepalived does, if the profile has roles.
+// assume sets the host's role as keepalived does, if the profile has roles.
 func (h *steadyHost) assume(role node.Role) {
 	if h.MapStatus(h.t).Role != "" {
 		h.GiveRole(h.t, role)
@@ -237,8 +237,8 @@ func (s *steadyRun) wantNone(what string, flows []*steadyFlow) {
 	}
 }
 
-// missing returns the live connections that the owner holds and the standby lacks, without those that the manual
-// excuses: they are too young, or no longer recent in an LRU map.
+// missing returns the live connections that the owner holds and the standby lacks. It omits those that the manual excuses:
+// connections that have only just begun, or are too old for an LRU map.
 func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	return slices.DeleteFunc(slices.Clone(s.live), func(f *steadyFlow) bool {
 		old := s.overflowed && f.leavesNoTime && len(s.all)-f.id > s.capacity/4
@@ -246,7 +246,7 @@ func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	})
 }
 
-// WantVerdicts checks that all verdicts of the standby say yes, or no if its maps are too small.
+// wantVerdicts checks that all verdicts of the standby say yes, or no if its maps are too small.
 func (s *steadyRun) wantVerdicts() {
 	s.t.Helper()
 	standby := s.hosts[1]
