@@ -17,7 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// newRelease has a program with another time, a lifetime that the fields take for one, and another map.
+// newRelease prepares a host whose program has outgrown the configuration. The program has an undeclared time field, a duration
+// that the fields declare as a time, and a map with state that is not replicated.
 func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config node.Config, kernel *fake.Kernel, m *fake.Map) {
 	r = nodetest.New(t, 1, simnet.Link{})
 	config, kernel, m = r.Prepare(0, mapwatch.Shape{ValueBytes: 24})
@@ -26,12 +27,12 @@ func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config no
 	m.SetUses(nodetest.UseOf(0, code.StoresClock), nodetest.UseOf(0, code.ComparesClock), nodetest.UseOf(8, code.StoresClock), nodetest.UseOf(8, code.ComparesClock), nodetest.UseOf(16, code.IsDuration))
 	inserts, ofFlows := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: m.Shape().ID, Bytes: 4}}
 	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Reads))
-	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Adds), nodetest.UseOf(0, code.Inert)) // for people
+	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Adds), nodetest.UseOf(0, code.Inert)) // statistics, which no program needs
 	kernel.AddMap(mapwatch.Shape{Target: "id:3", Name: "settings"}).SetUses(nodetest.UseOf(0, code.Reads))
 	return r, h, config, kernel, m
 }
 
-// TestUnsaid: the configuration is compared with the code of the programs before the agent runs.
+// TestUnsaid checks that Unsaid compares the configuration with the code of the programs before the agent runs.
 func TestUnsaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
@@ -61,7 +62,7 @@ func (k twoPrograms) Uses(ctx context.Context, maps []uint32) ([]code.Use, error
 	return slices.DeleteFunc(uses, func(u code.Use) bool { return u.Map == 2 && u.Does == code.Reads && !slices.Contains(maps, 2) }), err
 }
 
-// TestUnsaidOfAnswers: the program for packets of clients fills the table for answers, and another program needs it.
+// TestUnsaidOfAnswers checks that Unsaid names an unreplicated map that one program fills and only another program reads.
 func TestUnsaidOfAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
@@ -77,7 +78,7 @@ func TestUnsaidOfAnswers(t *testing.T) {
 	})
 }
 
-// byNumber is a kernel that knows a pinned map by its number as well.
+// byNumber is a kernel that also finds a pinned map by its ID.
 type byNumber struct {
 	mapwatch.Kernel
 	number, pin string
@@ -90,7 +91,7 @@ func (k byNumber) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestUnsaidInto: a map with the option into is compared, too, and the one that it names is part of the configuration.
+// TestUnsaidInto checks that Unsaid also covers a map with the option into, and counts the target of into as configured.
 func TestUnsaidInto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -114,12 +115,12 @@ func TestUnsaidInto(t *testing.T) {
 	})
 }
 
-// TestNeedsMoreFields: the running agent finds out, too.
+// TestNeedsMoreFields checks that the status of a running agent names the undeclared time field and the unreplicated map.
 func TestNeedsMoreFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
 		h.Member = r.Start(config, kernel, m)
-		for flow := range 2 * advisor.SampledScans { // the agent reads maps that change
+		for flow := range 2 * advisor.SampledScans { // the agent samples only maps that change
 			for i := range 5 {
 				if err := m.Write(nodetest.Number(5*flow+i), nodetest.Conntrack{}.Bytes(), 0); err != nil {
 					t.Fatal(err)
@@ -136,13 +137,13 @@ func TestNeedsMoreFields(t *testing.T) {
 	})
 }
 
-// unsharedMaps counts the maps with state that a status names.
+// unsharedMaps counts the unreplicated maps with state that a status names.
 func unsharedMaps(s node.Status) int {
 	return strings.Count(strings.Join(s.Unshared, "\n"), "is not replicated")
 }
 
-// TestQuietHost: an agent also reads the programs if nothing happens in its maps, or if their fields come from a profile. It
-// does so again once a loader has made new maps, which a new release of the program does.
+// TestQuietHost checks that an agent also analyzes the programs if its maps are idle, or if their fields come from a profile. The
+// agent repeats the analysis when a new release of the program creates new maps.
 func TestQuietHost(t *testing.T) {
 	for name, test := range map[string]struct {
 		elements int
@@ -190,14 +191,14 @@ func TestQuietHost(t *testing.T) {
 	}
 }
 
-// TestUnsharedAfterReload: the status says what the configuration lacks that counts now.
+// TestUnsharedAfterReload checks that the status reports what the reloaded configuration lacks.
 func TestUnsharedAfterReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
 		h.Member = r.Start(config, kernel, m)
 		scans := 0
 		scan := func(most int) {
-			for ; scans < most; scans++ { // the agent reads maps that change
+			for ; scans < most; scans++ { // the agent samples only maps that change
 				for i := range 5 {
 					if err := m.Write(nodetest.Number(5*scans+i), nodetest.Conntrack{}.Bytes(), 0); err != nil {
 						t.Fatal(err)

@@ -18,8 +18,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestReplacedBeforeFilled: a member that does not know yet what the cluster has
-// does not make the newest of what a new map holds.
+// TestReplacedBeforeFilled checks that the contents of a replaced map do not override the cluster's entries if the member has not
+// finished its initial sync.
 func TestReplacedBeforeFilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -34,7 +34,7 @@ func TestReplacedBeforeFilled(t *testing.T) {
 		r.Net.Partition([]string{a.Addr}, []string{"10.0.0.2:7946"})
 		b := r.Add()
 		nodetest.Pass(5 * time.Second)
-		b.ReplaceMap(mapwatch.Shape{}) // its loader began anew
+		b.ReplaceMap(mapwatch.Shape{}) // the loader has restarted
 		b.Write(t, 1, 1111)
 		b.Write(t, 99, 9999)
 		b.Write(t, 5, 5)
@@ -53,9 +53,8 @@ func TestReplacedBeforeFilled(t *testing.T) {
 	})
 }
 
-// TestAbsentMapForgets: a member whose only map is absent holds no deletes back:
-// it has nothing to stamp. It remembers itself those of keys that the map may
-// still hold when it comes, and no others.
+// TestAbsentMapForgets checks that a member whose only map is absent does not delay the collection of tombstones. That member
+// keeps only the tombstones of keys that the map may still hold when it returns.
 func TestAbsentMapForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -83,7 +82,7 @@ func TestAbsentMapForgets(t *testing.T) {
 			t.Errorf("%d tombstones without a map, held back by %q", s.Tombstones, s.HeldBackBy)
 		}
 		b.Member.ReplaceMap(mapwatch.Shape{})
-		for i := range 60 { // it has been away
+		for i := range 60 { // the map returns with old keys
 			b.Write(t, i, i)
 		}
 		b.Write(t, 1000, 1)
@@ -98,8 +97,7 @@ func TestAbsentMapForgets(t *testing.T) {
 	})
 }
 
-// TestLateMapThatNobodyTakes: a map that cannot be part of the cluster is not
-// called bound and ready.
+// TestLateMapThatNobodyTakes checks that a late map that cannot join the cluster is not reported as bound and ready.
 func TestLateMapThatNobodyTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 6, simnet.Link{Delay: time.Millisecond})
@@ -121,8 +119,8 @@ func TestLateMapThatNobodyTakes(t *testing.T) {
 	})
 }
 
-// TestSendForgets: a map that is only sent from does not remember deletes of
-// what it never had; but of what it has, which would come back.
+// TestSendForgets checks that a send-only map keeps only the tombstones of keys that are in its kernel map. Without a tombstone,
+// such a key would come back.
 func TestSendForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -151,9 +149,8 @@ func TestSendForgets(t *testing.T) {
 	})
 }
 
-// TestAwayAfterFill: a map that came late, and was filled from what was saved, is
-// held against that after a restart as any other: what was written and deleted
-// meanwhile counts.
+// TestAwayAfterFill checks that a late map that was filled from saved state restarts like any other map: writes and deletes
+// during the downtime are replicated.
 func TestAwayAfterFill(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill %t", kill), func(t *testing.T) {
@@ -189,8 +186,7 @@ func TestAwayAfterFill(t *testing.T) {
 	}
 }
 
-// TestTwoMapsOfOneName: of two maps that have the name of the target the later one
-// is meant, for as long as both are there.
+// TestTwoMapsOfOneName checks that the agent uses the newer of two maps with the target's name, as long as both exist.
 func TestTwoMapsOfOneName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 11, simnet.Link{Delay: time.Millisecond})
@@ -209,7 +205,7 @@ func TestTwoMapsOfOneName(t *testing.T) {
 				t.Fatalf("after %d s: map %d, want %d; bound %t, error %q", 2*i+2, s.ID, b.Map.Shape().ID, s.Bound, s.Error)
 			}
 		}
-		for i := range 100 { // the program of before ends
+		for i := range 100 { // the old program shuts down
 			if err := m.Remove(nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
 			}
@@ -220,7 +216,8 @@ func TestTwoMapsOfOneName(t *testing.T) {
 	})
 }
 
-// Two pods on one node each have a map of the target's name. The agent cannot tell which one is its own.
+// TestTwoMapsOfOneNameInUse covers two pods on one node that each use a map of the target's name. The agent cannot tell which map
+// is its own.
 func TestTwoMapsOfOneNameInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 11, simnet.Link{Delay: time.Millisecond})
@@ -251,8 +248,8 @@ func TestTwoMapsOfOneNameInUse(t *testing.T) {
 	})
 }
 
-// TestLateMapWaitsForTheDead: a member to whose map nobody else is known yet lets
-// nobody forget deletes for whose sake the others wait.
+// TestLateMapWaitsForTheDead checks that a member whose map appears during a partition does not let the cluster collect
+// tombstones that a dead member still needs.
 func TestLateMapWaitsForTheDead(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -282,7 +279,7 @@ func TestLateMapWaitsForTheDead(t *testing.T) {
 		if s := a.MapStatus(t); s.Tombstones != 50 {
 			t.Errorf("%d tombstones, though a member that is dead for six minutes needs them", s.Tombstones)
 		}
-		d.Disk = fakefs.New() // which comes back without its state
+		d.Disk = fakefs.New() // the dead member returns without its state
 		d.Map = m
 		d.Up()
 		r.Converge(t, time.Minute)
@@ -292,8 +289,8 @@ func TestLateMapWaitsForTheDead(t *testing.T) {
 	})
 }
 
-// TestReplacedBeforeScan: a map is due for a scan, and gets another kernel map before that begins. What
-// its loader wrote there does not count as changes of programs.
+// TestReplacedBeforeScan replaces a kernel map just before a scan is due. The elements that the loader wrote must not count as
+// changes by programs.
 func TestReplacedBeforeScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -317,8 +314,8 @@ func TestReplacedBeforeScan(t *testing.T) {
 	})
 }
 
-// TestReplacedAndUnpinned: while another Watch is made, a loader pins another map, empties the old one, and
-// removes the pin. The old map is not believed again.
+// TestReplacedAndUnpinned lets a loader pin another map, empty the old one and remove the pin, while a new Watch is being opened.
+// The agent must not trust the old map again.
 func TestReplacedAndUnpinned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -351,7 +348,8 @@ func TestReplacedAndUnpinned(t *testing.T) {
 	})
 }
 
-// TestReplacedAndRolledBack: likewise, but programs go on using the old map, and the loader pins it again. Their changes count.
+// TestReplacedAndRolledBack lets a loader replace a map while a new Watch is being opened, and then pin the old map again. The
+// changes that programs made in the old map meanwhile must be replicated.
 func TestReplacedAndRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -387,8 +385,8 @@ func TestReplacedAndRolledBack(t *testing.T) {
 	})
 }
 
-// TestReplacedForAMoment: while another Watch is made, a loader pins another map and takes that back.
-// The first scan of the map had just begun.
+// TestReplacedForAMoment checks that a map stays bound if a loader replaces it and undoes that, while the first scan has just
+// begun and a new Watch is being opened.
 func TestReplacedForAMoment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -18,8 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKilledWhileBinding: whenever an agent is killed while a map is bound anew,
-// nothing passes for deleted and nothing is lost afterwards.
+// TestKilledWhileBinding checks that a kill at any moment of rebinding a map causes no false delete and no later loss.
 func TestKilledWhileBinding(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -35,7 +34,7 @@ func TestKilledWhileBinding(t *testing.T) {
 				r.Converge(t, 20*time.Second)
 				nodetest.Pass(7 * time.Second)
 				b.Member.ReplaceMap(mapwatch.Shape{})
-				b.Write(t, 7, 1) // of unknown age
+				b.Write(t, 7, 1) // this element has no known age
 				nodetest.Pass(after * time.Millisecond)
 				m := b.Map
 				b.Down(true)
@@ -59,9 +58,8 @@ func TestKilledWhileBinding(t *testing.T) {
 	}
 }
 
-// TestBindingStories: whatever happens to the map of one member, with its agent and
-// with the network, keys that another member wrote once and nobody deleted are
-// there in the end, all are equal, and no value is one that nobody wrote there.
+// TestBindingStories applies random faults to one member's map, its agent and the network. In the end all maps are equal, no key
+// that another member wrote is lost, and each value is one that a program wrote to that key.
 func TestBindingStories(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -126,7 +124,7 @@ func bindingStory(t *testing.T, seed uint64) {
 			for range dice.IntN(20) {
 				write(b.Member, dice.IntN(50))
 			}
-			nodetest.Pass(1100*time.Millisecond + time.Duration(dice.IntN(1500))*time.Millisecond) // it has been noticed
+			nodetest.Pass(1100*time.Millisecond + time.Duration(dice.IntN(1500))*time.Millisecond) // the agent has noticed by now
 			for key := range old.Content() {
 				_ = old.Remove([]byte(key), 0)
 			}
@@ -174,7 +172,7 @@ func bindingStory(t *testing.T, seed uint64) {
 			if without {
 				b.Config.Maps = b.Config.Maps[:1]
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // while no capture opens
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // the kernel may be refusing every Watch
 			err := b.Reload(ctx, b.Config)
 			cancel()
 			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -186,7 +184,7 @@ func bindingStory(t *testing.T, seed uint64) {
 			b.Kernel.AddMap(mapwatch.Shape{Target: latePin, ValueBytes: size})
 		}
 		if !up {
-			k.refuse.Store(false) // a start fails without
+			k.refuse.Store(false) // the agent cannot start without a Watch
 		}
 	}
 	r.Net.Heal()

@@ -14,8 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestReplacedMap: an empty map in place of a full one is filled again, and
-// changes of it go out from then on.
+// TestReplacedMap checks that the agent fills an empty map that replaces a full one, and replicates the new map's changes.
 func TestReplacedMap(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -29,7 +28,7 @@ func TestReplacedMap(t *testing.T) {
 		r.Converge(t, 10*time.Second)
 
 		b.ReplaceMap(mapwatch.Shape{})
-		for i := range 100 { // before anybody noticed
+		for i := range 100 { // before the agent has noticed the new map
 			a.Write(t, i, keys+i)
 		}
 		c.Write(t, keys, keys)
@@ -51,8 +50,8 @@ func TestReplacedMap(t *testing.T) {
 	})
 }
 
-// TestReplacedMapWithContent: what the loader put into the new map loses to
-// what the cluster knows of the key, and is new where it knows nothing.
+// TestReplacedMapWithContent checks that the elements that a loader puts into a new map lose to the cluster's entries, and are
+// replicated if the cluster has no entry for their key.
 func TestReplacedMapWithContent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -67,10 +66,10 @@ func TestReplacedMapWithContent(t *testing.T) {
 		nodetest.Pass(2 * time.Second)
 
 		b.ReplaceMap(mapwatch.Shape{})
-		b.Write(t, 1, 1)     // as the cluster has it
-		b.Write(t, 2, 1234)  // otherwise
-		b.Write(t, 99, 99)   // deleted there
-		b.Write(t, 500, 500) // nobody knows it
+		b.Write(t, 1, 1)     // the same value as in the cluster
+		b.Write(t, 2, 1234)  // a different value
+		b.Write(t, 99, 99)   // deleted in the cluster
+		b.Write(t, 500, 500) // unknown in the cluster
 		r.Converge(t, 10*time.Second)
 		want := map[int]int{1: 1, 2: 2, 3: 3, 500: 500}
 		for key, value := range want {
@@ -84,7 +83,7 @@ func TestReplacedMapWithContent(t *testing.T) {
 	})
 }
 
-// TestReplacedAgainAndAgain: a loader that does not stop, while others write.
+// TestReplacedAgainAndAgain checks that nothing is lost or deleted if a loader keeps replacing a map while another host writes.
 func TestReplacedAgainAndAgain(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -106,8 +105,7 @@ func TestReplacedAgainAndAgain(t *testing.T) {
 	})
 }
 
-// TestUnpinnedMap: while the target leads to nothing, the map that was bound
-// stays so, and that is told.
+// TestUnpinnedMap checks that a map stays bound when its pin is removed, and that the agent reports the missing pin.
 func TestUnpinnedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 5, simnet.Link{})
@@ -127,8 +125,8 @@ func TestUnpinnedMap(t *testing.T) {
 	})
 }
 
-// TestLateMap: an agent whose map is not there starts, says so, and takes part as
-// soon as the map is there, in both directions.
+// TestLateMap checks that an agent starts without its map and reports that. Once the map exists, the agent replicates it in both
+// directions.
 func TestLateMap(t *testing.T) {
 	need.Long(t)
 	for _, saved := range []bool{false, true} {
@@ -177,8 +175,7 @@ func TestLateMap(t *testing.T) {
 	}
 }
 
-// TestLackIsTold: a member whose host has no such map is in sync with nobody, on
-// all members, until it has.
+// TestLackIsTold checks that no member reports being in sync with a member whose host lacks the map, until the map exists.
 func TestLackIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

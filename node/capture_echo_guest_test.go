@@ -13,16 +13,14 @@ import (
 
 const (
 	echoApplies   = 10_000
-	echoKeys      = 2500 // of the other member's; each is written again and again
-	echoLocalKeys = 4000 // of each local writer, apart from these
+	echoKeys      = 2500 // keys that the other member writes repeatedly
+	echoLocalKeys = 4000 // further keys for each local writer
 )
 
-// TestKernelEcho lets the agent apply 10,000 entries of another member while
-// packets write the same map in softirqs on its CPU, which then carry the ID of
-// the thread that applies, and a thread of its own process does. No applied value
-// becomes a local version, and every local write reaches the other member. That
-// programs which run on behalf of the applying thread itself are told apart,
-// package mapwatch tests.
+// TestKernelEcho lets the agent apply 10,000 entries of another member while two local writers change the same map: another
+// thread of the agent's process, and packets in softirqs on the agent's CPU, which carry the ID of the applying thread. No
+// applied value may become a local version, and every local write must reach the other member. Package mapwatch tests programs
+// that run on behalf of the applying thread itself.
 func TestKernelEcho(t *testing.T) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry} {
 		t.Run(string(mode), func(t *testing.T) {

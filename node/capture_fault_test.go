@@ -15,8 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestNoCaptureForAWhile: as long as no Watch is to be had, the maps that were
-// watched stay what they are: what is written to them is found afterwards.
+// TestNoCaptureForAWhile checks that maps stay bound while no Watch can be opened, and that their changes are found afterwards.
 func TestNoCaptureForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -46,8 +45,8 @@ func TestNoCaptureForAWhile(t *testing.T) {
 	})
 }
 
-// TestSlowRefusalAtStart: a missing privilege ends the Node, however long the kernel takes to refuse. After
-// another slow failure, the Node tries again.
+// TestSlowRefusalAtStart checks that a missing privilege ends the Node, however long the kernel takes to refuse. After another
+// slow failure, the Node tries again.
 func TestSlowRefusalAtStart(t *testing.T) {
 	for refusal, ends := range map[error]bool{mapwatch.ErrPermission: true, mapwatch.ErrUnsupported: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,8 +78,7 @@ func TestSlowRefusalAtStart(t *testing.T) {
 	}
 }
 
-// TestLeaveDuringScan: what a scan that is under way has yet to find is handed
-// over before the member leaves.
+// TestLeaveDuringScan checks that a leaving member first sends the changes that a running scan has yet to find.
 func TestLeaveDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -106,7 +104,7 @@ func TestLeaveDuringScan(t *testing.T) {
 	})
 }
 
-// TestLeaveDuringRewatch: what is changed while no Watch is there is handed over.
+// TestLeaveDuringRewatch checks that a leaving member also sends the changes that were made while no Watch was open.
 func TestLeaveDuringRewatch(t *testing.T) {
 	for _, refused := range []bool{false, true} {
 		t.Run(fmt.Sprintf("refused %t", refused), func(t *testing.T) {
@@ -140,8 +138,8 @@ func TestLeaveDuringRewatch(t *testing.T) {
 	}
 }
 
-// TestOldMapIsEmptied: what happens to a map that was replaced is no change of
-// the one in its place, whatever a new Watch takes.
+// TestOldMapIsEmptied checks that changes in a replaced map do not count as changes of its successor, however long a new Watch
+// takes.
 func TestOldMapIsEmptied(t *testing.T) {
 	for _, slow := range []string{"to end", "to begin"} {
 		t.Run("slow "+slow, func(t *testing.T) {
@@ -155,7 +153,7 @@ func TestOldMapIsEmptied(t *testing.T) {
 				}
 				r.Converge(t, 10*time.Second)
 				old := b.Map
-				if slow == "to end" { // each map takes a new Watch, which takes its time
+				if slow == "to end" { // each map needs a new Watch, which is slow
 					k.noReplace.Store(true)
 					k.ending.Store(int64(3 * time.Second))
 				} else { // a Watch is being made when the map is replaced
@@ -182,8 +180,8 @@ func TestOldMapIsEmptied(t *testing.T) {
 	}
 }
 
-// TestSlowFirstWatch: a Node whose kernel takes minutes to attach hooks takes part
-// from the start, and is captured once the hooks are there.
+// TestSlowFirstWatch checks that a Node replicates from the start even if its kernel takes minutes to attach hooks, and uses the
+// hooks once they are attached.
 func TestSlowFirstWatch(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// Writers of these tests, beside writerThere.
+// These are the local writers. writerThere is the other member.
 const (
 	writerCall   = writerA // by system call
 	writerPacket = writerB // a socket filter, in the softirq that delivers a packet
@@ -34,8 +34,7 @@ const (
 	lossWrites     = 20_000
 )
 
-// operations are those that a test counted itself, to be found again in the
-// counters of the agent.
+// operations holds a test's own count of map operations, which the agent's counters must match.
 type operations struct{ written, refused uint64 }
 
 // startCounting pauses the agent's probe of its hooks, see tappedKernel.counting. addsUp ends the
@@ -54,10 +53,9 @@ func (p *kernelPair) startCounting() (addsUp func(operations) Counters) {
 	}
 }
 
-// TestKernelInterrupted lets packets interrupt a writer on the CPU that the whole
-// agent is on too. The kernel then skips hooks that were interrupted. Each operation
-// must be in one counter. If the second program of a hook was skipped as well, a scan
-// must find the change. How often that happens differs from kernel to kernel.
+// TestKernelInterrupted lets packets interrupt a writer on the CPU that also runs the whole agent. The kernel then skips the
+// hooks that were interrupted. Each operation must be in one counter. If the second program of a hook was skipped as well, a scan
+// must find the change. How often that happens depends on the kernel.
 func TestKernelInterrupted(t *testing.T) {
 	p := newKernelPair(t, kernelMaps()[0], mapwatch.ModeFexit)
 	filter := p.packetWriter()
@@ -83,7 +81,7 @@ func TestKernelInterrupted(t *testing.T) {
 		})
 	}
 	run(0, func(n uint64) error {
-		// Keys that are not soon written again: what is lost stays so.
+		// These keys are not rewritten soon, so no later write hides a loss.
 		return filter.send(lossKeys+uint32(n%lossPacketKeys), n)
 	})
 	run(1, func(n uint64) error {
@@ -112,8 +110,8 @@ func TestKernelInterrupted(t *testing.T) {
 	}
 }
 
-// TestKernelLossDropped holds the agent up until its ring is full. What found no
-// room is counted, and found by the scan that this asks for.
+// TestKernelLossDropped blocks the agent until its ring buffer is full. The dropped records must be counted, and must trigger a
+// scan that finds their changes.
 func TestKernelLossDropped(t *testing.T) {
 	p := newKernelPair(t, kernelMaps()[0], mapwatch.ModeFexit)
 	addsUp := p.startCounting()
@@ -150,7 +148,7 @@ func TestKernelLossDropped(t *testing.T) {
 // map, and drops it.
 type packetWriter struct {
 	p        *kernelPair
-	outcomes *ebpf.Map // by 0 for written and 1 for refused, a count
+	outcomes *ebpf.Map // counts of writes: index 0 succeeded, index 1 was refused
 	sender   net.Conn
 }
 
@@ -178,8 +176,7 @@ func (p *kernelPair) packetWriter() *packetWriter {
 	return &packetWriter{p, outcomes, sender}
 }
 
-// packetInstructions take key and value from the payload, which follows the 8
-// bytes of the UDP header, write them, and count what became of it.
+// packetInstructions returns a program that writes the key and value from a UDP payload to m, and counts the outcome.
 func packetInstructions(m, outcomes *ebpf.Map) asm.Instructions {
 	const payload, keyAt, valueAt, outcomeAt = 8, -24, -16, -32
 	keyBytes := int32(m.KeySize())
@@ -237,7 +234,7 @@ func (w *packetWriter) written() uint64 { return w.count(0) }
 
 func (w *packetWriter) refused() uint64 { return w.count(1) }
 
-// quiet returns when the packets that are under way have arrived.
+// quiet returns once the packets in flight have arrived.
 func (w *packetWriter) quiet() {
 	w.p.t.Helper()
 	for before := ^uint64(0); before != w.written(); {
@@ -248,8 +245,7 @@ func (w *packetWriter) quiet() {
 	}
 }
 
-// onCPU keeps every thread that this process has on one CPU, and those that they
-// start, until the test ends.
+// onCPU pins all present and future threads of this process to one CPU, until the test ends.
 func onCPU(t *testing.T, cpu int) {
 	t.Helper()
 	var before unix.CPUSet

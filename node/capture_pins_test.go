@@ -20,7 +20,7 @@ import (
 
 const rigCapture = "/sys/fs/bpf/mapgossip"
 
-// step is a point at which an agent can stall, so that a kill finds it there.
+// step is a point at which an agent can stall, so that a test can kill it exactly there.
 type step int
 
 const (
@@ -130,7 +130,7 @@ func (k *stalling) kill(l *nodetest.Host) {
 	k.killed.Store(false)
 }
 
-// wantValueAt fails the test unless the map has the value at key; 0: nothing.
+// wantValueAt fails the test unless the map has the value at key. The value 0 means that the key is absent.
 func wantValueAt(t *testing.T, n *nodetest.Member, key, value int) {
 	t.Helper()
 	want := ""
@@ -142,8 +142,8 @@ func wantValueAt(t *testing.T, n *nodetest.Member, key, value int) {
 	}
 }
 
-// TestPinsKeepOverwrittenWrite: the agent puts an older entry over a write whose record it has not
-// handled, and is killed. Only the ring has that write.
+// TestPinsKeepOverwrittenWrite checks that pinned capture saves a local write that the agent overwrote with an older entry just
+// before a kill. Only the ring buffer still has that write.
 func TestPinsKeepOverwrittenWrite(t *testing.T) {
 	for _, takeOver := range []time.Duration{0, 2 * node.FirstWatchWait} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,8 +167,8 @@ func TestPinsKeepOverwrittenWrite(t *testing.T) {
 	}
 }
 
-// TestKillAfterApply: a program deletes a key that the agent has just inserted, and the agent is killed
-// before it has the record. Without pins, the agent must have come to the end of that write.
+// TestKillAfterApply checks that a key stays deleted if a program deletes it just after the agent's insert, and the agent is
+// killed before it reads the record. Without pinned capture, this holds only if the agent had completed its write.
 func TestKillAfterApply(t *testing.T) {
 	for pins, applied := range map[string]time.Duration{"": 0, rigCapture: time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -193,7 +193,8 @@ func TestKillAfterApply(t *testing.T) {
 	}
 }
 
-// TestPinsOverflowRevivesNothing: a key comes just before a kill, and is deleted when the ring is full.
+// TestPinsOverflowRevivesNothing checks that a key stays deleted if it is inserted just before a kill, and deleted while the
+// pinned ring buffer is full.
 func TestPinsOverflowRevivesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -220,8 +221,8 @@ func TestPinsOverflowRevivesNothing(t *testing.T) {
 	})
 }
 
-// TestPinsLoseNoWrite: two hosts write and delete the same keys while one agent stalls at random steps and
-// is killed, also while it starts again. Each key ends with its last write.
+// TestPinsLoseNoWrite lets two hosts write and delete the same keys while one agent stalls at random steps and is killed, also
+// during its start. Each key must end with its last write.
 func TestPinsLoseNoWrite(t *testing.T) {
 	need.Long(t)
 	for i := range uint64(6) {
@@ -242,8 +243,8 @@ func killWithPins(t *testing.T, s uint64) {
 	maps := []*nodetest.Member{a, b.Member} // the kernel map outlives the agent
 	value := 0
 	for round := range rounds {
-		// An entry that says what the store says already is not written, and then loses to an earlier change
-		// whose record is late, also without a kill. So a deletes only keys that b has, and nobody does again.
+		// The agent does not write an entry that repeats what the store has. Such an entry loses to an earlier change whose
+		// record is late, even without a kill. So a deletes only keys that b has, and each key is deleted at most once.
 		first, deleted := round*2*keys, make(map[int]bool)
 		for key := first; key < first+2*keys; key += 2 {
 			a.Write(t, key, -1)

@@ -16,7 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Writers of a race: two threads of this host, and the other member.
+// The writers of a race are two threads of this host, and the other member.
 const (
 	writerA = iota
 	writerB
@@ -25,27 +25,22 @@ const (
 )
 
 const (
-	// A round is some passes over all keys. After it all is quiet, for as long as
-	// it takes to find what was lost.
+	// A round is several passes over all keys. Then the writers pause until the agent has found all lost changes.
 	raceKeys   = 500
 	racePasses = 10
-	// raceRounds is so many that 100,000 races are run where every record has a
-	// value. Of a map type that is not a hash, and in other ways, fewer do.
+	// raceRounds gives 100,000 races for a hash map whose records all have a value. Other map types and capture modes run fewer.
 	raceRounds      = 20
 	raceRoundsFewer = 3
 	raceSeed        = 5
 
-	racePriority   = -10    // of the two threads
-	raceSpins      = 30_000 // a time slice of the other thread is not waited for
-	raceThereEvery = 10     // races to a write of the other member
+	racePriority   = -10    // the nice value of the two threads
+	raceSpins      = 30_000 // too few to wait out a time slice of the other thread
+	raceThereEvery = 10     // races for each write of the other member
 )
 
-// TestKernelRace lets two CPUs write one key at the same moment, again and
-// again, while another member writes it too, whose entries the agent applies in
-// between. The order of records is then not always that of the writes. Whenever
-// all is quiet the kernel's map, both stores and the other member's map are
-// equal, and hold the last write that somebody made to each key, or, in an array,
-// words of several.
+// TestKernelRace lets two CPUs repeatedly write one key at the same moment, while the agent applies another member's writes to
+// that key. Records then arrive in another order than the writes. After each round, both kernel maps and both stores must be
+// equal, and hold some writer's last write to each key. In an array, a value may mix words of several writes.
 func TestKernelRace(t *testing.T) {
 	for _, of := range kernelMaps() {
 		for _, test := range []struct {
@@ -62,7 +57,7 @@ func TestKernelRace(t *testing.T) {
 				test.rounds = raceRoundsFewer
 			}
 			t.Run(fmt.Sprintf("%s/%s/cpus=%d,%d", of.name, test.mode, test.cpus[0], test.cpus[1]), func(t *testing.T) {
-				// Threads that spin leave the agent none otherwise.
+				// With fewer Ps, the spinning threads would starve the agent.
 				defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
 				r := newRace(newKernelPair(t, of, test.mode), test.cpus)
 				began := time.Now()
@@ -82,14 +77,14 @@ type race struct {
 	alone bool // the two threads share a CPU
 
 	turn [2]atomic.Uint64 // races that a thread has reached
-	// Of each writer, by key: its last operation that changed something.
+	// last holds each writer's last effective operation on each key.
 	last     [raceWriters][raceKeys]lastWrite
 	seq      [raceWriters]uint64
 	writeNow chan struct{}
 	done     [2]chan error
 	begin    [2]chan struct{}
 
-	met                                     int // races to which both came; of the first thread
+	met                                     int // races that both threads reached, as the first thread counts them
 	races, operations, compared, disordered int
 }
 
@@ -120,7 +115,7 @@ func newRace(p *kernelPair, cpus [2]int) *race {
 // thread is one of the two racers.
 func (r *race) thread(w int) {
 	dice := rand.New(rand.NewPCG(raceSeed, uint64(w)))
-	// Preferred to the agent, or the two rarely run at the same time.
+	// Without a higher priority than the agent's, the two threads rarely run at the same time.
 	if err := errors.Join(pinThread(r.cpus[w]), unix.Setpriority(unix.PRIO_PROCESS, 0, racePriority)); err != nil {
 		<-r.begin[w]
 		r.done[w] <- err
@@ -157,9 +152,8 @@ func (r *race) thread(w int) {
 	}
 }
 
-// meet returns when the other thread has come to the same race, and whether it
-// has; one that does not run at present is not waited for. Threads of one CPU do
-// not wait: the scheduler makes them meet, anywhere in an operation.
+// meet waits for the other thread to reach the same race, and reports whether it did. It does not wait for a descheduled thread.
+// Threads on one CPU never wait: the scheduler interleaves them anywhere in an operation.
 func (r *race) meet(w int) bool {
 	turn := r.turn[w].Add(1)
 	if r.alone {
@@ -173,8 +167,7 @@ func (r *race) meet(w int) bool {
 	return r.turn[1-w].Load() <= turn+1
 }
 
-// writeThere writes keys of the round on the other member, one for every few
-// races, so that its entries come while the threads are at it.
+// writeThere writes a key on the other member every few races, so that its entries arrive while the threads race.
 func (r *race) writeThere(dice *rand.Rand, stop <-chan struct{}) error {
 	for {
 		select {
@@ -185,7 +178,7 @@ func (r *race) writeThere(dice *rand.Rand, stop <-chan struct{}) error {
 		n := uint32(dice.IntN(raceKeys))
 		key, l := r.of.key(n), &r.last[writerThere][n]
 		if dice.IntN(5) == 0 {
-			if r.far.Remove(key, 0) == nil { // else it is not there
+			if r.far.Remove(key, 0) == nil { // fails if the key is absent
 				*l = lastWrite{r.seq[writerThere], true}
 			}
 		} else {
@@ -219,8 +212,7 @@ func (r *race) round() {
 	r.check(r.equal())
 }
 
-// check holds that every key has the last write of somebody, and counts the keys
-// whose last record tells something else.
+// check verifies that every key has some writer's last write, and counts the keys whose last record disagrees with the map.
 func (r *race) check(content map[string]string) {
 	r.t.Helper()
 	records := r.records.take()
@@ -228,9 +220,8 @@ func (r *race) check(content map[string]string) {
 		key := r.of.key(n)
 		value, present := content[string(key)]
 		if w := parseWritten([]byte(value + string(make([]byte, kernelValueBytes)))); !r.of.deletes {
-			// The kernel copies into an array without a lock, byte by byte where it
-			// likes, so that a value can be put together of several, the zeros of a
-			// delete among them: which ones were last does not show.
+			// The kernel copies into an array without a lock, possibly byte by byte. So a value can mix several writes, including
+			// the zeros of a delete, and does not show which writes were last.
 			if present && (w.key&^n != 0 || w.writer+1 > raceWriters) {
 				r.t.Fatalf("after %d races key %d has %+v, which nobody wrote", r.races, n, w)
 			}
@@ -247,7 +238,7 @@ func (r *race) check(content map[string]string) {
 		} else if !r.last[0][n].deleted && !r.last[1][n].deleted && !r.last[2][n].deleted {
 			r.t.Fatalf("after %d races key %d is not there; the last writes are %+v, %+v and %+v", r.races, n, r.last[0][n], r.last[1][n], r.last[2][n])
 		} else if r.last[writerThere][n].deleted {
-			continue // perhaps it was not a thread
+			continue // the other member may have written last
 		}
 		if record, told := records[string(key)]; told {
 			r.compared++

@@ -29,14 +29,14 @@ import (
 // trampolines: they run in an emulated machine, or on any host that allows
 // them, and never skip.
 
-// kernelPatience bounds each wait. What is waited for takes milliseconds as a rule; on a busy
-// emulated machine, the kernel can take minutes to attach the hooks.
+// kernelPatience bounds each wait. Most waits take milliseconds, but on a busy emulated machine the kernel can take minutes to
+// attach the hooks.
 const kernelPatience = 10 * time.Minute
 
 // memoryPin is the target of the map in the fake kernel of the second member.
 const memoryPin = "/sys/fs/bpf/flows"
 
-// kernelMap is a kind of map that replicates, as these tests use it.
+// kernelMap describes a map type that the agent can replicate.
 type kernelMap struct {
 	name    string // Shape.Type
 	kind    ebpf.MapType
@@ -45,7 +45,7 @@ type kernelMap struct {
 	deletes bool // programs can delete; else a value of zeros is a delete
 }
 
-// kernelMaps are the kinds that a Node can be bound to.
+// kernelMaps returns the map types that a Node can be bound to.
 func kernelMaps() []kernelMap {
 	plain := func(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 	return []kernelMap{
@@ -59,7 +59,7 @@ const (
 	kernelValueBytes = 16
 	kernelEntries    = 1 << 14
 
-	aheadThere = 500 * time.Millisecond // of the other member's clock
+	aheadThere = 500 * time.Millisecond // how far the other member's clock is ahead
 )
 
 // written is the value that a writer wrote to a key as its seq-th operation. It
@@ -79,19 +79,18 @@ func parseWritten(value []byte) written {
 	return written{binary.NativeEndian.Uint32(value), binary.NativeEndian.Uint32(value[4:]) - 1, binary.NativeEndian.Uint64(value[8:])}
 }
 
-// kernelPair is a Node on this host's kernel, here, and one on a kernel in
-// memory, there, joined over loopback.
+// kernelPair is two Nodes that are joined over loopback. The Node "here" uses this host's kernel, and the Node "there" a fake
+// one.
 type kernelPair struct {
 	t           *testing.T
 	of          kernelMap
-	m           *ebpf.Map // here, as the programs of this host have it
-	far         *fake.Map // there
+	m           *ebpf.Map // the real map, as this host's programs see it
+	far         *fake.Map // the other member's map
 	records     *tappedKernel
 	here, there *Node
 }
 
-// newKernelPair starts both and waits until they are equal. Nothing is scanned
-// unless a loss asks for it.
+// newKernelPair starts both Nodes and waits until their maps are equal. Only a loss triggers a scan.
 func newKernelPair(t *testing.T, of kernelMap, mode mapwatch.Mode) *kernelPair {
 	t.Helper()
 	pin := filepath.Join("/sys/fs/bpf", fmt.Sprintf("mapgossip_%d", os.Getpid()))
@@ -125,7 +124,7 @@ func newKernelPair(t *testing.T, of kernelMap, mode mapwatch.Mode) *kernelPair {
 	p.here = p.start(c)
 	c = config("there", memoryPin, memory)
 	c.Join = []string{p.here.Members()[0].Addr}
-	// What it writes is newer than what is written here meanwhile, and so is applied.
+	// This clock is ahead, so that the other member's writes win over concurrent local ones and are applied.
 	c.Now = func() time.Time { return time.Now().Add(aheadThere) }
 	p.there = p.start(c)
 	if s := p.status(p.here); s.Capture != string(mode) {
@@ -178,8 +177,7 @@ func (p *kernelPair) content() map[string]string {
 	return content
 }
 
-// covered reports whether a Node has processed all that happened up to now, and
-// doubts nothing.
+// covered reports whether a Node has processed all changes up to now, and has no unsettled key.
 func (p *kernelPair) covered(n *Node) bool {
 	p.t.Helper()
 	target := n.kernel.Now()
@@ -197,8 +195,8 @@ func (p *kernelPair) covered(n *Node) bool {
 	return false
 }
 
-// equal waits until both maps and both stores are the same and nothing is in
-// doubt, and returns what the maps hold. Nobody may write meanwhile.
+// equal waits until both maps and both stores are equal and no key is unsettled, and returns the maps' content. The caller must
+// not write meanwhile.
 func (p *kernelPair) equal() map[string]string {
 	p.t.Helper()
 	why := ""
@@ -242,7 +240,7 @@ func difference(a, b map[string]string) string {
 	return "none"
 }
 
-// echoes are entries that say "here" wrote them and hold what was written there.
+// echoes returns the entries that have a version of this host, but a value that the other member wrote.
 func (p *kernelPair) echoes(there uint32) (echoes []crdtEntry) {
 	p.t.Helper()
 	must(p.t, p.here.Call(p.t.Context(), func() {
@@ -332,8 +330,7 @@ func (w *tappedWatch) Close() error {
 	return w.Watch.Close()
 }
 
-// pinThread keeps the calling goroutine on a thread of its own and that on one
-// CPU; both end together.
+// pinThread locks the calling goroutine to a thread, and pins that thread to one CPU. The thread ends with the goroutine.
 func pinThread(cpu int) error {
 	runtime.LockOSThread() // not unlocked
 	var set unix.CPUSet
@@ -341,7 +338,7 @@ func pinThread(cpu int) error {
 	return unix.SchedSetaffinity(0, &set)
 }
 
-// element is an operation on one element by system call, as short as it can be.
+// element operates on one element by a bare system call, to keep the operation short.
 type element struct {
 	fd    uint32
 	_     uint32
@@ -362,7 +359,7 @@ func (e *element) do(command uintptr) error {
 	}
 }
 
-// write sets a key, or deletes it if value is nil; false if it was not there.
+// write sets a key, or deletes it if value is nil. It returns false if the key to delete was absent.
 func (p *kernelPair) write(key, value []byte) (bool, error) {
 	e := &element{fd: uint32(p.m.FD()), key: unsafe.Pointer(unsafe.SliceData(key)), value: unsafe.Pointer(unsafe.SliceData(value))}
 	command := uintptr(unix.BPF_MAP_UPDATE_ELEM)

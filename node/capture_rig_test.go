@@ -12,20 +12,19 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// moody is a kernel that is slow, or refuses, as a test wants it. The zero
-// fields change nothing.
+// moody is a kernel that a test can make slow or failing. With zero fields it behaves normally.
 type moody struct {
 	mapwatch.Kernel
-	refuse    atomic.Bool  // every Watch
-	refusal   error        // for that; nil: errMoody
+	refuse    atomic.Bool  // makes every Watch fail
+	refusal   error        // the error of a refusal; nil means errMoody
 	refusing  atomic.Int64 // ns that a refusal takes
-	noReplace atomic.Bool  // a Watch follows no map
+	noReplace atomic.Bool  // a Watch cannot switch to a replaced map
 	making    atomic.Int64 // ns before a Watch captures
 	beginning atomic.Int64 // ns that a Watch takes once it captures
-	ending    atomic.Int64 // ns that a Watch captures on after Close
+	ending    atomic.Int64 // ns for which a Watch still captures after Close
 	reading   atomic.Int64 // ns before each chunk of a Scan
 	writing   atomic.Int64 // ns before each Apply
-	written   atomic.Int64 // ns after it
+	written   atomic.Int64 // ns after each Apply
 }
 
 type moodyWatch struct {
@@ -106,8 +105,7 @@ func (m *moodyMap) Apply(ops []mapwatch.Op) {
 
 const latePin = "/sys/fs/bpf/late"
 
-// addMoody starts one more node, on a moody kernel; late is a second map, which is
-// not there yet.
+// addMoody starts another node on a moody kernel. If late is set, the node has a second map that does not exist yet.
 func addMoody(r *nodetest.Rig, late bool) (*nodetest.Member, *moody) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	k := &moody{Kernel: kernel}

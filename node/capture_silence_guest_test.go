@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestKernelSilentHooks switches hooks off below a running agent, by the sysctl, and on
-// again. Kernels that refuse that have no silent hooks.
+// TestKernelSilentHooks switches the hooks of a running agent off and on again by sysctl. On a kernel that refuses the switch,
+// hooks cannot fall silent.
 func TestKernelSilentHooks(t *testing.T) {
 	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/ftrace_enabled"

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestLossAtStart: an agent without a state directory says once how many elements of its map gave
-// way to what other members had.
+// TestLossAtStart checks that an agent without a state directory reports once how many of its pre-existing elements lost to other
+// members' entries.
 func TestLossAtStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -40,8 +40,8 @@ func TestLossAtStart(t *testing.T) {
 	})
 }
 
-// TestOneMapIsScanned: a map whose type this kernel cannot hook is scanned each
-// second, the others are captured, and both are told.
+// TestOneMapIsScanned checks that a map whose type the kernel cannot hook is scanned each second, while the other maps keep their
+// hooks. The agent reports both modes.
 func TestOneMapIsScanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -82,8 +82,8 @@ func TestOneMapIsScanned(t *testing.T) {
 	})
 }
 
-// TestLateMapThatCannotBeCaptured: with a mode that was asked for, a late map of
-// a type that does not allow it is given back, and the others go on.
+// TestLateMapThatCannotBeCaptured checks that the agent releases a late map whose type does not support the configured capture
+// mode, and keeps replicating the other maps.
 func TestLateMapThatCannotBeCaptured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -113,8 +113,7 @@ func TestLateMapThatCannotBeCaptured(t *testing.T) {
 	})
 }
 
-// TestRewatchLosesNothing: a late map takes a new Watch; what is written to the
-// others meanwhile is found.
+// TestRewatchLosesNothing checks that no write to other maps is lost while the agent opens a new Watch for a late map.
 func TestRewatchLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 3, simnet.Link{Delay: time.Millisecond})
@@ -148,8 +147,8 @@ func TestRewatchLosesNothing(t *testing.T) {
 	})
 }
 
-// TestSilentHooks: when the kernel stops calling the hooks, the agent scans each second and says
-// why. When it calls them again, the agent captures again, and nothing was lost.
+// TestSilentHooks checks that the agent scans each second, and says why, while the kernel does not call the hooks. When the calls
+// resume, the agent captures again and has lost nothing.
 func TestSilentHooks(t *testing.T) {
 	need.Long(t)
 	for _, asked := range []mapwatch.Mode{mapwatch.ModeAuto, mapwatch.ModeFexit} {
@@ -189,7 +188,7 @@ func TestSilentHooks(t *testing.T) {
 					arrives(2 * time.Second)
 					kernel.SilenceHooks("")
 					written++
-					b.Write(t, written, written) // no hook of ours was ready for it
+					b.Write(t, written, written) // no hook captures this write
 					nodetest.Pass(15 * time.Second)
 					if s := b.MapStatus(t); s.Capture != "fexit" || s.CaptureReason != "" {
 						t.Errorf("hooks that are called again: captured by %q, because %q", s.Capture, s.CaptureReason)

@@ -13,10 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestClocksAtRandom: clocks of three to five members are wrong, drift, are set
-// and set right again, sleep and wake, while all write, over a network that loses
-// packets. When every clock is right and the latest time that was given out has
-// come, all are equal.
+// TestClocksAtRandom lets the clocks of three to five members drift, jump and sleep, while all members write over a lossy
+// network. Once every clock is right and the latest timestamp has passed, all members must be equal.
 func TestClocksAtRandom(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -28,7 +26,7 @@ func TestClocksAtRandom(t *testing.T) {
 			for range 3 + dice.IntN(3) {
 				r.join(between(time.Second))
 			}
-			drift := make([]time.Duration, len(r.Members)) // a round
+			drift := make([]time.Duration, len(r.Members)) // for each round
 			for range 60 {
 				i := dice.IntN(len(r.Members))
 				switch dice.IntN(12) {
@@ -64,7 +62,7 @@ func TestClocksAtRandom(t *testing.T) {
 			for _, c := range r.clocks {
 				c.mend()
 			}
-			r.live(t, 90*time.Second) // no clock was further ahead for as long as others believed it
+			r.live(t, 90*time.Second) // no timestamp that others accepted is further ahead
 			r.Converge(t, time.Minute)
 			for i, n := range r.Members {
 				if said := complaint(t, n); said != "" {
@@ -84,7 +82,7 @@ func TestClocksAtRandom(t *testing.T) {
 	}
 }
 
-// TestScanAfterAStepBack: scans come at their interval whatever the wall clock says.
+// TestScanAfterAStepBack checks that scans come at their interval whatever the wall clock says.
 func TestScanAfterAStepBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, 0, 0)
@@ -100,9 +98,8 @@ func TestScanAfterAStepBack(t *testing.T) {
 	})
 }
 
-// TestPromiseOfAMendedClock: a host starts with a clock that is years off, as one
-// without a battery does, and has it set right. That holds no tombstone back, and
-// makes nothing that it stamps come from the future.
+// TestPromiseOfAMendedClock starts a host with a clock that is years off, as without a battery, and then corrects the clock. That
+// must neither delay the collection of tombstones nor cause timestamps from the future.
 func TestPromiseOfAMendedClock(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, off := range []time.Duration{-10 * year, 20 * time.Minute} {

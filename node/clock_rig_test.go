@@ -21,7 +21,7 @@ import (
 type hostClock struct {
 	mu     sync.Mutex
 	ahead  time.Duration // of the true time
-	asleep time.Time     // since when it stands still; zero: it does not
+	asleep time.Time     // when the clock stopped; zero while it runs
 }
 
 func (c *hostClock) trueTime() time.Time {
@@ -31,14 +31,14 @@ func (c *hostClock) trueTime() time.Time {
 	return time.Now()
 }
 
-// Wall is the wall clock.
+// Wall reads the wall clock.
 func (c *hostClock) Wall() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return time.Unix(0, c.trueTime().Add(c.ahead).UnixNano())
 }
 
-// Boot is the boot clock: nobody sets it.
+// Boot reads the boot clock, which steps do not affect.
 func (c *hostClock) Boot() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,8 +61,7 @@ func (c *hostClock) off() time.Duration {
 	return c.ahead
 }
 
-// sleep stops both clocks, as a host sees its own sleep, and wake has them jump to
-// where they would be.
+// sleep stops both clocks, as a suspended host sees them. wake makes them jump forward by the time that has passed.
 func (c *hostClock) sleep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +104,7 @@ func (r *clockRig) join(ahead time.Duration) *nodetest.Member {
 	return r.Start(c, kernel, m)
 }
 
-// live lets time pass and checks on the way that no version goes back.
+// live lets time pass, and checks meanwhile that no key's version goes back.
 func (r *clockRig) live(t *testing.T, d time.Duration) {
 	t.Helper()
 	for step := min(d, 250*time.Millisecond); d > 0; d -= step {
@@ -144,13 +143,13 @@ func (r *clockRig) want(t *testing.T, key, value int) {
 	}
 }
 
-// ahead is how far ahead of the true time the entry of a key is stamped.
+// ahead returns how far the timestamp of a key's entry is ahead of the true time.
 func ahead(t *testing.T, n *nodetest.Member, key int) time.Duration {
 	t.Helper()
 	return time.Duration(entryOf(t, n, key).Version.Time.Wall - time.Now().UnixNano())
 }
 
-// complaint is what a node says of its own clock in Healthy; empty: nothing.
+// complaint returns what Healthy says about a node's own clock, or "".
 func complaint(t *testing.T, n *nodetest.Member) string {
 	t.Helper()
 	healthy, reasons := n.Healthy(t.Context())
@@ -165,7 +164,7 @@ func complaint(t *testing.T, n *nodetest.Member) string {
 	return ""
 }
 
-// offset is what a node's status says of its own clock.
+// offset returns the offset of a node's own clock, according to its status.
 func offset(t *testing.T, n *nodetest.Member) time.Duration {
 	t.Helper()
 	s, err := n.Status(t.Context())
@@ -175,7 +174,7 @@ func offset(t *testing.T, n *nodetest.Member) time.Duration {
 	return time.Duration(s.ClockOffsetMS * float64(time.Millisecond)).Round(10 * time.Millisecond)
 }
 
-// clockLog keeps what is logged of clocks, as LEVEL and message.
+// clockLog collects the log lines about clocks, as level and message.
 type clockLog struct {
 	mu    sync.Mutex
 	lines []string

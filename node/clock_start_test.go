@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestClockAheadAtStart: a host that starts with a clock far ahead, and is set
-// right some seconds later, is as good as any other.
+// TestClockAheadAtStart checks that a host works normally if it starts with a clock far ahead, which is corrected some seconds
+// later.
 func TestClockAheadAtStart(t *testing.T) {
 	for name, members := range map[string]int{"alone": 1, "among others": 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -42,8 +42,8 @@ func TestClockAheadAtStart(t *testing.T) {
 	}
 }
 
-// TestReportOfTheFuture: what a member with a broken clock, or a hostile one, tells
-// neither stops the changes of others nor makes anybody delete anything.
+// TestReportOfTheFuture checks that a progress report from the future neither blocks other members' changes nor causes deletes.
+// Such a report can come from a broken clock or a hostile member.
 func TestReportOfTheFuture(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

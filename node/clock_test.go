@@ -10,11 +10,11 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// Stories of clocks that are wrong, are set, or stood still. All end with every
-// clock mended, all members equal, and no version gone back on the way.
+// These tests have clocks that are wrong, jump or stall. Each test ends with correct clocks and equal members, and no version may
+// go back on the way.
 
-// TestClockAhead: one of four members is an hour ahead. It says so, stamps with
-// the others' time, and nobody refuses what is written there.
+// TestClockAhead puts one of four members an hour ahead. That member must report it and use the others' time, so that no member
+// refuses its writes.
 func TestClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, 0, 2*time.Second, time.Hour, -time.Second)
@@ -68,8 +68,8 @@ func TestClockAhead(t *testing.T) {
 	})
 }
 
-// TestClockBehind: one of four members is an hour behind. It says so and changes
-// nothing: what it writes over an entry that it has is newer than that.
+// TestClockBehind puts one of four members an hour behind. That member must report it, and its writes must still win over the
+// entries that they overwrite.
 func TestClockBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, 0, 0, 0, -2*time.Minute)
@@ -107,8 +107,8 @@ func TestClockBehind(t *testing.T) {
 	})
 }
 
-// TestClockOfTwo: nobody can tell which of two clocks is right. Both members say
-// so, and the one that is ahead gives way, so that the writes of both are taken.
+// TestClockOfTwo checks that two members whose clocks disagree both report that. Neither can know which clock is right, so the
+// member that is ahead yields, and the writes of both are accepted.
 func TestClockOfTwo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, 0, time.Minute)
@@ -129,7 +129,7 @@ func TestClockOfTwo(t *testing.T) {
 			}
 		}
 		fast.Stop()
-		r.Members = r.Members[:1] // alone: there is nobody to disagree with
+		r.Members = r.Members[:1] // a single member has no clock to disagree with
 		if err := <-fast.Ended; err != nil {
 			t.Error(err)
 		}
@@ -141,8 +141,8 @@ func TestClockOfTwo(t *testing.T) {
 	})
 }
 
-// TestClocksAllWrong: clocks that agree are right to each other. When all are set
-// back, what overwrites the entries from the future is not refused.
+// TestClocksAllWrong checks that clocks which agree count as right. After all are set back, writes over entries from the future
+// are still accepted.
 func TestClocksAllWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, time.Hour, time.Hour, time.Hour)
@@ -156,7 +156,7 @@ func TestClocksAllWrong(t *testing.T) {
 			}
 			r.clocks[i].mend()
 		}
-		r.Members[1].Write(t, 1, 2) // at once, before anybody was asked
+		r.Members[1].Write(t, 1, 2) // before the members have compared their clocks
 		r.live(t, 5*time.Second)
 		r.Members[2].Write(t, 2, 2)
 		r.Members[2].Write(t, 3, 2)
@@ -164,7 +164,7 @@ func TestClocksAllWrong(t *testing.T) {
 		for key := 1; key <= 3; key++ {
 			r.want(t, key, 2)
 		}
-		// What was promised while the clocks were wrong still binds.
+		// The watermarks from the time of the wrong clocks still apply.
 		if got := ahead(t, r.Members[0], 3); got > time.Hour {
 			t.Errorf("a new key is stamped %v ahead", got)
 		}
@@ -182,9 +182,8 @@ func TestClocksAllWrong(t *testing.T) {
 	})
 }
 
-// TestClockSteps: the wall clock of a member jumps an hour, forward or back, and
-// later to where it belongs. At no time does a write on it lose to what it
-// overwrote, and what is written while it is ahead is taken at once.
+// TestClockSteps lets a member's wall clock jump an hour forward or back, and later corrects it. A write on that member must
+// never lose to the entry that it overwrote, and must be accepted at once while the clock is ahead.
 func TestClockSteps(t *testing.T) {
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(step.String(), func(t *testing.T) {
@@ -238,9 +237,8 @@ func TestClockSteps(t *testing.T) {
 	}
 }
 
-// TestClockOfASleeper: a host sleeps ten minutes and is declared dead; both its
-// clocks jump when it wakes. That is no disagreement, and nothing is stamped with
-// a time that passed in its sleep but what the kernel saw then.
+// TestClockOfASleeper suspends a host for ten minutes, so that it is declared dead and both its clocks jump when it wakes. That
+// must not count as clock skew. A change gets a time within the sleep only if the kernel recorded it then.
 func TestClockOfASleeper(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -274,9 +272,8 @@ func TestClockOfASleeper(t *testing.T) {
 	})
 }
 
-// TestFutureTimes: entries from too far ahead are refused, drag no clock along,
-// are told of by map and member, and are taken when their time has come, without
-// being written again.
+// TestFutureTimes checks that entries from too far in the future are refused, advance no clock, and are reported by map and
+// member. They are accepted once their time has come, without another write.
 func TestFutureTimes(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -284,7 +281,7 @@ func TestFutureTimes(t *testing.T) {
 		a := r.Members[0]
 		r.live(t, 5*time.Second)
 		bad := r.join(30 * time.Second)
-		nodetest.Pass(100 * time.Millisecond) // nobody has told it yet
+		nodetest.Pass(100 * time.Millisecond) // the member does not know of its skew yet
 		bad.Write(t, 1, 1)
 		bad.Write(t, 2, 1)
 		written := time.Now()
@@ -305,7 +302,7 @@ func TestFutureTimes(t *testing.T) {
 			}
 		}
 		a.Write(t, 3, 1)
-		bad.Write(t, 1, 2) // after an entry that is still ahead: so is this
+		bad.Write(t, 1, 2) // this write follows an entry from the future, so it is ahead, too
 		bad.Write(t, 4, 2)
 		r.live(t, time.Second)
 		r.want(t, 3, 1)
@@ -326,9 +323,8 @@ func TestFutureTimes(t *testing.T) {
 	})
 }
 
-// TestClockStepBeforeABacklog: changes that the kernel saw before a step and that
-// are processed after it are stamped by the clock of after, none in its future,
-// and in the order of the changes.
+// TestClockStepBeforeABacklog steps the clock between the capture of changes and their processing. The changes must keep their
+// order, and get timestamps of the new clock that are not in its future.
 func TestClockStepBeforeABacklog(t *testing.T) {
 	need.Long(t)
 	for _, step := range []time.Duration{-time.Minute, time.Minute} {
@@ -360,7 +356,7 @@ func TestClockStepBeforeABacklog(t *testing.T) {
 				}
 				r.want(t, 1, 2)
 				r.want(t, 2, 3)
-				late := r.join(step) // right to each other
+				late := r.join(step) // both clocks agree
 				r.Converge(t, time.Minute)
 				if late.At(2) != 3 {
 					t.Errorf("a new member has %d", late.At(2))
@@ -370,8 +366,7 @@ func TestClockStepBeforeABacklog(t *testing.T) {
 	}
 }
 
-// TestClockOfTheCutOff: a member with a bad clock that is cut off from all others
-// goes on stamping with their time.
+// TestClockOfTheCutOff checks that a member with a wrong clock keeps using the other members' time while it is cut off from them.
 func TestClockOfTheCutOff(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -8,14 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestContradictions: options that make no sense together are refused, and the fault names
-// the option and both sides.
+// TestContradictions checks that contradictory options are refused with an error that names the option and both sides of the
+// conflict.
 func TestContradictions(t *testing.T) {
 	const fields = "value[0:8]: time"
 	for _, test := range []struct {
 		options string
 		fields  string
-		want    string // in the fault; empty: there is none
+		want    string // a part of the error; empty if the options are valid
 	}{
 		{"deletes=newest", "", ""},
 		{"deletes=some", "", "want all, newest or none"},

@@ -210,7 +210,7 @@ func (p limiter) passed(t *testing.T, hosts int, limit uint64, over float64, win
 	return times
 }
 
-// TestSharedLimit: hosts limit a client together as well as docs/contributing/benchmarks.md says.
+// TestSharedLimit checks that the hosts together enforce a client's limit as closely as docs/contributing/benchmarks.md says.
 func TestSharedLimit(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct {
@@ -228,8 +228,9 @@ func TestSharedLimit(t *testing.T) {
 	}
 }
 
-// TestDelayedCountsOfFastClock: a client leaves a host whose clock is ahead, just as its window ends on the other host.
-// The counts that are still in flight carry times within the next window, and must not be added to that window.
+// TestDelayedCountsOfFastClock checks that delayed counts from a fast clock are not added to the next window. A client leaves a
+// host whose clock is ahead, just as its window ends on the other host, so the counts in flight carry times within the next
+// window.
 func TestDelayedCountsOfFastClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := limiter{mapwatch.TypeHash, time.Second, "end"}
@@ -255,7 +256,7 @@ func TestDelayedCountsOfFastClock(t *testing.T) {
 	})
 }
 
-// TestCountsOfForgotten: what a member counted stays in the sums once it is forgotten, also for a member that never met it.
+// TestCountsOfForgotten checks that a forgotten member's counts stay in the sums, also on a member that never met it.
 func TestCountsOfForgotten(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -24,7 +24,7 @@ value[0:8]: count
 value[8:12]: count
 `
 
-// counted is a value with packets, bytes modulo 2^32, and a state that the last writer wins.
+// counted returns a value with a packet counter, a byte counter modulo 2^32, and a last-writer-wins state.
 func counted(packets uint64, bytes, state uint32) []byte {
 	value := binary.NativeEndian.AppendUint64(nil, packets)
 	return binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(value, bytes), state)
@@ -55,8 +55,7 @@ func count(t *testing.T, l *nodetest.Host, key int) {
 	}
 }
 
-// readCounted returns a value as counted makes it, with what all CPUs have counted. All of them must
-// have the same state.
+// readCounted returns a value in the format of counted, summed over all CPUs. All CPUs must have the same state.
 func readCounted(l *nodetest.Host, key int) []byte {
 	element, there := l.Map.Get(countedKey(key))
 	shape := l.Map.Shape()
@@ -96,8 +95,8 @@ func wantCounted(t *testing.T, hosts []*nodetest.Host, key int, want []byte) {
 	}
 }
 
-// TestCountFields: programs of three hosts count packets, whether their agents run, are killed or
-// cut off. All hosts get the sum of all, also of a host that has left for good.
+// TestCountFields lets programs on three hosts count packets while their agents run, are killed or are cut off. Every host must
+// get the full sum, including the counts of a host that has left for good.
 func TestCountFields(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -159,8 +158,8 @@ func TestCountFields(t *testing.T) {
 	}
 }
 
-// TestCountsOfDeleted: with an element, its counts go on all hosts, and a new one begins with 0. If
-// the delete is undone, they stay.
+// TestCountsOfDeleted checks that deleting an element deletes its counts on all hosts, so that a new element begins at 0. If the
+// delete is undone, the counts stay.
 func TestCountsOfDeleted(t *testing.T) {
 	need.Long(t)
 	for _, deletes := range []node.Deletes{node.DeletesAll, node.DeletesNone} {
@@ -203,7 +202,7 @@ func TestCountsOfDeleted(t *testing.T) {
 					count(t, l, 1)
 					wantCounted(t, hosts, 1, counted(2, 3000, 7))
 				}
-				nodetest.Pass(5 * time.Minute) // tombstones go
+				nodetest.Pass(5 * time.Minute) // tombstones are collected
 				for _, l := range hosts {
 					if n, tombstones := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); n > 3 || tombstones > 0 {
 						t.Errorf("%s still has %d counts and %d deletes of counts", l.Config.Node, n, tombstones)
@@ -214,7 +213,7 @@ func TestCountsOfDeleted(t *testing.T) {
 	}
 }
 
-// TestCountsSetToZero: programs on two hosts set a counter to zero at once. It never falls below.
+// TestCountsSetToZero checks that a counter never falls below zero when programs on two hosts reset it at once.
 func TestCountsSetToZero(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -244,8 +243,8 @@ func TestCountsSetToZero(t *testing.T) {
 	})
 }
 
-// TestCountsInNewMap: after a boot, or when a loader makes a new map, the counters get their sums
-// back, and what the new map had counted by then is added.
+// TestCountsInNewMap checks that counters get their sums back after a boot or in a replaced map, plus what the new map has
+// counted by then.
 func TestCountsInNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -271,8 +270,8 @@ func TestCountsInNewMap(t *testing.T) {
 	})
 }
 
-// TestCountsWithoutState: agents without a state directory are killed. Their counts are in the
-// kernel, and those of others come from others.
+// TestCountsWithoutState checks that no count is lost when agents without a state directory are killed. A member's own counts are
+// in its kernel map, and other members resend theirs.
 func TestCountsWithoutState(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -299,7 +298,7 @@ func TestCountsWithoutState(t *testing.T) {
 	})
 }
 
-// TestCountsShown: users see one element with its sum.
+// TestCountsShown checks that users see one element with its sum.
 func TestCountsShown(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeArray} {
 		synctest.Test(t, func(t *testing.T) {
@@ -341,8 +340,8 @@ func TestCountsShown(t *testing.T) {
 	}
 }
 
-// TestCountsTakeOver: a host on standby has no elements of others. When it takes over, they come
-// with their sums, also those that had been there and that a program has removed since.
+// TestCountsTakeOver checks that a takeover writes other hosts' elements with their sums, including elements that a program on
+// the standby had removed.
 func TestCountsTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -378,8 +377,8 @@ func TestCountsTakeOver(t *testing.T) {
 	})
 }
 
-// TestCountsExpire: an element in which programs count on one host stays on all. Then it goes on all
-// hosts, with its counts, although one of those that counted is gone.
+// TestCountsExpire checks that an element stays on all hosts while one host counts in it. Afterwards it expires everywhere with
+// its counts, even if a host that counted is gone.
 func TestCountsExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -43,9 +43,8 @@ func limitPackets(t *testing.T, l *nodetest.Host, cpu int) bool {
 	return packets < 50
 }
 
-// TestCountWindows: programs of three hosts count a client's packets in windows that begin at
-// different moments. Together they let through what one host would and at most a fifth more, also when agents restart and
-// after a network partition.
+// TestCountWindows lets three hosts count a client's packets in windows that begin at different moments. Together they must pass
+// what one host would and at most a fifth more, also after agent restarts and a network partition.
 func TestCountWindows(t *testing.T) {
 	need.Long(t)
 	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash} {
@@ -124,7 +123,7 @@ func TestClockBoundsBeforeProbes(t *testing.T) {
 	})
 }
 
-// TestCountWindowsEnd: what looks at the windows of a map ends with that map.
+// TestCountWindowsEnd checks that the goroutine that polls a map's windows ends when the kernel map is replaced.
 func TestCountWindowsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -144,7 +143,7 @@ func TestCountWindowsEnd(t *testing.T) {
 	})
 }
 
-// TestCountWindowsInKey: a program that has the minute in its key needs nothing but count.
+// TestCountWindowsInKey checks that a program with the minute in its key needs only the field kind count.
 func TestCountWindowsInKey(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -47,7 +47,7 @@ func wantElement(t *testing.T, l *nodetest.Host, key, value int) {
 	}
 }
 
-// TestBadDiskTakeover: a takeover does not wait for the disk, and its role survives a restart.
+// TestBadDiskTakeover checks that a takeover does not wait for the disk, and its role survives a restart.
 func TestBadDiskTakeover(t *testing.T) {
 	need.Long(t)
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
@@ -77,7 +77,7 @@ func TestBadDiskTakeover(t *testing.T) {
 	})
 }
 
-// TestBadDiskRollsNothingBack: a value that the disk has missed is no new change at the next start.
+// TestBadDiskRollsNothingBack checks that a restart does not mistake a value that the disk missed for a new local change.
 func TestBadDiskRollsNothingBack(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.StartHost(1)
@@ -97,7 +97,8 @@ func TestBadDiskRollsNothingBack(t *testing.T) {
 	})
 }
 
-// TestBadDiskAtStart: the agent replicates, and the next run can rely on the state once the disk works.
+// TestBadDiskAtStart checks that an agent that starts with a failing disk replicates, and that the next run can rely on the state
+// once the disk works.
 func TestBadDiskAtStart(t *testing.T) {
 	need.Long(t)
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
@@ -121,7 +122,7 @@ func TestBadDiskAtStart(t *testing.T) {
 	})
 }
 
-// TestBadDiskOnStandby: a standby keeps the saved entries of a state that is behind, because its kernel map has none.
+// TestBadDiskOnStandby checks that a standby keeps the entries of an outdated state directory, because its kernel map has none.
 func TestBadDiskOnStandby(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.PrepareHost(1)
@@ -144,7 +145,7 @@ func TestBadDiskOnStandby(t *testing.T) {
 	})
 }
 
-// TestBadDiskAndNewMap: saved entries fill a new kernel map, and undo no delete whose tombstone is collected.
+// TestBadDiskAndNewMap checks that saved entries fill a new kernel map, and undo no delete whose tombstone is collected.
 func TestBadDiskAndNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -173,7 +174,7 @@ func TestBadDiskAndNewMap(t *testing.T) {
 	})
 }
 
-// TestStallKeepsSavedVersions: a returning member undoes nothing that the last host had saved before its disk stalled.
+// TestStallKeepsSavedVersions checks that a returning member undoes nothing that the last host had saved before its disk stalled.
 func TestStallKeepsSavedVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -205,8 +206,8 @@ func TestStallKeepsSavedVersions(t *testing.T) {
 	})
 }
 
-// TestStallKeepsLaterChanges: changes without an agent survive, unless another host has changed the same key.
-// The long stall lets the cluster's floor pass the saved state.
+// TestStallKeepsLaterChanges checks that changes during the agent's downtime survive, unless another host has changed the same
+// key. The long stall lets the cluster's floor pass the saved state.
 func TestStallKeepsLaterChanges(t *testing.T) {
 	need.Long(t)
 	for _, stall := range []time.Duration{time.Second, 5 * time.Minute} {
@@ -245,7 +246,7 @@ func TestStallKeepsLaterChanges(t *testing.T) {
 	}
 }
 
-// TestStallDuringTakeover: the entries that a standby had saved do not overwrite what its program has written since.
+// TestStallDuringTakeover checks that the entries that a standby had saved do not overwrite what its program has written since.
 func TestStallDuringTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -286,7 +287,7 @@ func TestStopOutlastsAStall(t *testing.T) {
 	})
 }
 
-// TestUnwritableStateNeedsNoMark: an agent that could not set the mark rolls nothing back.
+// TestUnwritableStateNeedsNoMark checks that an agent rolls nothing back even if it could not mark its state as outdated.
 func TestUnwritableStateNeedsNoMark(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.StartHost(1)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestMetaHasVersion: every release finds the version under this key.
+// TestMetaHasVersion checks that the metadata has its version under the JSON key where every release looks for it.
 func TestMetaHasVersion(t *testing.T) {
 	text, err := stateMeta{}.encode()
 	if err != nil || !strings.HasPrefix(string(text), `{"version":1,`) {
@@ -14,7 +14,8 @@ func TestMetaHasVersion(t *testing.T) {
 	}
 }
 
-// TestSavedTypes: no directory above has a map with types of its own.
+// TestSavedTypes checks that the option types is read from saved metadata. No released state directory in testdata has that
+// option.
 func TestSavedTypes(t *testing.T) {
 	var kept StateMeta
 	if err := json.Unmarshal([]byte(`{"maps":{"flows":{"types":"/usr/lib/nat/nat.o"}}}`), &kept); err != nil || kept.Maps["flows"].Types == "" {

@@ -17,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestLaterMeta: a Node refuses the state of a later version, and changes no file.
+// TestLaterMeta checks that a Node refuses the state of a later version, and changes no file.
 func TestLaterMeta(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, _ := nodetest.New(t, 1, simnet.Link{}).Prepare(0, mapwatch.Shape{})

@@ -24,14 +24,13 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// releasedStates has a state directory for each way in which a released agent leaves one: the
-// commits whose agents used it one after the other, and how the last one ended. In each,
-// dump.ndjson is what that agent said of its entries ("dump --tombstones -o json") just before.
-// Who changes what is stored adds a directory that the last release wrote. None is ever removed.
+// releasedStates holds a state directory for each way in which a released agent leaves one. The directories differ in the commits
+// whose agents used them in turn, and in how the last agent ended. In each, dump.ndjson is that agent's last output of "dump
+// --tombstones -o json". When you change what is stored, add a directory that the last release wrote, and never remove one.
 // testdata/write-state.sh wrote those of 7e80a18 and later.
 const releasedStates = "testdata/state"
 
-// rebooted is a kernel that says it is another one.
+// rebooted is a kernel that reports another boot ID.
 type rebooted struct {
 	*fake.Kernel
 	boot string
@@ -92,8 +91,7 @@ func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*no
 	})
 }
 
-// metaOf reads what a state directory has besides entries. It fails if today's agent would ignore
-// any of it.
+// metaOf reads the metadata of a state directory. It fails if today's agent would ignore any part.
 func metaOf(t *testing.T, dir string) (kept node.StateMeta) {
 	t.Helper()
 	copied := t.TempDir()
@@ -130,7 +128,7 @@ func releasedDump(t *testing.T, name string) (dump []node.Entry) {
 	return dump
 }
 
-// versionOf describes one line of a dump: all that makes an entry.
+// versionOf formats everything that identifies the entry in one line of a dump.
 func versionOf(e node.Entry) string {
 	if e.Found || e.Time.Unix() == 0 { // the first release did not say when it found an entry
 		e.Time = time.Time{}
@@ -138,8 +136,8 @@ func versionOf(e node.Entry) string {
 	return fmt.Sprintf("%q deleted=%v %s %s/%d", e.Value, e.Deleted, e.Node, e.Time.Format(time.RFC3339Nano), e.Logical)
 }
 
-// TestReleasedStates: what a released agent stored opens whole, with all versions and deletes, and
-// fills the maps of a new kernel.
+// TestReleasedStates checks that what a released agent stored opens whole, with all versions and deletes, and fills the maps of a
+// new kernel.
 func TestReleasedStates(t *testing.T) {
 	dirs, err := os.ReadDir(releasedStates)
 	if err != nil || len(dirs) < 12 {
@@ -192,8 +190,8 @@ func differences(got, want map[string]string) (all []string) {
 	return all
 }
 
-// TestReleasedRolesAndPorts: with the options that it had, a directory of 7e80a18 or later also gives back
-// the role of each map, the ports in use, and the member that is missing.
+// TestReleasedRolesAndPorts checks that a state directory of 7e80a18 or later, opened with its original options, also restores
+// each map's role, the ports in use and the missing member.
 func TestReleasedRolesAndPorts(t *testing.T) {
 	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3, "8827b2b-killed": 2, "8827b2b-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -245,7 +243,7 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 	}
 }
 
-// TestReleasedCounts: a counter goes on from the sum that a release stored. It is neither lost nor added again.
+// TestReleasedCounts checks that a counter continues from the sum that a release stored. The sum is neither lost nor added twice.
 func TestReleasedCounts(t *testing.T) {
 	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16, "8827b2b-killed": 11, "8827b2b-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
@@ -271,8 +269,8 @@ func TestReleasedCounts(t *testing.T) {
 	}
 }
 
-// TestMixedStates: the release after the first one took the directory of the first, and kept the
-// entries of all its maps under one name. Each map keeps what it has, and gets nothing of another.
+// TestMixedStates opens a directory of the first release in which the second release stored the entries of all maps under one
+// name. Each map must keep its own entries, and get none of another map.
 func TestMixedStates(t *testing.T) {
 	own := map[string]string{"allowed": "aaaaaaaa", "blocked": "bbbbbbbb"}
 	openReleased(t, "e4603e4-9fb8e93-two", nil, func(_ *node.Config, _ *fake.Kernel, kernel map[string]*fake.Map) {

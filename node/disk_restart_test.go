@@ -40,7 +40,7 @@ func listenAgain(l *nodetest.Host) {
 	l.Config.Transport, l.Config.StateFS = transport, l.Disk.Mount()
 }
 
-// editState writes to the state directory as an agent does that is then killed.
+// editState writes to the state directory like an agent that is killed afterwards.
 func editState(l *nodetest.Host, write func(*state.Dir)) {
 	dir, _, err := state.Open(l.Disk.Mount(), state.Identity{Node: l.Config.Node, Cluster: l.Config.Cluster}, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -53,8 +53,7 @@ func editState(l *nodetest.Host, write func(*state.Dir)) {
 	l.Disk.Kill()
 }
 
-// TestRestartTwiceOnNewMap: a new map that was not filled before the agent ended
-// again is no map from which all was deleted.
+// TestRestartTwiceOnNewMap checks that a new map does not count as flushed if the agent stopped again before filling it.
 func TestRestartTwiceOnNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -76,8 +75,8 @@ func TestRestartTwiceOnNewMap(t *testing.T) {
 	})
 }
 
-// TestFirstStartCutShort: what a map holds of unknown age is so at the second
-// start, too, if the first one did not come to read it all.
+// TestFirstStartCutShort checks that pre-existing elements still count as pre-existing at the second start, if the first run did
+// not read them all.
 func TestFirstStartCutShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -97,8 +96,8 @@ func TestFirstStartCutShort(t *testing.T) {
 	})
 }
 
-// TestRestartTwiceAfterKill: an apply that was under way when the agent was
-// killed is made up for, also if the next run ends before it comes to that.
+// TestRestartTwiceAfterKill checks that a write to the kernel map that a kill interrupted is repeated, even if the next run also
+// ends too early.
 func TestRestartTwiceAfterKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -122,9 +121,8 @@ func TestRestartTwiceAfterKill(t *testing.T) {
 	})
 }
 
-// TestRestartKeepsUnappliedDelete: a delete that the kernel's map is not to get,
-// because the member only sends, is not forgotten in a restart after all others
-// have forgotten it: the map has the key still.
+// TestRestartKeepsUnappliedDelete checks that a send-only member keeps a tombstone over a restart after all others have collected
+// it, because its kernel map still has the key.
 func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -144,7 +142,7 @@ func TestRestartKeepsUnappliedDelete(t *testing.T) {
 				t.Fatalf("%d tombstones, %d keys before the restart", got, len(a.Map.Content()))
 			}
 			b.Down(true)
-			if renewed { // what the member did not write itself is not in its map
+			if renewed { // a send-only map has only this member's own writes
 				b.Map = b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin})
 				b.Write(t, 1, 1)
 			}
@@ -167,8 +165,8 @@ func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	}
 }
 
-// TestRestartAmidToldDelete: a delete that the others told this member of, at the
-// version that it had stamped itself, is applied though the agent was killed before.
+// TestRestartAmidToldDelete checks that a restart applies a saved delete that has the version of this member's own write, if the
+// agent was killed before applying it.
 func TestRestartAmidToldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -205,8 +203,8 @@ func TestRestartAmidToldDelete(t *testing.T) {
 	})
 }
 
-// TestRestartWithStrangeState: what the directory says of another shape, or
-// nobody can read, keeps no agent from starting.
+// TestRestartWithStrangeState checks that an agent starts even if its saved state is unreadable or describes a map of another
+// shape.
 func TestRestartWithStrangeState(t *testing.T) {
 	for name, write := range map[string]func(l *nodetest.Host, dir *state.Dir){
 		"entry of another shape": func(l *nodetest.Host, dir *state.Dir) {
@@ -231,8 +229,8 @@ func TestRestartWithStrangeState(t *testing.T) {
 	}
 }
 
-// TestCrowdedStart: a member with very many tombstones gives those whom it has
-// had no time to meet a chance.
+// TestCrowdedStart checks that a member that starts with too many tombstones still waits a while for the members that it has not
+// met yet.
 func TestCrowdedStart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -273,7 +271,7 @@ func TestCrowdedStart(t *testing.T) {
 	})
 }
 
-// TestCloseDuringRun: Close may come at any time while Run is at work.
+// TestCloseDuringRun checks that Close is safe at any moment of Run.
 func TestCloseDuringRun(t *testing.T) {
 	for i := range 5 {
 		synctest.Test(t, func(t *testing.T) {

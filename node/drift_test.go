@@ -18,9 +18,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestClocksMove: the wall clock of a host is wrong, as after a virtual machine was paused, and is
-// then set right. What each host has written keeps its age there, and gets it on the other one.
-// No element looks changed, and a restart finds none either.
+// TestClocksMove makes a host's wall clock wrong, as after the pause of a virtual machine, and then corrects it. Each element
+// must keep its age on the host that wrote it, and get that age on the other host. No element may look changed, even after a
+// restart.
 func TestClocksMove(t *testing.T) {
 	need.Long(t)
 	t.Run("behind", func(t *testing.T) {
@@ -101,9 +101,8 @@ func testClocksMove(t *testing.T, wrong, refresh time.Duration) {
 	}
 }
 
-// TestRestartAfterPause: a host was paused, and its agent starts again before it can have heard what it
-// missed. With the times from before the pause, elements in use would look idle there. So they stay as
-// they are for a while, as without the restart.
+// TestRestartAfterPause restarts the agent of a paused host before it has received what it missed. With the times from before the
+// pause, elements in use would look idle. So the agent must leave them unchanged for a while, as it would without the restart.
 func TestRestartAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -149,8 +148,8 @@ func TestRestartAfterPause(t *testing.T) {
 	})
 }
 
-// TestClocksMoveForever: the clock of a host is too slow, and something sets it again and again. What the
-// agent remembers of that is bounded.
+// TestClocksMoveForever checks that the agent's history of clock steps stays bounded when a slow clock is corrected again and
+// again.
 func TestClocksMoveForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -173,8 +172,8 @@ func TestClocksMoveForever(t *testing.T) {
 	})
 }
 
-// TestHostIsSlow: the HostFacts of a program that embeds the agent may take long. They are not read for
-// each change.
+// TestHostIsSlow checks that the agent does not read HostFacts for each change, because those of an embedding program may be
+// slow.
 func TestHostIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

@@ -150,7 +150,7 @@ func TestEditWhoeverOwns(t *testing.T) {
 	}
 }
 
-// TestEditAfterUnnoticedChange: an operator's write wins over an earlier change that the agent has not seen yet.
+// TestEditAfterUnnoticedChange checks that an operator's write wins over an earlier change that the agent has not seen yet.
 func TestEditAfterUnnoticedChange(t *testing.T) {
 	editPair(t, "hash", mapwatch.Shape{}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
 		a.Write(t, 1, 1)
@@ -313,7 +313,7 @@ func TestEditStartsTimer(t *testing.T) {
 	})
 }
 
-// TestEditRestoresFields: a dump keeps its times and interfaces on a host with another uptime and other indexes.
+// TestEditRestoresFields checks that a dump keeps its times and interfaces on a host with another uptime and other indexes.
 func TestEditRestoresFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -339,7 +339,7 @@ func TestEditRestoresFields(t *testing.T) {
 	})
 }
 
-// TestEditRestoresWideTime: a time of eight bytes is translated, too, although both of its forms have the same size.
+// TestEditRestoresWideTime checks that a time of eight bytes is translated, too, although both of its forms have the same size.
 func TestEditRestoresWideTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -361,8 +361,8 @@ func TestEditRestoresWideTime(t *testing.T) {
 	})
 }
 
-// TestDeleteIdleConnection: the end of a connection has the time of its last use. If that was long ago,
-// members forget such deletes at once, and the others must still hear of it first.
+// TestDeleteIdleConnection checks that other members receive an operator's delete of a long idle connection. The tombstone has
+// the time of the last use, so it could be collected at once.
 func TestDeleteIdleConnection(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

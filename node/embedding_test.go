@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestWaitReady: a member whose seed is down says so when the wait times out, and becomes ready with the seed.
+// TestWaitReady checks that WaitReady names a seed that is down when it times out, and succeeds once the seed is up.
 func TestWaitReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -60,7 +60,8 @@ func (n *Node) LeftOut() (why map[string]string, intended map[string]bool) {
 	return n.patterns.found.skipped, n.patterns.found.intended
 }
 
-// Rewatching is the capturer's flag that another Watch is being opened. A test sets it to hold the Node in that state.
+// Rewatching returns the capturer's flag that is set while a new Watch is being opened. A test sets the flag to hold the Node in
+// that state.
 func (n *Node) Rewatching() *bool { return &n.capture.rewatching }
 
 // EndRewatch ends the state that Rewatching holds, and asks for another Watch.

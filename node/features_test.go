@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestBanOutlivesExpire: an element says when it ends. It does not expire before, also if another member lets it.
+// TestBanOutlivesExpire checks that an element with an end time in the future does not expire before that time, even if another
+// member expires it.
 func TestBanOutlivesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -29,7 +30,7 @@ func TestBanOutlivesExpire(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodetest.Pass(20 * time.Second)
-		if err := b.Call(t.Context(), func() { // as from a release that goes by the version alone
+		if err := b.Call(t.Context(), func() { // imitates a release that expires entries by their version alone
 			m := b.Binding("flows")
 			e, _ := m.State.Store.Get(client)
 			e.Deleted, e.Value = true, nil
@@ -46,7 +47,8 @@ func TestBanOutlivesExpire(t *testing.T) {
 	})
 }
 
-// TestDrainedDuringScan: the same if a scan was reading the kernel map at that moment.
+// TestDrainedDuringScan checks that draining an LRU map deletes its keys on other members, even if a scan is reading the map at
+// that moment.
 func TestDrainedDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -77,8 +79,8 @@ func TestDrainedDuringScan(t *testing.T) {
 	})
 }
 
-// TestReplacedInPlace: a loader has pinned another map, which is bound once another Watch is there.
-// What programs still change in the old one counts as little as its records do.
+// TestReplacedInPlace checks that the agent ignores changes in a replaced map, including changes in place, while the new map
+// waits for a new Watch.
 func TestReplacedInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -111,7 +113,7 @@ func TestReplacedInPlace(t *testing.T) {
 	})
 }
 
-// TestKeepsInPattern: a map that a pattern stands for has the options of the one that keeps it.
+// TestKeepsInPattern checks that a dependent map that a pattern finds inherits the options of its parent map.
 func TestKeepsInPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -129,7 +131,7 @@ func TestKeepsInPattern(t *testing.T) {
 	})
 }
 
-// TestKeepsRemoved: a reload that removes the last link of a map also removes what was wrong with the link.
+// TestKeepsRemoved checks that a reload that removes the last link of a map also clears the link's error.
 func TestKeepsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const wrong = "reverse=value[8:12]+0xc0000201"
@@ -159,15 +161,15 @@ func TestKeepsRemoved(t *testing.T) {
 	})
 }
 
-// busyTimers are those of a kernel without memory for them.
+// busyTimers imitates the timers of a kernel that has no memory for them.
 type busyTimers struct{ mapwatch.Timers }
 
 func (busyTimers) Start([][]byte) error { return mapwatch.ErrBusy }
 
 func (busyTimers) Restart([][]byte) error { return mapwatch.ErrBusy }
 
-// TestTimersWithoutMemory: while the kernel has no memory for timers, the agent remembers each element
-// in use once, and none that has ended.
+// TestTimersWithoutMemory checks that while the kernel has no memory for timers, the agent remembers each element in use once,
+// and none that has ended.
 func TestTimersWithoutMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -17,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// newBinding is one of a map of that shape without a Node.
+// newBinding returns a binding for a map of that shape, without a Node.
 func newBinding(shape mapwatch.Shape) *binding {
 	return &binding{Map: feature.Map{Shape: shape, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}}
 }
@@ -26,7 +26,7 @@ const benchEntries = 1 << 20
 
 func benchKey(i int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(i)) }
 
-// filledBinding has a million entries of 8 + 64 bytes, written by another member.
+// filledBinding returns a binding with a million entries of 8 + 64 bytes, written by another member.
 func filledBinding(b *testing.B) *binding {
 	b.Helper()
 	m := newBinding(mapwatch.Shape{KeyBytes: 8, ValueBytes: 64})
@@ -44,8 +44,8 @@ func filledBinding(b *testing.B) *binding {
 	return m
 }
 
-// BenchmarkFollowCaptured is what a follower costs the owner, and that none costs
-// nothing: batches of captured changes of a map with a million entries.
+// BenchmarkFollowCaptured measures what a follower costs the event loop, against no follower. It processes batches of captured
+// changes in a map with a million entries.
 func BenchmarkFollowCaptured(b *testing.B) {
 	for _, count := range []int{0, 1, 8} {
 		b.Run(fmt.Sprintf("%d followers", count), func(b *testing.B) {

@@ -9,13 +9,13 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// witness is a kernel that knows who writes, and the types of its maps.
+// witness is a kernel that reports the writer of each change, and the types of its maps.
 type witness struct {
 	mapwatch.Kernel
 	key, value layout.Layout
 
 	mu      sync.Mutex
-	writer  writer // of all that is captured from now on
+	writer  writer // the writer of all changes from now on
 	watches []*witnessWatch
 }
 
@@ -32,8 +32,7 @@ type witnessMap struct {
 	k *witness
 }
 
-// addWitness starts one more node, on a witness; late is a second map, which is not
-// there yet.
+// addWitness starts another node on a witness kernel. If late is set, the node has a second map that does not exist yet.
 func addWitness(r *nodetest.Rig, late bool) (*nodetest.Member, *witness) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	k := &witness{Kernel: kernel}
@@ -44,14 +43,14 @@ func addWitness(r *nodetest.Rig, late bool) (*nodetest.Member, *witness) {
 	return r.Start(c, kernel, m), k
 }
 
-// wrote says who writes from now on.
+// wrote sets the writer of all further changes.
 func (k *witness) wrote(w writer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.writer = w
 }
 
-// named returns what each watch was asked to do about names, in order.
+// named returns the arguments of the calls to NameWriters, in order, for each Watch.
 func (k *witness) named() (asked [][]bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// writer is who made a captured change, as in mapwatch.Change.
+// writer identifies the process that made a captured change, as in mapwatch.Change.
 type writer struct {
 	source   mapwatch.Source
 	pid, cpu uint32
@@ -33,7 +33,7 @@ type viewer struct {
 	ended   chan error
 }
 
-// viewOf returns once the node has taken up the follower.
+// viewOf starts a viewer, and returns once the node has registered it.
 func viewOf(t *testing.T, n *nodetest.Member, mapName string) *viewer {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -61,7 +61,7 @@ func (v *viewer) got() (changes []node.Change) {
 	}
 }
 
-// end stops to follow.
+// end stops following the map.
 func (v *viewer) end(t *testing.T) {
 	t.Helper()
 	v.stop()
@@ -73,8 +73,8 @@ func (v *viewer) end(t *testing.T) {
 
 func hexOf(n int) string { return hex.EncodeToString(nodetest.Number(n)) }
 
-// TestFollow: each change comes once, with who made it and how late it is, at the
-// member that captured it and at the others.
+// TestFollow checks that Follow reports each change once, with its writer and its lag, on the member that captured it and on the
+// others.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -116,7 +116,7 @@ func TestFollow(t *testing.T) {
 		if last.LagMS < 1 || last.LagMS > 100 || !last.Time.Equal(local[2].Time) || last.Logical != local[2].Logical {
 			t.Errorf("remote change: %+v, local %+v", last, local[2])
 		}
-		// What lost is not told.
+		// An entry that loses the merge is not reported.
 		old := crdt.Entry{Key: nodetest.Number(1), Value: nodetest.Number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
 		if _, err := a.Replica().Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
 			t.Fatal(err)
@@ -130,8 +130,8 @@ func TestFollow(t *testing.T) {
 	})
 }
 
-// TestFollowWhatNoHookSaw: a change that a scan finds is told, without a writer;
-// what a map held when it was bound is of no known time.
+// TestFollowWhatNoHookSaw checks that Follow reports a change that a scan finds, without a writer. Pre-existing elements are
+// reported without a time.
 func TestFollowWhatNoHookSaw(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -161,8 +161,7 @@ func TestFollowWhatNoHookSaw(t *testing.T) {
 	})
 }
 
-// TestFollowExpired: a delete that this member makes of what its kernel let go of
-// long ago is told.
+// TestFollowExpired checks that Follow reports a local delete when the store drops an entry that the kernel evicted long ago.
 func TestFollowExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -189,7 +188,7 @@ func TestFollowExpired(t *testing.T) {
 	})
 }
 
-// TestFollowRefused: an entry that the kernel refuses is pending when it is told.
+// TestFollowRefused checks that Follow reports an entry that the kernel refuses as pending.
 func TestFollowRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -210,8 +209,8 @@ func TestFollowRefused(t *testing.T) {
 	})
 }
 
-// TestFollowSlowly: one who reads slowly loses changes, the oldest that wait, and
-// is told how many, where they are missing; the latest comes. Nobody waits for it.
+// TestFollowSlowly checks that a slow follower blocks nothing. It loses the oldest queued changes, learns at the gap how many it
+// lost, and gets the latest change.
 func TestFollowSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -270,8 +269,8 @@ func TestFollowSlowly(t *testing.T) {
 	})
 }
 
-// TestFollowNobody: what is done for followers is done as long as there are any,
-// and the kernel names writers just then, also after another Watch was needed.
+// TestFollowNobody checks that the agent works for followers, and the kernel names writers, only while a follower exists. That
+// also holds after a new Watch was opened.
 func TestFollowNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -327,8 +326,8 @@ func TestFollowNobody(t *testing.T) {
 	})
 }
 
-// TestFollowDuringRewatch: who comes and goes while one Watch takes the place of
-// another leaves the names as they should be.
+// TestFollowDuringRewatch checks that the naming of writers ends up right if followers come and go while one Watch replaces
+// another.
 func TestFollowDuringRewatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -362,8 +361,8 @@ func TestFollowDuringRewatch(t *testing.T) {
 	})
 }
 
-// TestFollowEnds: with ctx it ends without an error, with fn's error, and with the
-// Node; an unknown map is an error at once.
+// TestFollowEnds checks that Follow ends with its context (without an error), with the callback's error, and with the Node. An
+// unknown map is an error at once.
 func TestFollowEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -40,7 +40,7 @@ func pokeElement(t *testing.T, l *nodetest.Host, key, value int) {
 	}
 }
 
-// rolesOf holds what both hosts say of the roles of both, and whether a handover is open.
+// rolesOf checks the roles that both hosts report for each other and themselves, and whether a handover is open.
 func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	t.Helper()
 	want := map[string]node.Role{p.A.Config.Node: a, p.B.Config.Node: b}
@@ -57,8 +57,8 @@ func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	}
 }
 
-// TestHandover moves the traffic there and back. Until the address moves, the cleanup of the new host harms nothing,
-// also if that host wrote the flows in its last turn. Afterwards the cleanup ends them.
+// TestHandover moves the traffic to the other host and back. Until the address moves, the new host's cleanup must not delete
+// flows, even those that it wrote when it was last active. Afterwards its cleanup counts.
 func TestHandover(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -108,7 +108,8 @@ func TestHandover(t *testing.T) {
 	})
 }
 
-// TestHandoverWithoutFurtherCommand: a flow ends if the new host has used it, or if the programs of both hosts have removed it.
+// TestHandoverWithoutFurtherCommand checks that a flow ends if the new host has used it, or if the programs of both hosts have
+// removed it.
 func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -127,7 +128,8 @@ func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	})
 }
 
-// TestHandoverLasts: agents restart before the address moves, and programs go on meanwhile.
+// TestHandoverLasts checks that an open handover survives restarts of both agents before the address moves, while programs keep
+// changing the maps.
 func TestHandoverLasts(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -152,7 +154,7 @@ func TestHandoverLasts(t *testing.T) {
 	})
 }
 
-// TestHandoverUndone: takeover on the old host puts the new one back on standby, at once or when its agent is back.
+// TestHandoverUndone checks that takeover on the old host puts the new one back on standby, at once or when its agent is back.
 func TestHandoverUndone(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
@@ -177,7 +179,8 @@ func TestHandoverUndone(t *testing.T) {
 	})
 }
 
-// TestHandoverInterrupted ends the command at each moment. It has then succeeded, or the old host is the active one.
+// TestHandoverInterrupted cancels the command at each possible moment. Either the handover has succeeded, or the old host is
+// still active.
 func TestHandoverInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, nil)
@@ -230,7 +233,7 @@ func TestHandoverRefused(t *testing.T) {
 	})
 }
 
-// TestUnjoined: a host with apply=takeover is told about join, unless it has a seed or another host has joined it.
+// TestUnjoined checks that a host with apply=takeover gets a hint about join, unless it has a seed or another host has joined it.
 func TestUnjoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -258,8 +261,8 @@ func TestUnjoined(t *testing.T) {
 	})
 }
 
-// TestHandoverOfTimedFlows: the address moves long after the command, and later than flows expire. The flow in use stays
-// on both hosts and looks recent on the new one. Without a further command, the flow ends when its packets stop.
+// TestHandoverOfTimedFlows moves the address later after the command than flows take to expire. The flow in use must stay on both
+// hosts and look recent on the new host. It must end without a further command when its packets stop.
 func TestHandoverOfTimedFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -292,8 +295,8 @@ func TestHandoverOfTimedFlows(t *testing.T) {
 	})
 }
 
-// TestHandoverKeepsSharedElements: two connections share an element, and one of them ends on the old host. That is no
-// use of the element by the new host, whose delete of it must not count.
+// TestHandoverKeepsSharedElements ends one of two connections that share a dependent, on the old host. That is no activity on the
+// new host, so the new host's delete of the dependent must not count.
 func TestHandoverKeepsSharedElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -331,7 +334,8 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 	})
 }
 
-// TestHandoverStraightBack: no takeover lies between two handovers, and the address may be on either host.
+// TestHandoverStraightBack checks that two handovers in a row, without a takeover between them, lose no flow. The address may be
+// on either host.
 func TestHandoverStraightBack(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
@@ -349,7 +353,7 @@ func TestHandoverStraightBack(t *testing.T) {
 	})
 }
 
-// TestHandoverBesideThirdHost: the address goes to another host than the named one, whose cleanup must not count then.
+// TestHandoverBesideThirdHost checks that the cleanup of the incoming host does not count if the address moves to a third host.
 func TestHandoverBesideThirdHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.ScanInterval = 3 * time.Second })
@@ -374,7 +378,8 @@ func TestHandoverBesideThirdHost(t *testing.T) {
 	})
 }
 
-// TestHandoverSendsAllMaps: a connection may have a part in a map without a role.
+// TestHandoverSendsAllMaps checks that a handover also sends the maps without a role, because they may hold a part of a
+// connection.
 func TestHandoverSendsAllMaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -398,8 +403,8 @@ func TestHandoverSendsAllMaps(t *testing.T) {
 	})
 }
 
-// TestHandoverOfReusedKey: a flow ends on the old host, and another one takes its key. The new host's cleanup ends the
-// first flow before a scan has found the second.
+// TestHandoverOfReusedKey checks that a new flow survives that reuses the key of an ended flow on the old host. The new host's
+// cleanup deletes the first flow before a scan has found the second.
 func TestHandoverOfReusedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
@@ -418,8 +423,9 @@ func TestHandoverOfReusedKey(t *testing.T) {
 	})
 }
 
-// TestHandoverWhileAgentIsDown: the old host's program changes flows while its agent is down. The address moves, and the new
-// host changes one of them again. The old host's agent returns, and publishes only the other changes.
+// TestHandoverWhileAgentIsDown checks that a returning agent does not undo the new host's changes. The old host's program changes
+// flows while its agent is down, and after the move the new host changes one of them again. The returning agent publishes only
+// the other changes.
 func TestHandoverWhileAgentIsDown(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
@@ -439,8 +445,8 @@ func TestHandoverWhileAgentIsDown(t *testing.T) {
 	})
 }
 
-// TestHandoverOfReusedPort: connection 1 ends on the old host, which gives its port to connection 2. If a host restored or kept
-// connection 1, its cleanup would delete the reverse element of connection 2.
+// TestHandoverOfReusedPort checks that no host keeps or restores connection 1 after the old host has given its port to connection
+// 2. Otherwise the cleanup of connection 1 would delete the reverse element of connection 2.
 func TestHandoverOfReusedPort(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -472,8 +478,8 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	}
 }
 
-// TestHandoverOfRewrittenSharedElement: after the flush, a late packet gives another value to an element that connections share.
-// That is no reuse of a port.
+// TestHandoverOfRewrittenSharedElement checks that connections survive if, after the flush, a late packet gives their shared
+// dependent another value. That write must not count as the reuse of a port.
 func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -541,7 +547,8 @@ func TestHandoverOfElementThatMapsShare(t *testing.T) {
 	})
 }
 
-// TestHandoverKeepsUsedConnection: the old host takes a connection for superseded, before a scan has seen its packet on the new host.
+// TestHandoverKeepsUsedConnection checks that the new host keeps a connection that it uses. The old host considers the connection
+// superseded before a scan has seen the packet on the new host.
 func TestHandoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(*node.Config) {})
@@ -560,7 +567,8 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again at once.
+// TestUndoneHandoverKeepsPortForward checks that a port forward survives if the old host flushes it and takes over again at once.
+// A port forward is a dependent that outlasts its connections.
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -579,8 +587,8 @@ func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	})
 }
 
-// TestTakeoverKeepsUsedConnection: the old host has missed its standby, and its cleanup deletes two connections. No scan has
-// seen yet that one of them had a packet on the new host.
+// TestTakeoverKeepsUsedConnection checks that the new host keeps a connection whose packet no scan has seen yet. The old host has
+// missed the command standby, and its cleanup deletes that connection and an idle one.
 func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := busyPair(t, func(c *node.Config) { c.ScanInterval, c.Maps[0].IdleTimeout = time.Minute, time.Hour })
@@ -593,7 +601,8 @@ func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestHandoverBackAfterFlush: the first host has flushed its map, and gets the flows back while the address is still on the other host.
+// TestHandoverBackAfterFlush checks that no flow is lost if the first host has flushed its map, and gets the flows back while the
+// address is still on the other host.
 func TestHandoverBackAfterFlush(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)

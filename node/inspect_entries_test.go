@@ -31,8 +31,8 @@ func mergeEntries(t *testing.T, n *nodetest.Member, from, to, valueBytes int) {
 	}
 }
 
-// TestEntries: each entry comes once, as it is, in bounded chunks, while others
-// come and go and the reader takes its time; so do tombstones, if asked for.
+// TestEntries checks that Entries returns each entry once and in bounded chunks, while other entries come and go and the reader
+// is slow. Tombstones are included on request.
 func TestEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -60,7 +60,7 @@ func TestEntries(t *testing.T) {
 					}
 					seen[e.Key] = e
 				}
-				// A map that grows faster than it is read.
+				// The map grows faster than it is read.
 				mergeEntries(t, a, 100_000+chunks*inspect.ChunkSlots, 100_000+(chunks+1)*inspect.ChunkSlots, 8)
 				if chunks++; chunks > 20 {
 					return errors.New("without end")
@@ -87,8 +87,7 @@ func TestEntries(t *testing.T) {
 	})
 }
 
-// TestEntriesEnds: the reader's error, the end of ctx and of the Node, and an
-// unknown map end it.
+// TestEntriesEnds checks that Entries stops on the reader's error, at the end of the context or the Node, and for an unknown map.
 func TestEntriesEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,7 +106,7 @@ func TestEntriesEnds(t *testing.T) {
 		if err := a.Entries(t.Context(), "flows", true, func([]node.Entry) error { return enough }); err != enough {
 			t.Error(err)
 		}
-		for range 100 { // an owner that is ready for the next turn is no reason to take it
+		for range 100 { // an idle event loop must not win over the ended context
 			ctx, cancel := context.WithCancelCause(t.Context())
 			calls := 0
 			if err := a.Entries(ctx, "flows", true, func([]node.Entry) error { calls++; cancel(enough); synctest.Wait(); return nil }); err != enough || calls != 1 {

@@ -16,7 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestEntry: an entry comes with what the kernel holds, whatever state it is in.
+// TestEntry checks that Entry returns an entry in any state together with the element that the kernel holds.
 func TestEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -76,8 +76,8 @@ func TestEntry(t *testing.T) {
 	})
 }
 
-// TestEntryFound: no member knows when an entry was written that was in the map before its
-// agent. It says when it was found, and loses to every change.
+// TestEntryFound checks that a pre-existing entry shows when the agent found it, because its write time is unknown. It loses to
+// every change.
 func TestEntryFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -102,7 +102,7 @@ func TestEntryFound(t *testing.T) {
 	})
 }
 
-// TestEntryEvicted: that the kernel let go of a key is told.
+// TestEntryEvicted checks that Entry reports that the kernel has evicted a key.
 func TestEntryEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -120,7 +120,7 @@ func TestEntryEvicted(t *testing.T) {
 	})
 }
 
-// TestEntryOfTrie: bits beyond a prefix are no part of the key.
+// TestEntryOfTrie checks that bits beyond a prefix are no part of the key.
 func TestEntryOfTrie(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -146,8 +146,7 @@ func TestEntryOfTrie(t *testing.T) {
 	})
 }
 
-// TestEntryTypes: where the map has types, keys and values come in their words, too,
-// and keys can be given so.
+// TestEntryTypes checks that Entry formats keys and values by the map's types, and accepts keys in that form.
 func TestEntryTypes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -186,7 +185,7 @@ func TestEntryTypes(t *testing.T) {
 		if _, _, err := a.Layouts(t.Context(), "flow"); !errors.Is(err, node.ErrUnknownMap) {
 			t.Error(err)
 		}
-		// What is no hex of all bytes is read by the type.
+		// Text that is not the whole key in hex is parsed by the key's type.
 		want, wrong := k.key.Parse("0x10")
 		if got, err := a.ParseKey(t.Context(), "flows", "0x10"); (wrong == nil && len(want) == 4) != (err == nil) || string(got) != string(want) {
 			t.Errorf("%x: %v; the type says %x, %v", got, err, want, wrong)
@@ -233,7 +232,7 @@ func TestParseKey(t *testing.T) {
 	})
 }
 
-// TestEntryAges: time fields come as ages, except those that are zero or mean forever.
+// TestEntryAges checks that time fields come as ages, except those that are zero or mean forever.
 func TestEntryAges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -267,7 +266,7 @@ func TestEntryAges(t *testing.T) {
 	})
 }
 
-// TestCopiesAges: the times of a member with other fields are on another clock, so they get no age.
+// TestCopiesAges checks that the times of a member with other fields get no age, because they are on another clock.
 func TestCopiesAges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -69,7 +69,7 @@ func TestViewsAndHeld(t *testing.T) {
 		if s, err := a.Status(t.Context()); err != nil || len(s.Network.Differences) != 1 {
 			t.Errorf("%+v, %v", s.Network.Differences, err)
 		}
-		// One that is cut off says nothing, and holds nobody up for longer.
+		// A member that is cut off gives no answer, and does not delay the others further.
 		r.Net.Cut(b.Addr, a.Addr)
 		r.Net.Cut(a.Addr, b.Addr)
 		begin := time.Now()
@@ -106,8 +106,8 @@ func TestDiff(t *testing.T) {
 		if got := diff(a, "n1"); len(got) != 0 {
 			t.Errorf("equal members differ: %+v", got)
 		}
-		nodetest.Pass(2 * time.Second) // The agent rereads young keys, and would repair the planted entries.
-		// What a store has without spreading it.
+		nodetest.Pass(2 * time.Second) // The agent rereads recently inserted keys, and would repair the planted entries.
+		// plant puts an entry into one store without gossiping it.
 		plant := func(n *nodetest.Member, key int, wall time.Duration, value []byte) {
 			t.Helper()
 			if err := n.Read(t.Context(), "flows", func(store *crdt.Store) {

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOneKey: of two readings, the one that the map has is meant. If it has both, the error names
-// them. Fields that are left out are zero, or those of the only key that has the others.
+// TestOneKey checks that an ambiguous key text means the key that the map has. If the map has both keys, the error names them.
+// Omitted fields are zero, or are taken from the only key that matches the given fields.
 func TestOneKey(t *testing.T) {
 	be16 := layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
 	be32 := layout.Layout{Kind: layout.Int, Type: "__be32", Bytes: 4, Reversed: true}

@@ -16,8 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// The keys of three members are rotated while they write: nothing is lost, and
-// nobody is.
+// TestKeyRotation checks that no write and no member is lost while three members rotate their keys.
 func TestKeyRotation(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -96,7 +95,7 @@ func TestKeyRotation(t *testing.T) {
 				}
 			}
 		}
-		// While one does not answer, nobody may use or remove a key.
+		// While a member does not answer, no key may be activated or removed.
 		got, err = a.InstallKey(t.Context(), one)
 		want(got, err, f2, f1)
 		r.Net.Cut(a.Addr, c.Addr)
@@ -112,7 +111,8 @@ func TestKeyRotation(t *testing.T) {
 	})
 }
 
-// A program that changes its maps reloads the result of Config. That must not undo a key rotation.
+// TestReloadKeepsRotatedKeys checks that reloading the result of Config does not undo a key rotation. An embedding program does
+// that to change its maps.
 func TestReloadKeepsRotatedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)

@@ -30,8 +30,9 @@ func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 	})
 }
 
-// A changing value suggests that a map holds connections, and stops the expiry in its neighbour. Between two lists it must
-// not. Tables with room for a translation keep that guard, even if their keys are declared.
+// TestListExpiresBesideChangingList checks that a changing list does not stop the expiry in another list. Elsewhere, a changing
+// value suggests connections and stops the expiry in the neighbouring map. Tables with room for a translation keep that guard,
+// even if their keys are declared.
 func TestListExpiresBesideChangingList(t *testing.T) {
 	for valueBytes, left := range map[int]int{1: 0, 4: 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestListReplacedWhole: one scan finds that a full map has other keys. The deletes travel first, so the other host's map
-// refuses nothing, and only some of the keys are unsettled at a time. New keys follow closely, so that map is never empty.
+// TestListReplacedWhole replaces all keys of a full map between two scans. The deletes must travel first, so that the other
+// host's map refuses nothing, and only some keys may be unsettled at a time. New keys must follow closely, so that the other map
+// is never empty.
 func TestListReplacedWhole(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -189,7 +189,7 @@ func TestPurgeIsReported(t *testing.T) {
 	}
 }
 
-// TestMissedRenewalsAreReported: the agent warns exactly where renewed entries expire.
+// TestMissedRenewalsAreReported checks that the agent warns exactly where renewed entries expire.
 func TestMissedRenewalsAreReported(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {

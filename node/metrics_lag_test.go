@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// lagOf returns the lags that a node tells.
+// lagOf returns the count and the sum of the lags that a node reports.
 func lagOf(t *testing.T, n *nodetest.Member) (count uint64, seconds float64) {
 	t.Helper()
 	if err := n.Call(t.Context(), func() {
@@ -25,8 +25,8 @@ func lagOf(t *testing.T, n *nodetest.Member) (count uint64, seconds float64) {
 	return count, seconds
 }
 
-// TestLag: an entry's lag is the time from its write to its being in another
-// member's map, once a member, and none for what came before the map was filled.
+// TestLag checks that lag is the time from a write to its arrival in another member's kernel map. Each member measures an entry
+// once, and skips the entries of the initial sync.
 func TestLag(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -34,7 +34,7 @@ func TestLag(t *testing.T) {
 		const delay = 20 * time.Millisecond
 		r := nodetest.New(t, 1, simnet.Link{Delay: delay})
 		a, b := r.Add(), r.Add()
-		for i := range 100 { // they fill each other
+		for i := range 100 { // the initial sync
 			a.Write(t, i, i)
 		}
 		nodetest.Pass(5 * time.Second)
@@ -69,8 +69,8 @@ func TestLag(t *testing.T) {
 	})
 }
 
-// TestLagOfLate: what a member could not be told, or its kernel map not be given,
-// in time is late; what is written again because a program undid it is not.
+// TestLagOfLate checks that delays in the network and in the kernel write count as lag. Rewriting an element that a program has
+// undone does not.
 func TestLagOfLate(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -115,7 +115,7 @@ func TestLagOfLate(t *testing.T) {
 	})
 }
 
-// TestLagOfReplacedMap: a new kernel map is filled with what is old, not late.
+// TestLagOfReplacedMap checks that filling a replaced kernel map with old entries does not count as lag.
 func TestLagOfReplacedMap(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

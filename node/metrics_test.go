@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestObserveStuckOwner: an observation is over in time, and says what is missing.
+// TestObserveStuckOwner checks that an observation returns in time while the event loop is stuck, and says what is missing.
 func TestObserveStuckOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -19,7 +19,7 @@ func TestObserveStuckOwner(t *testing.T) {
 		stuck, held := make(chan struct{}), make(chan struct{})
 		go a.Call(t.Context(), func() { close(held); <-stuck })
 		<-held
-		for range loop.QueuedCalls { // more than that the owner's queue does not take
+		for range loop.QueuedCalls { // fills the event loop's queue
 			go a.Call(t.Context(), func() {})
 		}
 		synctest.Wait()

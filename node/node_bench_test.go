@@ -30,15 +30,15 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// A NAT of two tables, in maps of this machine's kernel. The key of a session is a number. Its value has the time of
-// the last packet, a counter, and the key of its reverse element, which begins with the port.
+// These constants describe a NAT of two tables, in maps of this machine's kernel. The key of a session is a number. Its value has
+// the time of the last packet, a counter, and the key of its reverse element, which begins with the port.
 const (
 	natKeyBytes   = 16
 	natValueBytes = 64
 	natFirstPort  = 1024
 	natPorts      = 1<<16 - natFirstPort
 	natAdopted    = 50_000
-	natLast       = 1000 // of these begin in the last second
+	natLast       = 1000 // connections that begin in the last second
 	natPatience   = 5 * time.Minute
 )
 
@@ -88,7 +88,7 @@ func (b natBench) start(name string, kernel mapwatch.Kernel, maps []MapConfig, j
 	return n, stop
 }
 
-// await waits until each map of n is live, is filled and has so many entries.
+// await waits until each map of n is live, has finished its initial sync, and has the given number of entries.
 func (b natBench) await(n *Node, entries int) {
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		all := true
@@ -171,8 +171,8 @@ func (c *failoverCost) add(d failoverCost) {
 	*c = failoverCost{c.untilFree + d.untilFree, c.adopted + d.adopted, c.bare + d.bare, c.inUse + d.inUse}
 }
 
-// allocator returns MapOptions.Free, and what the program does for a port. It changes the order of ports to that in
-// which another host gives them out.
+// allocator returns the value of MapOptions.Free, and the program's way to allocate a port. It reorders ports to the order in
+// which another host allocates them.
 func (b natBench) allocator(kind string, ports []uint32) (free string, take func() uint32) {
 	if kind == "number" {
 		next := b.pin("next", ebpf.Array, 4, 4, 1)
@@ -216,7 +216,7 @@ func (b natBench) allocator(kind string, ports []uint32) (free string, take func
 	}
 }
 
-// failover measures one. The first host has a kernel in memory: it only has to die.
+// failover measures one failover. The first host has a fake kernel, because it only has to die.
 func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	table := func(name string) *ebpf.Map { return b.pin(name, ebpf.Hash, natKeyBytes, natValueBytes, natPorts) }
 	cost.bare = b.fill(table("bare1"), table("bare2"), natAdopted)
@@ -295,8 +295,8 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	return cost
 }
 
-// BenchmarkIdleNAT watches an agent whose two tables do not change, for a second an iteration: take -benchtime 30x. The
-// yardstick has the same tables without options. MAPGOSSIP_ENTRIES says how many entries both have together.
+// BenchmarkIdleNAT measures an agent whose two tables do not change. An iteration takes a second, so use -benchtime 30x. The
+// baseline has the same tables without options. MAPGOSSIP_ENTRIES sets the total number of entries.
 func BenchmarkIdleNAT(b *testing.B) {
 	entries, err := strconv.Atoi(cmp.Or(os.Getenv("MAPGOSSIP_ENTRIES"), "20000"))
 	if err != nil {

@@ -43,8 +43,7 @@ func TestSpreadAndDelete(t *testing.T) {
 	})
 }
 
-// TestLateJoiner: whoever comes later gets everything, and what its map held
-// before loses to what the cluster knows.
+// TestLateJoiner checks that a member that joins late gets all entries, and that its pre-existing elements lose to the cluster's.
 func TestLateJoiner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -80,9 +79,8 @@ func TestLateJoiner(t *testing.T) {
 	})
 }
 
-// TestFaults writes at random on all nodes while records get lost, doubled
-// back, or were never made, applies fail and packets vanish. All ends equal,
-// and every value is one that somebody wrote for that key.
+// TestFaults writes at random on all nodes while records are lost, reordered or never made, applies fail and packets vanish. All
+// maps must end equal, and every value must be one that a program wrote to that key.
 func TestFaults(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -146,8 +144,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// TestPartition: both sides go on, and agree when they meet again, after much
-// longer than failure detection takes.
+// TestPartition checks that both sides of a partition keep working, and converge when it heals long after failure detection.
 func TestPartition(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -168,7 +165,8 @@ func TestPartition(t *testing.T) {
 	})
 }
 
-// TestFullMap: what does not fit stays known, says why, and goes in when room comes.
+// TestFullMap checks that an entry that a full map refuses stays in the store with the reason, and is written once the map has
+// space.
 func TestFullMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -199,7 +197,7 @@ func TestFullMap(t *testing.T) {
 	})
 }
 
-// TestDirections: send never writes the own map, receive never sends and
+// TestDirections checks that a send-only member never writes its kernel map, and that a receive-only member sends nothing and
 // undoes local changes.
 func TestDirections(t *testing.T) {
 	need.Long(t)
@@ -262,8 +260,7 @@ func TestDuplicateNode(t *testing.T) {
 	})
 }
 
-// TestLeaveHandsOver: what a member wrote just before it was told to stop is
-// not lost.
+// TestLeaveHandsOver checks that a write just before an orderly stop reaches the other members.
 func TestLeaveHandsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)

@@ -12,11 +12,10 @@ import (
 	"github.com/mapgossip/mapgossip/test/overdue"
 )
 
-// hang is how long something hangs in these tests. It ends, so that all
-// goroutines do.
+// hang is how long a call blocks in these tests. It is finite, so that all goroutines end.
 const hang = 2 * time.Minute
 
-// giveUp waits for Run to return ErrStuck, and returns when it did and why.
+// giveUp waits for Run to return ErrStuck, and returns how long that took and the reason.
 func giveUp(t *testing.T, n *nodetest.Member) (after time.Duration, why string) {
 	t.Helper()
 	begin := time.Now()
@@ -31,7 +30,7 @@ func giveUp(t *testing.T, n *nodetest.Member) (after time.Duration, why string) 
 	return time.Since(begin), err.Error()
 }
 
-// TestStuckOwner: a write to the kernel map does not return.
+// TestStuckOwner checks that the watchdog ends Run and names the call if a write to the kernel map blocks the event loop.
 func TestStuckOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -52,8 +51,7 @@ func TestStuckOwner(t *testing.T) {
 	})
 }
 
-// TestSlowOwner: as long as the owner makes one turn after the other, it may take
-// its time.
+// TestSlowOwner checks that the watchdog tolerates a slow event loop as long as its iterations complete.
 func TestSlowOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -75,7 +73,7 @@ func TestSlowOwner(t *testing.T) {
 	})
 }
 
-// TestStopWhileStuck: Run returns 9 s after its context's end whatever hangs.
+// TestStopWhileStuck checks that Run returns 9 s after the end of its context, whatever is blocked.
 func TestStopWhileStuck(t *testing.T) {
 	for _, story := range []struct {
 		name    string

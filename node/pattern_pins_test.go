@@ -22,9 +22,8 @@ func patternPair(t *testing.T, r *nodetest.Rig, options node.MapOptions) (a, b *
 	return a, b, x, y
 }
 
-// TestPatternLeavesOut: global variables, frozen maps and what the configuration excludes are
-// nobody else's, and everything is well. Maps of a program's own state are replicated, whatever
-// their flags and names.
+// TestPatternLeavesOut checks that a pattern skips global variables, frozen maps and excluded pins without reporting a problem.
+// Maps with a program's own state are replicated, whatever their flags and names.
 func TestPatternLeavesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -71,7 +70,8 @@ func TestPatternLeavesOut(t *testing.T) {
 	})
 }
 
-// TestPatternFrozenLater: a loader fills and freezes a map after it has pinned it.
+// TestPatternFrozenLater checks that the agent releases a map, and leaves its elements alone, if a loader freezes it after
+// pinning it.
 func TestPatternFrozenLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -94,8 +94,8 @@ func TestPatternFrozenLater(t *testing.T) {
 	})
 }
 
-// TestPatternMovedAside: while a loader replaces a map, the old one has another pin for a moment.
-// How long that takes, and whether the agent restarts meanwhile, changes nothing.
+// TestPatternMovedAside checks that a loader may move the old map to another pin while replacing it. Neither the duration nor a
+// restart of the agent changes the result.
 func TestPatternMovedAside(t *testing.T) {
 	for name, test := range map[string]struct {
 		before, pause time.Duration
@@ -149,8 +149,8 @@ func TestPatternMovedAside(t *testing.T) {
 	}
 }
 
-// TestPatternFinalName: a loader pins a new map under a name of its own, and renames the pin when
-// the map is ready.
+// TestPatternFinalName checks that a map is replicated under its final name if a loader pins it under a temporary name and
+// renames the pin later.
 func TestPatternFinalName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -184,8 +184,8 @@ func TestPatternFinalName(t *testing.T) {
 	})
 }
 
-// TestPatternEnds: a map without a pin is missed as long as another member has it. When the last pin is
-// gone, no member misses it, and its entries are still there for the next one.
+// TestPatternEnds checks that a map without a pin is reported missing as long as another member has it. When the last pin is
+// gone, no member misses the map, and its entries are kept for the next map.
 func TestPatternEnds(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -239,8 +239,8 @@ func (k *busyLoader) Match(pattern string) ([]string, error) {
 	return pins, err
 }
 
-// TestPatternForgetsGlobals: an earlier version replicated global variables, and the state
-// directory has those of another host. They never get into the program that is loaded next.
+// TestPatternForgetsGlobals checks that saved global variables of another host never reach a newly loaded program. An earlier
+// version replicated such maps.
 func TestPatternForgetsGlobals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -285,9 +285,8 @@ func TestPatternForgetsGlobals(t *testing.T) {
 	})
 }
 
-// TestPatternMovedAlone: a pin is renamed while no other member is alive. A map that was shared
-// goes on under its old name, so that the loader's next map gets what programs write until then.
-// One that was never shared gets the new name.
+// TestPatternMovedAlone renames a pin while no other member is alive. A map that was shared keeps its old name, so that the
+// loader's next map gets what programs write until then. A map that was never shared gets the new name.
 func TestPatternMovedAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -18,7 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestProfileFileLocal: a pattern warns only about the pins that its profile does not mention.
+// TestProfileFileLocal checks that a pattern warns only about the pins that its profile does not mention.
 func TestProfileFileLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const dir = "/sys/fs/bpf/nat/"
@@ -38,7 +38,8 @@ func TestProfileFileLocal(t *testing.T) {
 	})
 }
 
-// TestProfileFileReload: an author corrects a timeout that a rehearsal has questioned. Each edit counts from the next Reload on.
+// TestProfileFileReload checks that each edit of a profile file takes effect at the next Reload. Here an author corrects a
+// timeout that a rehearsal has questioned.
 func TestProfileFileReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -74,8 +75,8 @@ func TestProfileFileReload(t *testing.T) {
 	})
 }
 
-// TestProfile: a profile gives a map its fields, also by way of a pattern, and those that the
-// configuration has win.
+// TestProfile checks that a profile gives a map its fields, also through a pattern, and that fields in the configuration take
+// precedence.
 func TestProfile(t *testing.T) {
 	const placed = "value[24:32]: time\nvalue[16:24]: time\n" // dl_start, ul_start
 	for _, c := range []struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPattern: each map of a directory is replicated, also one that comes later; one whose pin
-// goes waits for the next, also over a restart, and not for ever.
+// TestPattern checks that a pattern replicates each map in a directory, including maps that appear later. When a pin vanishes,
+// the agent waits a limited time for the next map, also over a restart.
 func TestPattern(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -63,7 +63,7 @@ func TestPattern(t *testing.T) {
 	})
 }
 
-// TestPatternSkips: what cannot be replicated is reported, and keeps no other map from being so.
+// TestPatternSkips checks that a pattern reports the maps that it cannot replicate, and still replicates the others.
 func TestPatternSkips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -104,7 +104,7 @@ func TestPatternSkips(t *testing.T) {
 	})
 }
 
-// TestPatternOfNothing: an agent starts before there is any map, and is ready.
+// TestPatternOfNothing checks that an agent starts and is ready before its pattern matches any map.
 func TestPatternOfNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

@@ -33,11 +33,10 @@ func startForgetful(r *nodetest.Rig, i int) *nodetest.Member {
 	return r.Start(c, kernel, m)
 }
 
-// tombstonesOf returns how many the node has.
+// tombstonesOf returns the number of tombstones on a node.
 func tombstonesOf(t *testing.T, n *nodetest.Member) int { t.Helper(); return n.MapStatus(t).Tombstones }
 
-// TestTombstonesGo: once all members have a delete, and a minute later, nobody
-// remembers it, and all agree.
+// TestTombstonesGo checks that all members collect a tombstone a minute after all have received it, and still agree.
 func TestTombstonesGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := forgetful(t, 3)
@@ -66,15 +65,15 @@ func TestTombstonesGo(t *testing.T) {
 			r.Members[1].Write(t, key, key)
 		}
 		r.Converge(t, time.Minute)
-		// A new member takes what there is.
+		// A new member gets the remaining entries.
 		startForgetful(r, 3)
 		nodetest.Pass(time.Second)
 		r.Converge(t, time.Minute)
 	})
 }
 
-// TestTombstonesWait: while a known member is out of reach they stay, and it
-// finds out what was deleted when it is back.
+// TestTombstonesWait checks that tombstones stay while a known member is unreachable, so that it learns of the deletes when it
+// returns.
 func TestTombstonesWait(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -101,9 +100,8 @@ func TestTombstonesWait(t *testing.T) {
 	})
 }
 
-// TestReturnAfterCollection: a member that was away for longer than it was
-// waited for takes the cluster's state for what it did not change itself, and
-// keeps its own new writes and deletes.
+// TestReturnAfterCollection lets a member return after the cluster has stopped waiting for it. The member must keep its own new
+// writes and deletes, and take the cluster's state for all other keys.
 func TestReturnAfterCollection(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -129,12 +127,12 @@ func TestReturnAfterCollection(t *testing.T) {
 			if got := tombstonesOf(t, r.Members[1]); got != 0 {
 				t.Fatalf("command %v: %d tombstones wait for a member that was given up on", command, got)
 			}
-			r.Members[2].Write(t, 10, 1010)    // deleted there
+			r.Members[2].Write(t, 10, 1010)    // deleted in the cluster
 			r.Members[2].Write(t, 500, 500)    // new
-			r.Members[2].RemoveKeys(t, 90, 95) // live there
+			r.Members[2].RemoveKeys(t, 90, 95) // live in the cluster
 			nodetest.Pass(time.Second)
-			r.Members[0].Write(t, 91, 9191) // newer there
-			r.Members[1].Write(t, 20, 2020) // deleted and written there
+			r.Members[0].Write(t, 91, 9191) // newer in the cluster
+			r.Members[1].Write(t, 20, 2020) // deleted and rewritten in the cluster
 			nodetest.Pass(2 * time.Minute)
 			r.Net.Heal()
 			r.Converge(t, 2*time.Minute)
@@ -159,7 +157,7 @@ func TestReturnAfterCollection(t *testing.T) {
 	}
 }
 
-// TestRemoveAlive: who is alive can't be removed, nor who never was.
+// TestRemoveAlive checks that neither a live member nor an unknown one can be removed.
 func TestRemoveAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := forgetful(t, 2)
@@ -172,8 +170,8 @@ func TestRemoveAlive(t *testing.T) {
 	})
 }
 
-// TestRemovedHasLeft: for all that hear of it a member that was removed is one that
-// left, and they are in sync without it; back, it is a member like others.
+// TestRemovedHasLeft checks that a removed member counts as having left, so that the others are in sync without it. If it
+// returns, it is an ordinary member.
 func TestRemovedHasLeft(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -205,8 +203,8 @@ func TestRemovedHasLeft(t *testing.T) {
 	})
 }
 
-// TestRemoveElsewhereDead: a member that cannot be told is named, and so is one to
-// which the removed one is alive.
+// TestRemoveElsewhereDead checks that Remove names the members that it cannot notify, and those that consider the removed member
+// alive.
 func TestRemoveElsewhereDead(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -228,8 +226,8 @@ func TestRemoveElsewhereDead(t *testing.T) {
 	})
 }
 
-// inSyncSoon waits until n is in sync with all: an exchange says so, if no floor is
-// being raised at that moment. The other member must then have that state.
+// inSyncSoon waits until n is in sync with all members, and then checks the state of the member other. An exchange shows sync
+// only if no floor is being raised at that moment.
 func inSyncSoon(t *testing.T, n *nodetest.Member, other, state string) {
 	t.Helper()
 	for range 30 {
@@ -257,8 +255,8 @@ func stateOf(s node.Status, member string) string {
 	return "unknown"
 }
 
-// TestTombstonesWaitForSeeds: who is to be a member and never was may have what
-// was deleted here; it is waited for as for one that is gone.
+// TestTombstonesWaitForSeeds checks that tombstones wait for a seed that has never joined, as for a member that is gone. The seed
+// may still have the deleted keys.
 func TestTombstonesWaitForSeeds(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -283,8 +281,8 @@ func TestTombstonesWaitForSeeds(t *testing.T) {
 	})
 }
 
-// TestRunsStampApart: two runs of a member without a state directory, on a host whose clock
-// is behind what the member promised before, never give two changes the same version.
+// TestRunsStampApart checks that two runs of a member without a state directory never give two changes the same version, even if
+// the host's clock is behind the member's earlier watermark.
 func TestRunsStampApart(t *testing.T) {
 	versions := make(map[crdt.Version]int)
 	for run := range 2 {

@@ -37,8 +37,8 @@ func equalMaps(a, b *fake.Map, keys int) func() bool {
 	}
 }
 
-// TestReloadMaps: a map comes and goes on running members, while another one is written all
-// the time. That one loses nothing, and forgets its deletes.
+// TestReloadMaps adds and removes a map on running members, while programs keep writing a second map. The second map must lose
+// nothing, and must still collect its tombstones.
 func TestReloadMaps(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -69,7 +69,7 @@ func TestReloadMaps(t *testing.T) {
 				t.Fatal(err)
 			}
 			nodetest.Until(t, "the added map is equal", equalMaps(am, bm, round+1))
-			if err := bm.Write(nodetest.Number(100), nodetest.Number(round), 0); err != nil { // the last change before it goes
+			if err := bm.Write(nodetest.Number(100), nodetest.Number(round), 0); err != nil { // the last change before the map is removed
 				t.Fatal(err)
 			}
 			b.Reconfigure(t, func(c *node.Config) { c.Maps = c.Maps[:1] })
@@ -114,7 +114,7 @@ func TestReloadMaps(t *testing.T) {
 	})
 }
 
-// TestReloadRefused: a configuration with any fault changes nothing, and the error says which.
+// TestReloadRefused checks that an invalid configuration changes nothing, and that the error names the fault.
 func TestReloadRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -161,7 +161,7 @@ func TestReloadRefused(t *testing.T) {
 	})
 }
 
-// TestReloadChanges: a map gets another target, another name, and other options.
+// TestReloadChanges checks that a reload can change a map's target, name and options without deleting anything.
 func TestReloadChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -201,11 +201,11 @@ func TestReloadChanges(t *testing.T) {
 			t.Error("a local delete spread")
 		}
 
-		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Events = node.EventsAll }) // what was deleted by the rules of before comes back
+		b.Reconfigure(t, func(c *node.Config) { c.Maps[0].Events = node.EventsAll }) // the key that was deleted only locally comes back
 		r.Converge(t, 10*time.Second)
 		r.WantNoDeletes(t)
 
-		for _, n := range []*nodetest.Member{a, b} { // in the place of one name comes another
+		for _, n := range []*nodetest.Member{a, b} { // renames the map
 			n.Reconfigure(t, func(c *node.Config) { c.Maps[0].Name = "streams" })
 		}
 		nodetest.Until(t, "renamed", func() bool {
@@ -217,7 +217,7 @@ func TestReloadChanges(t *testing.T) {
 	})
 }
 
-// TestReloadSeeds: a member that was started with a wrong seed finds the cluster.
+// TestReloadSeeds checks that a member with a wrong seed finds the cluster after a reload corrects the seed.
 func TestReloadSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -235,7 +235,7 @@ func TestReloadSeeds(t *testing.T) {
 	})
 }
 
-// TestFollowEndsWithTheMap: whoever follows a map that is taken out gets told.
+// TestFollowEndsWithTheMap checks that a follower is notified when a reload removes its map.
 func TestFollowEndsWithTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -254,8 +254,7 @@ func TestFollowEndsWithTheMap(t *testing.T) {
 	})
 }
 
-// TestStopDuringDrop: a map is being handed over to a member that cannot be reached. That
-// does not keep the Node from stopping in time.
+// TestStopDuringDrop checks that the Node stops in time while it sends a removed map's last changes to an unreachable member.
 func TestStopDuringDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -277,7 +276,7 @@ func TestStopDuringDrop(t *testing.T) {
 	})
 }
 
-// TestReloadWithoutAlarm: a map that is taken out on purpose does not need attention.
+// TestReloadWithoutAlarm checks that removing a map by a reload raises no alarm.
 func TestReloadWithoutAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -319,8 +318,7 @@ func (m *heldMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	return m.Map.Scan(ctx, fn)
 }
 
-// TestReloadDuringScan: a scan that began by the options of before does not take old contents
-// for new ones.
+// TestReloadDuringScan checks that a scan that began under the old options does not mistake old elements for new changes.
 func TestReloadDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -346,8 +344,8 @@ func TestReloadDuringScan(t *testing.T) {
 	})
 }
 
-// TestReloadKeepsChanges: an option that says nothing about the content of a kernel map leaves
-// what a program has just changed in place.
+// TestReloadKeepsChanges checks that reloading an option that does not affect the map's content keeps a change that a program has
+// just made in place.
 func TestReloadKeepsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

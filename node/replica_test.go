@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMergeLargeBatch: a batch that is merged in parts is merged whole, and
-// nothing of it is used after the call.
+// TestMergeLargeBatch checks that a batch that is merged in parts is merged completely, and that its memory is not used after the
+// call.
 func TestMergeLargeBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)

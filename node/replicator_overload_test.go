@@ -42,8 +42,8 @@ func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *nodetest.Ri
 	return r
 }
 
-// TestSlowHousekeeping: with many maps on a slow host, the work of each second takes more than a second. Members still
-// exchange their entries, although an exchange needs several iterations of the event loop for each map.
+// TestSlowHousekeeping checks that members still exchange entries when each second's housekeeping takes more than a second, as
+// with many maps on a slow host. An exchange needs several iterations of the event loop for each map.
 func TestSlowHousekeeping(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -60,8 +60,7 @@ func TestSlowHousekeeping(t *testing.T) {
 	})
 }
 
-// TestComparisonOnBusyLoop: other work keeps the event loop of a member with many maps busy all the time. A comparison
-// must wait for it once, and not for each map.
+// TestComparisonOnBusyLoop checks that a comparison waits only once for a busy event loop, and not once for each map.
 func TestComparisonOnBusyLoop(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -84,8 +83,8 @@ func TestComparisonOnBusyLoop(t *testing.T) {
 	})
 }
 
-// TestComparisonIsLinear: the end of an iteration visits every map. If a comparison needed one for each map, a slow
-// host with many maps would never answer in time.
+// TestComparisonIsLinear checks that a comparison does not need an iteration for each map. The end of an iteration visits every
+// map, so a slow host with many maps would never answer in time.
 func TestComparisonIsLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,8 +103,8 @@ func TestComparisonIsLinear(t *testing.T) {
 	})
 }
 
-// TestIdlePollsAreLinear: each map with fields is polled once a second. If each poll began with a visit of all maps,
-// the work of an idle host would grow with the square of their number.
+// TestIdlePollsAreLinear checks that the polls of maps with fields, one a second for each map, do not each visit all maps. The
+// work of an idle host would otherwise grow with the square of the number of maps.
 func TestIdlePollsAreLinear(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -17,8 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// Entries that a kernel refuses wait. The tests hold that they follow as fast as the kernel takes
-// them, however many there are: in virtual time, work takes none, so any fixed number a second shows.
+// Entries that a kernel refuses wait. These tests check that any number of them is written as fast as the kernel accepts them.
+// Work takes no virtual time, so any fixed rate limit shows as a delay.
 
 const (
 	many = 6000
@@ -36,12 +36,12 @@ func hasSoon(t *testing.T, n *nodetest.Member, what string, holds func() bool) {
 	}
 }
 
-// TestRefusedFollowAtOnce: whatever was the reason for which a kernel map refused entries, it gets
-// them as soon as that is gone.
+// TestRefusedFollowAtOnce checks that refused entries are written as soon as the cause of the refusal is gone, whatever the cause
+// was.
 func TestRefusedFollowAtOnce(t *testing.T) {
 	need.Long(t)
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
-		// pair starts two nodes. The map of the second one has so much room.
+		// pair starts two nodes. The second node's map has the given capacity.
 		pair := func(t *testing.T, room int) (a, b *nodetest.Member) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 			a = r.Add()
@@ -118,7 +118,7 @@ func TestRefusedFollowAtOnce(t *testing.T) {
 	}
 }
 
-// TestInterfaceOfMany: the entries that wait for an interface follow when it comes.
+// TestInterfaceOfMany checks that the entries that wait for an interface are written when it appears.
 func TestInterfaceOfMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -137,8 +137,8 @@ func TestInterfaceOfMany(t *testing.T) {
 	})
 }
 
-// TestRetryKeepsNewerInsert: a program makes room in a full map, and inserts a key whose entry waits for
-// that room. Its value wins, even if no record has it.
+// TestRetryKeepsNewerInsert lets a program free a slot in a full map, and insert a key whose entry waits for space. The program's
+// value must win, even if no record has it.
 func TestRetryKeepsNewerInsert(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct {

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPanicInTurn: a panic on the owner goroutine ends the process, with its text. The test starts
-// itself again for that.
+// TestPanicInTurn checks that a panic on the event loop ends the process and prints its text. The test runs itself as a child
+// process.
 func TestPanicInTurn(t *testing.T) {
 	const child, text = "MAPGOSSIP_TEST_PANIC", "a fault in a turn"
 	if os.Getenv(child) != "" {
@@ -33,11 +33,11 @@ func TestPanicInTurn(t *testing.T) {
 	}
 }
 
-// TestKillWhileBehind: an owner that is behind does not write an older entry of another member over what
-// a program has written since. After a kill, nothing would be left of that write.
+// TestKillWhileBehind checks that a lagging event loop does not write another member's older entry over a newer local write.
+// After a kill, nothing would be left of that write.
 func TestKillWhileBehind(t *testing.T) {
 	need.Long(t)
-	for range 20 { // chance decides what an owner that was busy takes first
+	for range 20 { // a busy event loop picks its next event at random
 		synctest.Test(t, killWhileBehind)
 	}
 }

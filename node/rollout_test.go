@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestReadyForRollout: a problem that no restart fixes lets a roll-out go on. An agent that cannot
-// do its work stops the roll-out. Ready is false in both cases.
+// TestReadyForRollout checks that a problem that no restart fixes lets a roll-out go on. An agent that cannot do its work stops
+// the roll-out. Ready is false in both cases.
 func TestReadyForRollout(t *testing.T) {
 	need.Long(t)
 	// joins starts a member with entries, and then the one under test.
@@ -168,7 +168,8 @@ func TestIntendedTargetReleasesRollout(t *testing.T) {
 	})
 }
 
-// A snapshot replaces all files of the state, so it must include the maps that a hold has parked.
+// TestParkedMapSurvivesSnapshot checks that a snapshot includes the maps that a hold has parked, because a snapshot replaces all
+// files of the state.
 func TestParkedMapSurvivesSnapshot(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestNeedsFields: an agent notices that a map has times of this host, and says nothing of a map
-// that has fields, or needs none.
+// TestNeedsFields checks that an agent notices undeclared host-local times in a map, and reports nothing for a map that has its
+// fields or needs none.
 func TestNeedsFields(t *testing.T) {
 	for _, c := range []struct {
 		name, fields, want string

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestScanReport: a scan that is asked for finds what no hook told of, waits until
-// that is settled, and says what came of it.
+// TestScanReport checks that a requested scan finds the changes that no hook reported, waits until they are settled, and reports
+// the result.
 func TestScanReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -54,8 +54,8 @@ func TestScanReport(t *testing.T) {
 	})
 }
 
-// TestScanReportWritten: what was written over is counted, and what the kernel
-// refused is not.
+// TestScanReportWritten checks that the report counts the elements that the agent overwrote, but not the writes that the kernel
+// refused.
 func TestScanReportWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -81,8 +81,8 @@ func TestScanReportWritten(t *testing.T) {
 	})
 }
 
-// TestScanWaits: a scan that is under way ends first; those who wait share the next
-// one, which rests for nobody; one who goes away leaves it to the others.
+// TestScanWaits checks that a requested scan starts after the running one. Waiting callers share the next scan, which is not
+// throttled, and a caller that gives up does not cancel it.
 func TestScanWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -129,7 +129,7 @@ func TestScanWaits(t *testing.T) {
 				t.Errorf("%+v", got)
 			}
 		}
-		// The present one rests for three quarters of its time: 4 s. Ours takes one.
+		// The running scan pauses for three quarters of its time, and takes 4 s. The requested scan takes 1 s.
 		if took := time.Since(began); took > 5500*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
@@ -142,8 +142,7 @@ func TestScanWaits(t *testing.T) {
 	})
 }
 
-// TestScanOfOverwrittenKey: a key that is never the same at two looks does not
-// hold the report up.
+// TestScanOfOverwrittenKey checks that a key that changes between any two lookups does not delay the report.
 func TestScanOfOverwrittenKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -163,7 +162,7 @@ func TestScanOfOverwrittenKey(t *testing.T) {
 		go func() {
 			defer close(quiet)
 			for i := 0; ctx.Err() == nil; i++ {
-				a.Map.Write(nodetest.Number(5), nodetest.Number(i), 0) // each record puts the look off
+				a.Map.Write(nodetest.Number(5), nodetest.Number(i), 0) // each record postpones the lookup
 				time.Sleep(500 * time.Microsecond)                     // synctest's clock
 			}
 		}()
@@ -176,7 +175,7 @@ func TestScanOfOverwrittenKey(t *testing.T) {
 	})
 }
 
-// TestScanFails: what keeps a scan from being done is told.
+// TestScanFails checks that Scan returns the reason why it cannot run.
 func TestScanFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -34,8 +34,8 @@ func eachCapture(t *testing.T, story func(t *testing.T, mode func(*node.Config))
 	}
 }
 
-// TestTakeover: what the active host writes waits on the standby, which the collector there
-// cannot harm, until that host takes over from a dead one.
+// TestTakeover checks that the active host's entries wait in the standby's store, out of reach of the standby's collector, until
+// the standby takes over from the dead host.
 func TestTakeover(t *testing.T) {
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
 		p := nodetest.NewPair(t, mode)
@@ -81,7 +81,7 @@ func TestTakeover(t *testing.T) {
 	})
 }
 
-// TestPlannedMove: a NAT removes all its flows when its address leaves, and none of them ends.
+// TestPlannedMove checks that no flow ends when a NAT flushes its map as its address leaves.
 func TestPlannedMove(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -117,8 +117,8 @@ func TestPlannedMove(t *testing.T) {
 	})
 }
 
-// TestStandbyCollector: a collector on standby removes flows right before the takeover. Their
-// records arrive after it, or there are none.
+// TestStandbyCollector checks that a takeover restores the flows that the standby's collector removed just before. The records of
+// these deletes arrive after the takeover, or never.
 func TestStandbyCollector(t *testing.T) {
 	need.Long(t)
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
@@ -148,8 +148,7 @@ func TestStandbyCollector(t *testing.T) {
 	})
 }
 
-// TestStandbyLeftovers: what a host still has in its kernel map from its time as the active one
-// is older than what the other host has made of it since.
+// TestStandbyLeftovers checks that the elements left from a host's time as the active one lose to the other host's later changes.
 func TestStandbyLeftovers(t *testing.T) {
 	need.Long(t)
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
@@ -183,8 +182,7 @@ func TestStandbyLeftovers(t *testing.T) {
 	})
 }
 
-// TestStandbyOwnFlows: flows that the host on standby has of its own come and go everywhere,
-// also after a restart of the agent.
+// TestStandbyOwnFlows checks that a standby's own flows begin and end on all hosts, also after its agent restarts.
 func TestStandbyOwnFlows(t *testing.T) {
 	need.Long(t)
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
@@ -211,8 +209,7 @@ func TestStandbyOwnFlows(t *testing.T) {
 	})
 }
 
-// TestRoleLasts: a role survives each end of the agent, also in the middle of things, but no
-// reboot.
+// TestRoleLasts checks that a role survives every stop or kill of the agent, but not a reboot.
 func TestRoleLasts(t *testing.T) {
 	need.Long(t)
 	for _, kill := range []bool{false, true} {
@@ -254,7 +251,7 @@ func TestRoleLasts(t *testing.T) {
 	}
 }
 
-// TestSetRoleErrors: each says what to do, and changes nothing.
+// TestSetRoleErrors checks that each error of SetRole names a remedy, and that the failed call changes nothing.
 func TestSetRoleErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, func(c *node.Config) {
@@ -280,8 +277,8 @@ func TestSetRoleErrors(t *testing.T) {
 	})
 }
 
-// TestIdleOnStandby: a flow ends everywhere once the active host no longer uses it. What the
-// other host still has of it proves nothing.
+// TestIdleOnStandby checks that a flow ends everywhere once the active host stops using it. The standby's copy is no evidence of
+// activity.
 func TestIdleOnStandby(t *testing.T) {
 	need.Long(t)
 	for _, untimed := range []bool{false, true} {
@@ -319,8 +316,7 @@ func TestIdleOnStandby(t *testing.T) {
 	}
 }
 
-// TestStandbyUsesOwnFlows: a host on standby carries a flow of its own. The collector of the
-// active host does not take it for idle.
+// TestStandbyUsesOwnFlows checks that the active host's collector does not end a flow whose packets pass the standby.
 func TestStandbyUsesOwnFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -346,7 +342,8 @@ func newTrackers(t *testing.T, options func(*node.Config)) (a, b *nodetest.Track
 	return a, b
 }
 
-// TestReloadWithTakeover: a host that carries traffic goes on until a command says otherwise.
+// TestReloadWithTakeover checks that a host that carries traffic stays active after a reload adds apply=takeover, until a command
+// changes its role.
 func TestReloadWithTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, func(c *node.Config) { c.Maps[0].Apply = "" })
@@ -370,7 +367,8 @@ func TestReloadWithTakeover(t *testing.T) {
 	})
 }
 
-// TestTakeoverBeforeMap: after a boot, keepalived is faster than the program that makes the map.
+// TestTakeoverBeforeMap checks that a takeover takes effect on a map that appears later. After a boot, keepalived can be faster
+// than the program's loader.
 func TestTakeoverBeforeMap(t *testing.T) {
 	need.Long(t)
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
@@ -397,8 +395,8 @@ func TestTakeoverBeforeMap(t *testing.T) {
 	})
 }
 
-// TestRepeatedTakeover: keepalived's script runs again and again while a map lacks anything. A
-// delete in between counts, also if only a scan finds it.
+// TestRepeatedTakeover checks that a delete between repeated takeovers counts, even if only a scan finds it. keepalived's script
+// repeats the command while a map is incomplete.
 func TestRepeatedTakeover(t *testing.T) {
 	need.Long(t)
 	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
@@ -415,8 +413,8 @@ func TestRepeatedTakeover(t *testing.T) {
 	})
 }
 
-// TestActiveHostDeletes: after a takeover, the host ends what the other one wrote last, whatever
-// the option deletes says for hosts that carry traffic at the same time.
+// TestActiveHostDeletes checks that after a takeover the active host can delete what the other host wrote last, regardless of the
+// option deletes.
 func TestActiveHostDeletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newTrackers(t, func(c *node.Config) { c.Maps[0].Deletes = node.DeletesNewest })
@@ -436,7 +434,7 @@ func TestActiveHostDeletes(t *testing.T) {
 	})
 }
 
-// TestTakeoverFillsAllMapsFirst: no map waits until the keys of the one before it are settled.
+// TestTakeoverFillsAllMapsFirst checks that a takeover fills all maps before it waits for the keys of any map to settle.
 func TestTakeoverFillsAllMapsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
