@@ -16,7 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// Stories of single keys, each of which once went wrong.
+// These regression tests each follow a single key.
 
 // limitedHosts starts a node whose kernel offers no better capture than mode, and
 // which scans often, so that little time need pass.
@@ -27,8 +27,7 @@ func limitedHosts(r *nodetest.Rig, mode mapwatch.Mode) *nodetest.Member {
 	return r.Start(config, kernel, m)
 }
 
-// TestSameValueAgain: a program writes the very value that a remote entry had
-// brought before. That is a new write, not an apply of ours that is still there.
+// TestSameValueAgain checks that a program's write counts as new even if it repeats the value of an earlier remote entry.
 func TestSameValueAgain(t *testing.T) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(mode), func(t *testing.T) {
@@ -53,8 +52,8 @@ func TestSameValueAgain(t *testing.T) {
 	}
 }
 
-// TestLastWriteWins: of few values, in all modes, with faults, the last local
-// write before a quiet time is what all hosts have.
+// TestLastWriteWins checks that all hosts end with the last local write before a pause. It uses few distinct values, all capture
+// modes, and faults.
 func TestLastWriteWins(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -102,8 +101,7 @@ func TestLastWriteWins(t *testing.T) {
 	}
 }
 
-// TestLocalMatters: what stays local by events= is not undone, and does not
-// keep an entry waiting forever.
+// TestLocalMatters checks that a change that events= keeps local is not undone, and does not make an entry wait indefinitely.
 func TestLocalMatters(t *testing.T) {
 	start := func(t *testing.T, events node.Events, entries int) (a, b *nodetest.Member) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -171,8 +169,8 @@ func TestLocalMatters(t *testing.T) {
 	})
 }
 
-// TestHotCounter: a value that is written in place between any two reads can't
-// be told by a look; the scan's word is taken.
+// TestHotCounter checks that the agent trusts a scan's value if the element changes in place between any two reads, so that no
+// lookup can confirm it.
 func TestHotCounter(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -239,8 +237,7 @@ func (m *hotMap) Current() error { // each second
 	return m.Map.Current()
 }
 
-// TestNotReadyBehind: a member whose clock is so far behind that it can take
-// nothing yet is not ready, and says why.
+// TestNotReadyBehind checks that a member is not ready, and says why, if its clock is so far behind that it refuses all entries.
 func TestNotReadyBehind(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -261,8 +258,8 @@ func TestNotReadyBehind(t *testing.T) {
 	})
 }
 
-// TestSlowSender: a host that only sends, and whose clock is behind, still has
-// the last word on what it wrote after it had learnt of another's write.
+// TestSlowSender checks that a send-only host with a slow clock still wins with a write that it made after receiving another
+// host's write.
 func TestSlowSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -282,8 +279,7 @@ func TestSlowSender(t *testing.T) {
 	})
 }
 
-// TestLeaveByScan: where a scan is the capture, what was written since the last
-// one is handed over too.
+// TestLeaveByScan checks that a leaving member that captures by scan also sends the writes since its last scan.
 func TestLeaveByScan(t *testing.T) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFentry, mapwatch.ModeScan} {
 		synctest.Test(t, func(t *testing.T) {
@@ -304,8 +300,8 @@ func TestLeaveByScan(t *testing.T) {
 	}
 }
 
-// TestClockSetBack: a member crashes and starts again at once at its address,
-// with its clock set back.
+// TestClockSetBack checks that a member replicates in both directions after it crashes and restarts at once, at the same address
+// and with its clock set back.
 func TestClockSetBack(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -327,7 +323,7 @@ func TestClockSetBack(t *testing.T) {
 	})
 }
 
-// TestInSync: a member that can't be reached is not in sync.
+// TestInSync checks that a member that can't be reached is not in sync.
 func TestInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -345,8 +341,8 @@ func TestInSync(t *testing.T) {
 	})
 }
 
-// TestOwnFormerRun: a member that was killed and starts again at its address
-// does not take its former run for a member.
+// TestOwnFormerRun checks that a member that is killed and restarts at the same address does not take its earlier instance for
+// another member.
 func TestOwnFormerRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)

@@ -9,9 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKilledInDoubt: an agent is killed while it does not know yet which of two
-// writes that crossed its kernel map holds. Its next run must not take the older
-// one for a change made meanwhile: what others wrote since is newer.
+// TestKilledInDoubt kills an agent before it knows which of two concurrent writes its kernel map holds. The next run must not
+// take the older write for a change during the downtime, because other members' later writes must win.
 func TestKilledInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -37,8 +36,8 @@ func TestKilledInDoubt(t *testing.T) {
 	})
 }
 
-// TestDeletedAfterCrossing: what a program deletes while no agent runs stays
-// deleted, also if two threads had written the key right before the agent was killed.
+// TestDeletedAfterCrossing checks that what a program deletes while no agent runs stays deleted, also if two threads had written
+// the key right before the agent was killed.
 func TestDeletedAfterCrossing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -63,17 +62,16 @@ func TestDeletedAfterCrossing(t *testing.T) {
 	})
 }
 
-// TestLateHookAndOlderWrite: the hook of a write stands still until long after another
-// host's newer write was applied over it. Neither host may go back to the older one
-// once the newer is everywhere.
+// TestLateHookAndOlderWrite stalls the hook of a write until long after another host's newer write was applied over it. Once the
+// newer value is everywhere, neither host may return to the older one.
 func TestLateHookAndOlderWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		a, b := r.Add(), r.Add()
 		nodetest.Pass(10 * time.Second)
 		a.Map.Stall(1, 10*time.Second)
-		a.Write(t, 7, 1)                // its thread stands still
-		b.Write(t, 7, 2)                // and is over at once
+		a.Write(t, 7, 1)                // its thread stalls
+		b.Write(t, 7, 2)                // this write completes at once
 		nodetest.Pass(12 * time.Second) // the first write has ended, after the second one
 		r.Converge(t, time.Minute)
 		b.Write(t, 7, 3)

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFailovers: an address moves between two connection trackers, in order or not, and their
-// agents restart. No flow in use is lost, and none goes back to an older state.
+// TestFailovers moves an address between two connection trackers, planned or not, and restarts their agents. No flow in use may
+// be lost or return to an older state.
 func TestFailovers(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(16) {
@@ -104,7 +104,7 @@ func failovers(t *testing.T, seed uint64) {
 			}
 		}
 		switch dice.IntN(60) {
-		case 0, 1: // in order
+		case 0, 1: // a planned move
 			note("move in order from %d", at)
 			nodetest.Pass(time.Duration(dice.IntN(3000)) * time.Millisecond)
 			hosts[at].GiveRole(t, node.RoleStandby)

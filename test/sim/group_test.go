@@ -14,9 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestGroup: a program writes backends, each followed by a flow that refers to it, and deletes
-// flows, each followed by its backend. No other host ever has a flow without its backend,
-// although packets overtake each other and backends need more frames than flows.
+// TestGroup checks that no other host ever has a flow without its backend, if the program writes the backend first and deletes it
+// last. Packets are reordered, and backends need more frames than flows.
 func TestGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

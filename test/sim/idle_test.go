@@ -23,8 +23,7 @@ type moments struct {
 	count int
 }
 
-// atOnce is how far apart two things can be that belong to one moment: some round trips of the test's
-// network.
+// atOnce is the longest gap between two events of one moment: a few round trips of the test's network.
 const atOnce = 20 * time.Millisecond
 
 func (m *moments) see() {
@@ -37,7 +36,7 @@ func (m *moments) see() {
 	m.last = now
 }
 
-// take returns how many there were since the last call.
+// take returns the number of moments since the last call.
 func (m *moments) take() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -53,7 +52,7 @@ type momentsKernel struct {
 
 func (k momentsKernel) Now() int64 { k.see(); return k.Kernel.Now() }
 
-// momentsTransport is on a host whose address the member has to follow.
+// momentsTransport is the transport of a host whose address may change, so that the member has to poll it.
 type momentsTransport struct {
 	*simnet.Transport
 	*moments
@@ -69,8 +68,8 @@ func (t momentsTransport) Way(to netip.Addr) (netip.Addr, bool, error) { return 
 
 func (t momentsTransport) ReachedAt() map[netip.Addr][]netip.Addr { return nil }
 
-// TestIdleMoments: all that an idle Node does again and again, it does at the same moments. Others
-// probe it at moments of their own.
+// TestIdleMoments checks that an idle Node does all its periodic work at the same moments. Probes from other members come at
+// their own moments.
 func TestIdleMoments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -129,7 +128,7 @@ func (w readsCountedWatch) Counts(i int) mapwatch.Counts {
 	return w.Watch.Counts(i)
 }
 
-// TestIdleNodeReadsNoCounts: nobody asks, so nothing is read.
+// TestIdleNodeReadsNoCounts checks that a Node does not read a map's counts unless they are requested.
 func TestIdleNodeReadsNoCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

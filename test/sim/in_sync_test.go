@@ -14,8 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMisspelledMap: a map that one member has under another name is not replicated.
-// All members say so, and name the one that was meant.
+// TestMisspelledMap checks that all members report a map that one member has under another name, and suggest the intended name.
 func TestMisspelledMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -37,8 +36,8 @@ func TestMisspelledMap(t *testing.T) {
 	})
 }
 
-// TestMisspelledOnHalf: each name has two members, and still nobody could carry the traffic of the
-// others. All name both spellings.
+// TestMisspelledOnHalf checks that all members report both spellings if two members use each. Neither half could carry the
+// other's traffic.
 func TestMisspelledOnHalf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -66,8 +65,8 @@ func startEach(r *nodetest.Rig, change func(host int, m *node.MapConfig), lists 
 	}
 }
 
-// TestDifferentMaps: a map that only some members have is missing on the others, unless the
-// configuration says for which members it is.
+// TestDifferentMaps checks that a map that only some members have is missing on the others, unless the configuration says for
+// which members it is.
 func TestDifferentMaps(t *testing.T) {
 	sets := [][]string{{"flows", "nat"}, {"flows", "nat"}, {"flows"}}
 	synctest.Test(t, func(t *testing.T) {
@@ -90,7 +89,7 @@ func TestDifferentMaps(t *testing.T) {
 	})
 }
 
-// TestOneConfigurationForAll: hosts of two kinds have one file, and each takes its own maps.
+// TestOneConfigurationForAll checks that hosts of two kinds can share one configuration, and that each takes only its own maps.
 func TestOneConfigurationForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -106,7 +105,8 @@ func TestOneConfigurationForAll(t *testing.T) {
 	})
 }
 
-// TestDirectionOfAll: what no other member keeps is lost with its host.
+// TestDirectionOfAll checks that a cluster is not in sync if no other member keeps one member's entries, which would be lost with
+// its host.
 func TestDirectionOfAll(t *testing.T) {
 	for _, test := range []struct {
 		directions []node.Direction
@@ -129,7 +129,8 @@ func TestDirectionOfAll(t *testing.T) {
 	}
 }
 
-// TestRolesOfAll: of two hosts, exactly one has to be active. Two active hosts stay fit, because one of them must keep the address.
+// TestRolesOfAll checks that exactly one of two hosts has to be active. Two active hosts stay fit, because one of them must keep
+// the address.
 func TestRolesOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, nil)
@@ -144,8 +145,8 @@ func TestRolesOfAll(t *testing.T) {
 	})
 }
 
-// TestUnfilledMapIsTold: a program's new kernel map is filled as soon as hooks are attached, which can
-// take long. Until then, its host could not carry the traffic of another one, and the others say so.
+// TestUnfilledMapIsTold checks that other members report a host whose new kernel map is not filled yet. Filling waits for the
+// hooks, and attaching those can take long.
 func TestUnfilledMapIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -178,8 +179,8 @@ func TestUnfilledMapIsTold(t *testing.T) {
 	})
 }
 
-// TestFullMapIsTold: a member whose kernel map holds half of the entries is in sync with
-// nobody, although its agent knows all of them.
+// TestFullMapIsTold checks that a member whose kernel map holds half of the entries is in sync with no other, although its store
+// has all of them.
 func TestFullMapIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -202,7 +203,7 @@ func TestFullMapIsTold(t *testing.T) {
 	})
 }
 
-// TestEvictionIsTold: what an LRU map evicted is missing there.
+// TestEvictionIsTold checks that the entries that an LRU map has evicted are reported as missing on that host.
 func TestEvictionIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -218,7 +219,8 @@ func TestEvictionIsTold(t *testing.T) {
 	})
 }
 
-// TestBusyClusterIsInSync: digests are seldom equal while programs write without a break.
+// TestBusyClusterIsInSync checks that a cluster is in sync while programs write continuously, although its digests are seldom
+// equal.
 func TestBusyClusterIsInSync(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -245,7 +247,7 @@ func TestBusyClusterIsInSync(t *testing.T) {
 	})
 }
 
-// TestProgramNotLoaded: the directory of a pattern is empty on one host.
+// TestProgramNotLoaded checks that the cluster is not in sync while the directory of a pattern is empty on one host.
 func TestProgramNotLoaded(t *testing.T) {
 	for hosts := 2; hosts <= 3; hosts++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -265,7 +267,8 @@ func TestProgramNotLoaded(t *testing.T) {
 	}
 }
 
-// TestFrozenElsewhere: a host whose map takes no entries could not carry the traffic.
+// TestFrozenElsewhere checks that the cluster is not in sync if one host's map is frozen, because that host could not carry the
+// traffic.
 func TestFrozenElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // found by a pattern
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -288,8 +291,8 @@ func TestFrozenElsewhere(t *testing.T) {
 	})
 }
 
-// TestDeadStaysKnown: a member that died is missed by all, also by those that started later, until it
-// is back or removed, or ForgetAfter has passed. One that stopped in order is not.
+// TestDeadStaysKnown checks that all members miss a dead member, even those that start later, until it returns, is removed, or
+// ForgetAfter has passed. A member that stopped in order is not missed.
 func TestDeadStaysKnown(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -330,8 +333,7 @@ func TestDeadStaysKnown(t *testing.T) {
 	})
 }
 
-// TestStoppedPartner: of a pair, the one that stopped is missed, because no one could replace the
-// other.
+// TestStoppedPartner checks that a stopped member of a pair is missed, because no other member could replace the remaining one.
 func TestStoppedPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -344,7 +346,7 @@ func TestStoppedPartner(t *testing.T) {
 	})
 }
 
-// saysOf waits until the node misses another one for this reason; empty: until all is in sync.
+// saysOf waits until the node misses a member for the given reason. With an empty reason, it waits until all members are in sync.
 func saysOf(t *testing.T, l *nodetest.Host, member, why string) {
 	t.Helper()
 	nodetest.Until(t, l.Config.Node+" says of "+member+": "+why, func() bool {

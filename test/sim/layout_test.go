@@ -22,8 +22,8 @@ func loadStruct(l *nodetest.Host, first, second string) {
 		Fields: []layout.Field{{Name: first, Layout: word}, {Name: second, Offset: 32, Layout: word}}})
 }
 
-// TestMovedMemberRollout: a program gains BTF, renames a struct member, and then moves it. Only the move separates
-// the hosts, whether or not the agent runs during the upgrade.
+// TestMovedMemberRollout lets a program gain BTF, rename a struct member, and then move it. Only the move may separate the hosts,
+// whether or not the agent runs during the upgrade.
 func TestMovedMemberRollout(t *testing.T) {
 	need.Long(t)
 	for _, stopped := range []bool{false, true} {
@@ -95,10 +95,9 @@ func writeWide(t *testing.T, n *nodetest.Member, key, value int) {
 	}
 }
 
-// TestLayoutRollout: the next release of a program has a larger value, and comes to one host
-// after the other, while programs write on all of them. Hosts of one layout lose nothing that was
-// written in it, no entry crosses, status says which member has which layout, and in the end all have the new
-// one. That holds with and without saved state, and if agents are killed meanwhile.
+// TestLayoutRollout rolls out a release with a larger value, host by host, while programs write on all hosts. Hosts of one layout
+// must lose none of their writes, no entry may cross layouts, and the status must show each member's layout. The test runs with
+// and without saved state, and with agents killed meanwhile.
 func TestLayoutRollout(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -114,7 +113,7 @@ func layoutRollout(t *testing.T, kill bool) {
 	nodes := []*nodetest.Host{r.StartHost(0), r.StartHost(1), r.StartHost(2)}
 	nodetest.Pass(5 * time.Second)
 	keys, wideKeys := 0, 0
-	rolled := 0 // nodes before have the new layout
+	rolled := 0 // the number of nodes with the new layout
 	write := func() {
 		for range 200 {
 			for i, n := range nodes {
@@ -193,8 +192,8 @@ func layoutRollout(t *testing.T, kill bool) {
 	}
 }
 
-// TestLayoutBack: a release is rolled back. The old layout's entries come from the host that
-// still has them, and none from what this host's disk had of it.
+// TestLayoutBack checks that a host that rolls a release back gets the old layout's entries from the host that still has them,
+// and none from its own disk.
 func TestLayoutBack(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -223,7 +222,7 @@ func TestLayoutBack(t *testing.T) {
 	})
 }
 
-// TestLayoutAlone: a member whose layout nobody else has goes on by itself, whatever its clock says.
+// TestLayoutAlone checks that a member with a unique layout keeps working alone, whatever its clock says.
 func TestLayoutAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

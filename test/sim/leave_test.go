@@ -16,19 +16,19 @@ import (
 // leaveLimit is how long Run may take once its context has ended.
 const leaveLimit = 10 * time.Second
 
-// TestLeaveInTime: Run returns within 10 s of its context's end whatever the
-// others do, and with nobody there at once.
+// TestLeaveInTime checks that Run returns within 10 s of the end of its context whatever other members do, and at once if there
+// are none.
 func TestLeaveInTime(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	for _, story := range []struct {
 		name    string
 		members int
-		leavers int                   // the last ones
+		leavers int                   // how many of the last members leave
 		trouble func(r *nodetest.Rig) // before they leave
 		limit   time.Duration
 		handed  bool // the others have what the leavers wrote
-		hang    int  // of the others, the first ones
+		hang    int  // how many of the first members hang
 		writes  int  // before they leave
 	}{
 		{"nobody left", 1, 1, nil, 100 * time.Millisecond, false, 0, 500},
@@ -88,7 +88,7 @@ func TestLeaveInTime(t *testing.T) {
 				if !story.handed {
 					return
 				}
-				nodetest.Pass(time.Minute) // where the news got lost, until memberlist gives up on who left
+				nodetest.Pass(time.Minute) // if the notice got lost, memberlist has to time out
 				for _, n := range stay {
 					if slices.Contains(stay[:story.hang], n) {
 						continue
@@ -109,8 +109,7 @@ func TestLeaveInTime(t *testing.T) {
 	}
 }
 
-// TestLeaveEarly: a Node told to stop before it has begun, or while it takes
-// in what its map holds, ends too.
+// TestLeaveEarly checks that a Node also stops if it is told to before it has begun, or during the import of its map.
 func TestLeaveEarly(t *testing.T) {
 	need.Long(t)
 	for _, after := range []time.Duration{0, time.Microsecond, time.Millisecond, 300 * time.Millisecond} {
@@ -142,7 +141,7 @@ func TestLeaveEarly(t *testing.T) {
 	}
 }
 
-// otherMembers does it to the first n nodes.
+// otherMembers calls do with the address of each of the first n nodes.
 func otherMembers(r *nodetest.Rig, n int, do func(addr string)) {
 	for _, o := range r.Members[:n] {
 		do(o.Addr)

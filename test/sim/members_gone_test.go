@@ -20,7 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// fleet is hosts with one configuration, whose seed is a name that lists them.
+// fleet is a set of hosts with one configuration. Their seed is a DNS name that lists them.
 type fleet struct {
 	*nodetest.Rig
 	made int
@@ -30,7 +30,7 @@ type fleet struct {
 	broken bool // lookups fail
 }
 
-// fleetHost is a host of a pool.
+// fleetHost is a host of a fleet.
 type fleetHost struct {
 	*nodetest.Host
 	fleet *fleet
@@ -50,7 +50,7 @@ func (t fleetTransport) LookupHost(context.Context, string) ([]netip.Addr, error
 	return slices.Clone(t.fleet.listed), nil
 }
 
-// newFleet returns so many hosts that are in sync.
+// newFleet returns a fleet of the given number of hosts, which are in sync.
 func newFleet(t *testing.T, hosts int) (*fleet, []*fleetHost) {
 	p := &fleet{Rig: nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})}
 	return p, p.grow(hosts)
@@ -125,7 +125,7 @@ func (h *fleetHost) report() node.Status {
 	return s
 }
 
-// wantGone wants that each of the hosts lists just these members that are gone, such as "n2 dead", and misses them.
+// wantGone checks that each host lists exactly the given absent members, such as "n2 dead", and misses them.
 func wantGone(t *testing.T, when, want string, hosts ...*fleetHost) {
 	t.Helper()
 	for _, h := range hosts {
@@ -142,8 +142,8 @@ func wantGone(t *testing.T, when, want string, hosts ...*fleetHost) {
 	}
 }
 
-// TestDeadCountsUntilUnlisted: a dead member is missed while the name lists it or does not resolve, also by members that
-// restarted or never met it. Then it is not, by any.
+// TestDeadCountsUntilUnlisted checks that a dead member is missed while the seed name lists it or does not resolve, also by
+// members that restarted or never met it. Once the name drops it, no member misses it.
 func TestDeadCountsUntilUnlisted(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -183,7 +183,8 @@ func TestDeadCountsUntilUnlisted(t *testing.T) {
 	})
 }
 
-// TestSampleProvesNoDeparture: a name that omits another host in each answer dismisses no dead member, even after a restart.
+// TestSampleProvesNoDeparture checks that a seed name that omits a different host in each answer dismisses no dead member, even
+// after a restart.
 func TestSampleProvesNoDeparture(t *testing.T) {
 	need.Long(t)
 	for dead, want := range map[int]string{1: "n3 dead", 2: "n2 dead, n3 dead"} {
@@ -233,7 +234,8 @@ func TestFirstSampleProvesNoDeparture(t *testing.T) {
 	})
 }
 
-// TestChangingPoolProvesDepartures: a name still counts as complete if it lists a new host late, and drops hosts before they die.
+// TestChangingPoolProvesDepartures checks that a seed name still counts as complete if it lists a new host late, and drops hosts
+// before they die.
 func TestChangingPoolProvesDepartures(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -252,7 +254,8 @@ func TestChangingPoolProvesDepartures(t *testing.T) {
 	})
 }
 
-// TestShortRunCountsAsListed: a host that is scaled down runs once more after the name has dropped it, as the pod of a DaemonSet does.
+// TestShortRunCountsAsListed checks that a host that is scaled down is not missed, even if it runs once more after the seed name
+// has dropped it, as the pod of a DaemonSet does.
 func TestShortRunCountsAsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := newFleet(t, 3)
@@ -267,7 +270,8 @@ func TestShortRunCountsAsListed(t *testing.T) {
 	})
 }
 
-// TestDeadCountsUntilForgetAfter: without a verdict of the name, time ends the wait, on all members at once.
+// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if the seed name
+// gives no verdict.
 func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -285,8 +289,8 @@ func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	})
 }
 
-// TestLastMemberMissesOne: of all that went, in whatever way, the last member misses the last one: over a restart and
-// beyond ForgetAfter, until it has a partner again or is told not to.
+// TestLastMemberMissesOne checks that the only remaining member misses the member that went last, however it went. That lasts
+// over a restart and beyond ForgetAfter, until there is a partner again or an operator ends it.
 func TestLastMemberMissesOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h := newFleet(t, 4)
@@ -315,8 +319,8 @@ func TestLastMemberMissesOne(t *testing.T) {
 	})
 }
 
-// TestReturnAmongStrangers: a host returns with its state after all others were replaced. It keeps its own write, brings no deleted
-// entry back, neither of its own nor of a past member, and makes no one miss the members of its time.
+// TestReturnAmongStrangers lets a host return with its state after all other hosts were replaced. It must keep its own write,
+// revive no deleted entry, and make no member miss its former peers.
 func TestReturnAmongStrangers(t *testing.T) {
 	need.Long(t)
 	for _, kill := range []bool{false, true} {
@@ -364,7 +368,7 @@ func TestReturnAmongStrangers(t *testing.T) {
 // cost is what a pair of idle members costs.
 type cost struct{ members, status, traffic, memory float64 }
 
-// costAfter returns the cost of a pair after so many other hosts have come, written and gone, with so many entries in its map.
+// costAfter returns the cost of a pair whose map has the given entries, after past other hosts have joined, written and gone.
 func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 	heap := func() float64 {
 		var m runtime.MemStats
@@ -412,7 +416,7 @@ func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 		nodetest.Pass(2 * time.Minute)
 		c.traffic = float64(p.Net.Traffic(pair[0].Addr).BytesOut() - sent)
 
-		// What the agents hold is what their end releases. The rig holds the rest.
+		// The agents' memory is the part of the heap that stopping them frees. The rest belongs to the rig.
 		c.memory = heap()
 		for _, h := range pair {
 			h.Down(true)

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMergeKeepsEntries: the seeds are rebuilt with their names and empty disks, and are a cluster of their own
-// for longer than deletes are remembered. They must not take the entries of their predecessors for deleted.
+// TestMergeKeepsEntries rebuilds the seeds with their old names and empty disks, and isolates them for longer than tombstones are
+// kept. They must not treat their predecessors' entries as deleted.
 func TestMergeKeepsEntries(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -61,8 +61,8 @@ func TestMergeKeepsEntries(t *testing.T) {
 	})
 }
 
-// TestReturnAfterUpgrade: a host is upgraded first from a release that knows no cluster IDs, and is away while the other one
-// is. So its ID is the older one. The two have one history all the same, and what was deleted meanwhile stays deleted.
+// TestReturnAfterUpgrade upgrades one host from a release without cluster IDs, and keeps it away while the other host is
+// upgraded. The hosts get different IDs but share one history, so keys deleted meanwhile must stay deleted.
 func TestReturnAfterUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := newFleet(t, 2)

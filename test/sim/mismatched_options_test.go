@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPairWithDifferentOptions: the standby gets none of the active host's entries of a second map, so nothing may say yes.
-// The active host stays fit, and keeps the address.
+// TestPairWithDifferentOptions checks that no verdict says yes if the standby gets none of the active host's entries of a second
+// map. The active host stays fit, and keeps the address.
 func TestPairWithDifferentOptions(t *testing.T) {
 	need.Long(t)
 	const pin, local = "/sys/fs/bpf/second", "value[0:4]: local"
@@ -63,7 +63,8 @@ func TestPairWithDifferentOptions(t *testing.T) {
 	}
 }
 
-// TestHandoverByDirection: the incoming host must get the entries, and keep the connections that begin there.
+// TestHandoverByDirection checks that a handover needs an incoming host that receives the entries, and keeps the connections that
+// begin there.
 func TestHandoverByDirection(t *testing.T) {
 	need.Long(t)
 	const pin = "/sys/fs/bpf/second"

@@ -21,8 +21,8 @@ func wantReadiness(t *testing.T, when string, want bool, hosts ...*nodetest.Memb
 	}
 }
 
-// TestFloodLeavesHostsReady: hosts that are all full stay ready at every moment, and give way only while a
-// larger host runs.
+// TestFloodLeavesHostsReady checks that hosts whose maps are all full stay ready at every moment, and yield only while a host
+// with a larger map runs.
 func TestFloodLeavesHostsReady(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestFloodLeavesHostsReady(t *testing.T) {
 	})
 }
 
-// TestFullHostFollowsItsPartner: readiness changes within seconds, however long the sync interval is.
+// TestFullHostFollowsItsPartner checks that readiness changes within seconds, however long the sync interval is.
 func TestFullHostFollowsItsPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -95,7 +95,8 @@ func TestSmallNewcomerIsNeverReady(t *testing.T) {
 	})
 }
 
-// TestLastHostRestarts: the only seed of b is a, and b restarts with its state.
+// TestLastHostRestarts checks that checks when a member becomes ready that restarts with its state while its only seed is
+// unavailable.
 func TestLastHostRestarts(t *testing.T) {
 	need.Long(t)
 	const forgetAfter = 2 * time.Minute

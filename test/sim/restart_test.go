@@ -11,9 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestRestart: what a map held and did not change keeps its version over a
-// restart; what was changed while the agent was down is a change of that time,
-// also against what the others did before; what they did meanwhile is taken.
+// TestRestart checks that unchanged elements keep their versions over a restart. Local changes during the downtime win over other
+// members' earlier writes, and the member receives the others' changes.
 func TestRestart(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -35,7 +34,7 @@ func TestRestart(t *testing.T) {
 			b.Write(t, 1, 1001)     // while its agent is down
 			b.Write(t, 500, 500)    // new
 			b.RemoveKeys(t, 10, 12) // deleted
-			a.Write(t, 20, 2020)    // the other one
+			a.Write(t, 20, 2020)    // changed on the other host
 			a.RemoveKeys(t, 30, 31) // and deleted
 			a.Write(t, 2, 1)        // older than what b writes now
 			nodetest.Pass(5 * time.Second)
@@ -64,8 +63,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestRestartAlone: entries, versions and tombstones are there after a restart
-// with nobody to ask.
+// TestRestartAlone checks that entries, versions and tombstones survive the restart of a member that has no peer.
 func TestRestartAlone(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -88,8 +86,8 @@ func TestRestartAlone(t *testing.T) {
 	}
 }
 
-// TestRestartOnNewMap: after a reboot, or when the program's loader made a new
-// map, the map is filled from what was saved, and nothing is deleted.
+// TestRestartOnNewMap checks that a new kernel map, after a reboot or from a loader, is filled from the saved state, and that
+// nothing is deleted.
 func TestRestartOnNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -112,8 +110,7 @@ func TestRestartOnNewMap(t *testing.T) {
 	})
 }
 
-// TestPinnedCapture: with pinned capture, what was written while the agent was
-// down has the time at which it was written.
+// TestPinnedCapture checks that with pinned capture, a write during the agent's downtime keeps the time at which it was made.
 func TestPinnedCapture(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -150,8 +147,7 @@ func TestPinnedCapture(t *testing.T) {
 	}
 }
 
-// TestKilledInItsFirstSecond: what was written down before the first housekeeping
-// is there after a restart.
+// TestKilledInItsFirstSecond checks that entries saved before the first housekeeping survive a kill.
 func TestKilledInItsFirstSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -169,8 +165,8 @@ func TestKilledInItsFirstSecond(t *testing.T) {
 	})
 }
 
-// TestDeletedRightAfter: a key that was written just before a kill, here or by
-// another member, and deleted while the agent was down, is deleted.
+// TestDeletedRightAfter checks that a delete during the downtime counts, even if this or another member wrote the key just before
+// the kill.
 func TestDeletedRightAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -187,7 +183,7 @@ func TestDeletedRightAfter(t *testing.T) {
 		r.Converge(t, time.Minute)
 		a.Write(t, 3, 3)
 		r.Converge(t, time.Minute)
-		nodetest.Pass(2 * time.Second) // of another member's, it is known by then that the kernel has it
+		nodetest.Pass(2 * time.Second) // by then the agent knows that the kernel has the other member's entry
 		b.Down(true)
 		b.RemoveKeys(t, 3, 4)
 		nodetest.Pass(time.Second)
@@ -199,7 +195,7 @@ func TestDeletedRightAfter(t *testing.T) {
 	})
 }
 
-// TestKnownMembersSurvive: a member without seeds finds the others again.
+// TestKnownMembersSurvive checks that a member without seeds finds the others again.
 func TestKnownMembersSurvive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -11,8 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// sized chooses what a story is played with: short without further wishes,
-// raced under the race detector, all with MAPGOSSIP_EXHAUSTIVE=1.
+// sized returns the size of a test: short by default, raced under the race detector, and all with MAPGOSSIP_EXHAUSTIVE=1.
 func sized(short, raced, all int) int {
 	switch {
 	case raceproc.Slower > 1:
@@ -23,9 +22,8 @@ func sized(short, raced, all int) int {
 	return short
 }
 
-// TestSimulatedPartition: 60 of 100 members do not see the other 40 for a
-// minute, in which memberlist buries them. Both sides write, in part the same
-// keys. A minute after the network healed, at most, all are equal.
+// TestSimulatedPartition separates 60 members from 40 for a minute, so that memberlist declares them dead. Both sides write,
+// partly the same keys. All members must be equal within a minute after the network heals.
 func TestSimulatedPartition(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -65,11 +63,9 @@ func TestSimulatedPartition(t *testing.T) {
 	})
 }
 
-// TestSimulatedStall: one of ten members stops for a minute, as a process does
-// that is not scheduled, while the others write all the time. They stay as fast
-// as before, what waits for it is bounded by the number of keys and what is on
-// its way by the windows, and once it goes on, nothing is lost: neither what
-// the others wrote, nor what programs on its own host wrote.
+// TestSimulatedStall stalls one of ten members for a minute, like a descheduled process, while the others write. They must stay
+// as fast as before. The backlog must be bounded by the number of keys, and the data in flight by the windows. Afterwards no
+// write is lost, including those on the stalled host.
 func TestSimulatedStall(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -151,7 +147,7 @@ func (s *simulation) unread() uint64 {
 	return out - in
 }
 
-// TestSimulatedLargeValues: values of 64 KiB go round as others do.
+// TestSimulatedLargeValues checks that values of 64 KiB replicate like small ones.
 func TestSimulatedLargeValues(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -166,9 +162,8 @@ func TestSimulatedLargeValues(t *testing.T) {
 	})
 }
 
-// TestSimulatedJoinUnderLoad: an empty member joins a pair that has many
-// entries and overwrites them all the time, over links of 10 MiB a second. It becomes ready, and what it
-// receives until then is little more than what there is.
+// TestSimulatedJoinUnderLoad lets an empty member join a pair that keeps overwriting many entries, over links of 10 MiB a second.
+// The member must become ready after receiving little more than the size of the entries.
 func TestSimulatedJoinUnderLoad(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -205,8 +200,8 @@ func TestSimulatedJoinUnderLoad(t *testing.T) {
 	})
 }
 
-// TestSimulatedDisorder: a network that doubles and holds back a third of the
-// packets, some for half a second, and loses some.
+// TestSimulatedDisorder checks that the cluster converges on a network that loses some packets, and duplicates and delays a third
+// of them, some for half a second.
 func TestSimulatedDisorder(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

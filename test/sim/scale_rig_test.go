@@ -53,10 +53,9 @@ func (s *simulation) join() *nodetest.Member {
 	return s.Start(c, kernel, m)
 }
 
-// formed lets time pass until each member believes that so many live, and
-// its map is bound, and returns how long that took. memberlist's news travels
-// by random gossip: now and then it misses one member, and only the next
-// push/pull brings it, which comes each 90 s among 100 members.
+// formed lets time pass until each member sees the given number of living members and has bound its map, and returns how long
+// that took. Membership updates travel by random gossip, which sometimes misses a member. Only the next push/pull repairs that,
+// and it comes every 90 s among 100 members.
 func (s *simulation) formed(t *testing.T, living int, within time.Duration) (took time.Duration) {
 	t.Helper()
 	begin := time.Now()
@@ -130,12 +129,13 @@ func (s *simulation) totals() (sum totals) {
 	return sum
 }
 
-// rate is how many bytes a member sent in a second since before.
+// rate returns the bytes that a member sent each second between two totals.
 func (s *simulation) rate(before, after totals) float64 {
 	return float64(after.bytes-before.bytes) / float64(len(s.Members)) / after.at.Sub(before.at).Seconds()
 }
 
-// wanted is the cluster that MAPGOSSIP_SIMULATE asks for, MEMBERS or MEMBERS/ZONES; 0: none.
+// wanted returns the cluster size that MAPGOSSIP_SIMULATE asks for, as MEMBERS or MEMBERS/ZONES. It returns 0 if the variable is
+// unset.
 func wanted(t *testing.T) (members, zones int) {
 	t.Helper()
 	text := os.Getenv("MAPGOSSIP_SIMULATE")
@@ -153,7 +153,7 @@ func wanted(t *testing.T) (members, zones int) {
 	return members, zones
 }
 
-// inZones puts the members into so many zones in turn.
+// inZones assigns the members to the zones round-robin.
 func inZones(zones int) func(member int, c *node.Config) {
 	return func(member int, c *node.Config) { c.Zone = fmt.Sprint("zone-", member%zones) }
 }

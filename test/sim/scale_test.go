@@ -91,7 +91,7 @@ type measured struct {
 
 func measure(t *testing.T, members, zones int, link simnet.Link) (m measured) {
 	s := simulate(t, members, link, 64, inZones(zones))
-	nodetest.Pass(20 * time.Second) // the news of who joined has gone round
+	nodetest.Pass(20 * time.Second) // the membership updates have spread
 	resting := s.totals()
 	nodetest.Pass(10 * time.Second)
 	begin := s.totals()
@@ -112,9 +112,9 @@ func measure(t *testing.T, members, zones int, link simnet.Link) (m measured) {
 	return m
 }
 
-// TestSimulationCounts measures what counters cost that programs of all members add to, each second.
-// It prints the bytes that a member sent, and got, in a second for a counter and a member.
-// MAPGOSSIP_SIMULATE=100 measures that many members instead of 10.
+// TestSimulationCounts checks that measures the traffic for counters to which the programs of all members add each second. It
+// prints the bytes sent and received per second, counter and member. MAPGOSSIP_SIMULATE=100 measures that many members instead of
+// 10.
 func TestSimulationCounts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

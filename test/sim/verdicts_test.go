@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestUnmatchedPattern: a pattern without a map is always named. It decides verdicts while nothing is replicated.
+// TestUnmatchedPattern checks that a pattern without a map is always reported, and decides the verdicts while no map is
+// replicated.
 func TestUnmatchedPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const typo = "/sys/fs/bpf/nta/*"
