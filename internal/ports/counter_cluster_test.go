@@ -15,7 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// stillKernel is one where the owner stands still as it reads a number.
+// stillKernel is a kernel that stalls the event loop when it reads a port counter.
 type stillKernel struct {
 	mapwatch.Kernel
 	stand func()
@@ -38,7 +38,7 @@ func (m stillMap) Lookup(key []byte) ([]byte, error) { m.stand(); return m.Map.L
 
 func (m stillMap) Apply(ops []mapwatch.Op) { m.stand(); m.Map.Apply(ops) }
 
-// TestNumberAfterStandstill: an agent that stood still for ten seconds as it looked at a number soon looks again.
+// TestNumberAfterStandstill checks that an agent that stalled for ten seconds while reading a port counter soon polls it again.
 func TestNumberAfterStandstill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -68,11 +68,11 @@ func TestNumberAfterStandstill(t *testing.T) {
 
 const numberPin = "/sys/fs/bpf/next_port"
 
-// counter is a host with a NAT that counts up, and does not look whether a port is in use.
+// counter is a host with a NAT that allocates ports from a counter, without checking whether they are in use.
 type counter struct {
 	*nodetest.Host
 	numbers   *fake.Map
-	low, high uint16 // high 0: it never begins again
+	low, high uint16 // if high is 0, the counter never wraps around
 }
 
 func addCounter(r *nodetest.Rig, low, high uint16, free string, options ...func(*node.Config)) *counter {
@@ -88,14 +88,14 @@ func addCounter(r *nodetest.Rig, low, high uint16, free string, options ...func(
 	return h
 }
 
-// restart is the start of the daemon: it writes the number anew.
+// restart imitates the start of the NAT's daemon, which resets the port counter.
 func (h *counter) restart() {
 	if err := h.numbers.Write(make([]byte, 4), binary.LittleEndian.AppendUint64(nil, uint64(h.low)<<16|0xbeef), 0); err != nil {
 		h.Rig.T.Fatal(err)
 	}
 }
 
-// connect begins a connection, and returns its port. It fails if that is in use.
+// connect begins a connection, and returns its port. It fails the test if that port is in use.
 func (h *counter) connect(t *testing.T, client uint32) (port uint16) {
 	t.Helper()
 	element, _ := h.numbers.Get(make([]byte, 4))
@@ -124,8 +124,8 @@ func (h *counter) end(t *testing.T, port uint16) {
 	}
 }
 
-// TestNumberOfNextPort: programs that count up give out no port in use: while both hosts carry traffic, after
-// one has died, after a daemon has written the number anew, and when they begin again.
+// TestNumberOfNextPort checks that programs with a port counter allocate no port in use: while both hosts carry traffic, after
+// one has died, after a daemon has reset the counter, and when the counter wraps around.
 func TestNumberOfNextPort(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -174,7 +174,7 @@ func TestNumberOfNextPort(t *testing.T) {
 	}
 }
 
-// TestNumberThatNeverBeginsAgain: it moves past the ports in use, and never back.
+// TestNumberThatNeverBeginsAgain checks that a port counter that never wraps around moves past the ports in use, and never back.
 func TestNumberThatNeverBeginsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -191,8 +191,7 @@ func TestNumberThatNeverBeginsAgain(t *testing.T) {
 	})
 }
 
-// TestNumberAtItsEnd: the number cannot move past the highest port that it can hold. It stays, rather than
-// begin again.
+// TestNumberAtItsEnd checks that a port counter stays at the highest port that it can hold, and does not wrap around.
 func TestNumberAtItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -214,7 +213,7 @@ func TestNumberAtItsEnd(t *testing.T) {
 	})
 }
 
-// TestNumbersOfSubscribers: each subscriber has its own ports and its own number, in one element.
+// TestNumbersOfSubscribers covers a NAT in which each subscriber has its own ports and its own port counter, in one element.
 func TestNumbersOfSubscribers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -268,7 +267,7 @@ func TestNumbersOfSubscribers(t *testing.T) {
 	})
 }
 
-// TestNumberInOtherOrder: if the number has the bytes of ports in another order, the status says so.
+// TestNumberInOtherOrder checks that the status reports a port counter whose byte order differs from that of the ports.
 func TestNumberInOtherOrder(t *testing.T) {
 	for port, want := range map[string]string{"=ntohs(key) ": "", "=key ": "ntohs(key.port)"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -282,7 +281,7 @@ func TestNumberInOtherOrder(t *testing.T) {
 			if problem := h.MapStatus(t).Error; !strings.Contains(problem, want) || want == "" && problem != "" {
 				t.Errorf("with %q, the status says %q", port, problem)
 			}
-			other := addCounter(r, 1000, 60000, "", func(c *node.Config) { c.Maps[0].Free = "" }) // without its connection, the number stays anyway
+			other := addCounter(r, 1000, 60000, "", func(c *node.Config) { c.Maps[0].Free = "" }) // without its connection, the counter does not move anyway
 			nodetest.Pass(5 * time.Second)
 			if err := other.Map.Insert(binary.BigEndian.AppendUint16(nil, 59000), make([]byte, 4), 0); err != nil {
 				t.Fatal(err)
@@ -297,7 +296,8 @@ func TestNumberInOtherOrder(t *testing.T) {
 	}
 }
 
-// TestNumberThatIsReplicated: the number of one host would lead the others to its ports.
+// TestNumberThatIsReplicated checks that the status reports a replicated port counter, unless its field is "local initial". One
+// host's counter would lead the others to its ports.
 func TestNumberThatIsReplicated(t *testing.T) {
 	for fields, want := range map[string]string{"": "local initial", "value[2:4]: local initial": ""} {
 		synctest.Test(t, func(t *testing.T) {
@@ -313,8 +313,7 @@ func TestNumberThatIsReplicated(t *testing.T) {
 	}
 }
 
-// TestNumberOfShortConnections: connections that have ended prove nothing about the order of bytes, and
-// have no value.
+// TestNumberOfShortConnections checks that ended connections, which have no value, are no evidence about the byte order.
 func TestNumberOfShortConnections(t *testing.T) {
 	for _, port := range []string{"=value[0:2] ", "=ntohs(key) "} {
 		synctest.Test(t, func(t *testing.T) {

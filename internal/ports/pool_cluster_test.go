@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/portlist"
 )
 
-// TestPortsBesideMore: a program notes beside each free port how often it was used. The agent finds the port all the same, and
-// leaves the note as it is.
+// TestPortsBesideMore checks that the agent finds a free port that the program stores together with a use count, and leaves that
+// count unchanged.
 func TestPortsBesideMore(t *testing.T) {
 	for _, list := range []string{mapwatch.TypeQueue, mapwatch.TypeStack} {
 		synctest.Test(t, func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestPortsBesideMore(t *testing.T) {
 	}
 }
 
-// TestFreePortsAfterPause: the ports of another host's connections lie far back in the queue. They leave it as soon
-// as no more come, wherever in a second that is. The time is virtual.
+// TestFreePortsAfterPause checks that another host's ports leave the far end of the queue as soon as its connections stop
+// arriving, at any moment within a second.
 func TestFreePortsAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -93,8 +93,8 @@ func TestFreePortsAfterPause(t *testing.T) {
 
 var listTypes = portlist.Types()
 
-// TestFreePorts: new connections take no port that one of another host uses, while both hosts carry
-// traffic and after one has died. When a connection has ended, its port is free everywhere.
+// TestFreePorts checks that new connections get no port that another host's connection uses, while both hosts carry traffic and
+// after one has died. When a connection has ended, its port is free everywhere.
 func TestFreePorts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -158,8 +158,8 @@ func TestFreePorts(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfAnyStory: connections begin and end on both hosts, also at the same moment, while their
-// agents and their programs restart.
+// TestFreePortsOfAnyStory begins and ends connections at random on both hosts, also simultaneously, while their agents restart.
+// Both port lists must be right in the end.
 func TestFreePortsOfAnyStory(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(16) {
@@ -211,7 +211,7 @@ func TestFreePortsOfAnyStory(t *testing.T) {
 	}
 }
 
-// TestFreeListRenewed: the program restarts and fills a new list, while its connections go on.
+// TestFreeListRenewed checks that the agent removes the ports in use from the new list that a restarted program fills.
 func TestFreeListRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -243,8 +243,8 @@ func TestFreeListRenewed(t *testing.T) {
 	})
 }
 
-// TestFreeOfOtherBytes: if the list has what no element refers to, the status says so, and the list stays as
-// it is.
+// TestFreeOfOtherBytes checks that the status reports a list whose items no element refers to, and that the agent leaves the list
+// unchanged.
 func TestFreeOfOtherBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -268,8 +268,8 @@ func TestFreeOfOtherBytes(t *testing.T) {
 	})
 }
 
-// TestFreeInOtherOrder: if the bytes of a port have another order in the queue, the status of a host with
-// connections says so, and its agent leaves the queue alone.
+// TestFreeInOtherOrder checks that a host with connections reports a queue whose ports have another byte order, and leaves that
+// queue alone.
 func TestFreeInOtherOrder(t *testing.T) {
 	need.Long(t)
 	for free, want := range map[string]string{"key+0x0000": "", "key[1:2]+key[0:1]+0x0000": "key[5:6]+key[4:5]"} {
@@ -289,7 +289,7 @@ func TestFreeInOtherOrder(t *testing.T) {
 	}
 }
 
-// TestFreeFaults: what cannot be right is refused, and the error says how it can be.
+// TestFreeFaults checks that an invalid option free is refused with an error that names the remedy.
 func TestFreeFaults(t *testing.T) {
 	for _, test := range []struct {
 		free string
@@ -354,8 +354,8 @@ func TestFreeFaults(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfTimers: when a timer of the agent has ended the connections of a host that died, their ports
-// are free.
+// TestFreePortsOfTimers checks that the ports of a dead host's connections are free once the agent's timers have ended these
+// connections.
 func TestFreePortsOfTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

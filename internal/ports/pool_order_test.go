@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFreeInventsNothing: if free names the bytes of a port in another order than the queue has them, the agent puts
-// nothing there that was never in it, whichever host ends a connection. The status says what to write.
+// TestFreeInventsNothing checks that the agent adds no foreign value to the queue if free has the wrong byte order, whichever
+// host ends a connection. The status shows the correct option.
 func TestFreeInventsNothing(t *testing.T) {
 	for free, way := range map[string]string{
 		"key+0x0000":               "write ntohs(key)+0x0000",
@@ -69,7 +69,7 @@ func TestFreeInventsNothing(t *testing.T) {
 					theirs = append(theirs, connect(a, client))
 				}
 				nodetest.Pass(3 * time.Second)
-				for client := range uint32(15) { // less than what shows the mistake by itself
+				for client := range uint32(15) { // too few to reveal the mistake by themselves
 					theirs = append(theirs, connect(b, 1000+client))
 				}
 				nodetest.Pass(3 * time.Second)

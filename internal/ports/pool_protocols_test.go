@@ -21,8 +21,7 @@ const (
 	gre  = 47 // has no ports
 )
 
-// natRouter is a host with one table of connections. It takes ports of TCP and UDP out of a queue each, and counts
-// those of ICMP.
+// natRouter is a host with one table of connections. It takes TCP and UDP ports from a queue each, and ICMP ports from a counter.
 type natRouter struct {
 	*nodetest.Host
 	queues map[byte]*fake.Map
@@ -93,7 +92,7 @@ func (h *natRouter) end(t *testing.T, key []byte) {
 	}
 }
 
-// check holds the law of router.check for each queue.
+// check checks the same invariant as nodetest.Router.Check, for each queue.
 func (h *natRouter) check(t *testing.T, when string) {
 	t.Helper()
 	for protocol, queue := range h.queues {
@@ -117,8 +116,8 @@ func (h *natRouter) check(t *testing.T, when string) {
 	}
 }
 
-// TestFreePortsOfProtocols: connections of one map have their ports from several queues and a number, or none. New
-// ones get no port in use after a failover, and all ports are free when the connections have ended.
+// TestFreePortsOfProtocols covers a map whose connections get their ports from several queues or a counter, or have none. After a
+// failover no new connection gets a port in use, and all ports are free when the connections have ended.
 func TestFreePortsOfProtocols(t *testing.T) {
 	for name, set := range map[string]func(*node.MapOptions){
 		"now":      func(*node.MapOptions) {},

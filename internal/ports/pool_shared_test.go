@@ -17,8 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// sharingRouter is a host with a NAT whose keys have the client, so two hosts can give out one port without
-// either of them noticing.
+// sharingRouter is a host with a NAT whose keys include the client, so two hosts can allocate the same port without noticing.
 type sharingRouter struct {
 	*nodetest.Host
 	ports *fake.Map
@@ -65,7 +64,7 @@ func (h *sharingRouter) end(t *testing.T, key []byte) {
 	}
 }
 
-// check holds the law: each port is in use or free, and free once.
+// check verifies that each port is either in use or free, and is in the free list at most once.
 func (h *sharingRouter) check(t *testing.T, when string) {
 	t.Helper()
 	seen := make(map[string]int)
@@ -85,8 +84,8 @@ func (h *sharingRouter) check(t *testing.T, when string) {
 	}
 }
 
-// TestFreePortOfTwoHosts: two hosts give out one port, and one of the two connections ends on the host that began
-// it. That host does not give out the port again while the other one uses it.
+// TestFreePortOfTwoHosts lets two hosts allocate the same port, and ends one connection on its own host. That host must not
+// allocate the port again while the other host uses it.
 func TestFreePortOfTwoHosts(t *testing.T) {
 	for _, free := range []string{"key[2:4]", "value[0:2]"} {
 		t.Run(free, func(t *testing.T) {
@@ -112,7 +111,8 @@ func TestFreePortOfTwoHosts(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfTwoHosts: connections begin on both hosts with the same few ports, and end on either.
+// TestFreePortsOfTwoHosts checks that the port lists stay right while connections begin on both hosts with the same few ports,
+// and end on either.
 func TestFreePortsOfTwoHosts(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(100) {

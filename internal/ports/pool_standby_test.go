@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFreePortsAfterKillOnStandby: the ports of the active host's connections were out of the queue when the
-// agent was killed. They come back when the connections end, also if the next agent learns of these late.
+// TestFreePortsAfterKillOnStandby kills a standby's agent after it has taken the active host's ports out of the queue. The ports
+// must return when the connections end, even if the next agent learns of these connections late.
 func TestFreePortsAfterKillOnStandby(t *testing.T) {
 	need.Long(t)
 	for _, forgets := range []bool{false, true} {
@@ -69,8 +69,8 @@ func killKeepingPorts(t *testing.T, r *nodetest.Router) {
 	}
 }
 
-// TestFreePortsAfterKillOnStandbyAndQuickReturn: the next agent is filled at once, and may take over before it has
-// polled its queue. It releases the ports that the killed agent had taken out all the same.
+// TestFreePortsAfterKillOnStandbyAndQuickReturn checks that the next agent releases the ports that a killed agent took out, even
+// if it syncs at once and takes over before polling its queue.
 func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
 	for _, role := range []node.Role{node.RoleStandby, node.RoleActive} {
 		for _, forgets := range []bool{false, true} {
@@ -107,8 +107,8 @@ func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
 	}
 }
 
-// TestFreeListRenewedOnStandby: while the program has no queue, one connection of the active host ends, and another one
-// begins.
+// TestFreeListRenewedOnStandby checks that a standby's new queue is right if, while the program had no queue, one connection of
+// the active host ended and another began.
 func TestFreeListRenewedOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -138,7 +138,7 @@ func TestFreeListRenewedOnStandby(t *testing.T) {
 	})
 }
 
-// TestTakeoverAwaitsLargeQueue: the takeover returns only when a port in use has left the far end of a queue.
+// TestTakeoverAwaitsLargeQueue checks that the takeover returns only when a port in use has left the far end of a queue.
 func TestTakeoverAwaitsLargeQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 30000
