@@ -28,8 +28,8 @@ func addPerCPU(r *nodetest.Rig, mapType string, cpus int, o node.MapOptions) *no
 	return r.Start(c, kernel, m)
 }
 
-// TestPerCPURules: hosts with 2, 3 and 8 CPUs share the rules of a filter that counts packets above
-// the rule, as xdp-filter does. The counts stay as they are.
+// TestPerCPURules checks that hosts with 2, 3 and 8 CPUs share the rules of a filter without changing its packet counts. The
+// counts are in the bits above the rule, as in xdp-filter.
 func TestPerCPURules(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -42,7 +42,7 @@ func TestPerCPURules(t *testing.T) {
 			}
 			nodetest.Pass(5 * time.Second)
 			key := nodetest.PerCPUKey(all[0].Map, 7)
-			// rules holds that all CPUs of all hosts have the rule, and that no count was lost.
+			// counted checks that all CPUs of all hosts have the rule, and that no count was lost.
 			counted := make(map[*fake.Map][]uint64)
 			rules := func(rule uint64) {
 				t.Helper()
@@ -114,8 +114,7 @@ func TestPerCPURules(t *testing.T) {
 	}
 }
 
-// TestPerCPUFlows: a program on one CPU learns or changes a connection. Then all CPUs of all hosts
-// have it.
+// TestPerCPUFlows checks that a connection that a program learns or changes on one CPU reaches all CPUs of all hosts.
 func TestPerCPUFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 0, simnet.Link{})
@@ -153,7 +152,7 @@ func TestPerCPUFlows(t *testing.T) {
 	})
 }
 
-// TestPerCPUOption: the option is needed for per-CPU maps, and for no others.
+// TestPerCPUOption checks that percpu=same is required for per-CPU maps, and refused for all others.
 func TestPerCPUOption(t *testing.T) {
 	for mapType, option := range map[string]node.PerCPU{mapwatch.TypePerCPUHash: "", mapwatch.TypeHash: node.PerCPUSame} {
 		kernel := fake.NewKernel(nil)
@@ -173,7 +172,7 @@ func TestPerCPUOption(t *testing.T) {
 	}
 }
 
-// TestPerCPUEvictions: what the kernel evicts to make room, the agent does not write again.
+// TestPerCPUEvictions checks that the agent does not rewrite elements that the kernel has evicted.
 func TestPerCPUEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 0, simnet.Link{})

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFoundNumberGainsARow: both hosts have found a flow whose number has no row. The host on which it gains one decides,
-// whatever its name is.
+// TestFoundNumberGainsARow gives both hosts a pre-existing flow whose number has no row. The host on which the number gains a row
+// must win, whatever its name is.
 func TestFoundNumberGainsARow(t *testing.T) {
 	need.Long(t)
 	for first := range 2 {
@@ -42,7 +42,7 @@ func TestFoundNumberGainsARow(t *testing.T) {
 	}
 }
 
-// TestPatternSkipsTable: each host assigns its own numbers, so a pattern must not merge the tables.
+// TestPatternSkipsTable checks that a pattern does not replicate a table of numbers, because each host assigns its own.
 func TestPatternSkipsTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -66,7 +66,8 @@ func TestPatternSkipsTable(t *testing.T) {
 	})
 }
 
-// TestReplicatedTableIsRefused: at the start and at a reload, whichever of the two items is new.
+// TestReplicatedTableIsRefused checks that replicating a table of numbers is refused at the start and at a reload, whichever of
+// the two maps is added last.
 func TestReplicatedTableIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

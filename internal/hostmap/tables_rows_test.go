@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnerReloadsTable: the traffic may have left the owner unnoticed. So its table must not decide where the flows
-// of other hosts go, however slowly it is loaded.
+// TestOwnerReloadsTable checks that an owner that reloads its table, however slowly, does not redirect the flows on other hosts.
+// The traffic may have left the owner unnoticed.
 func TestOwnerReloadsTable(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -50,7 +50,8 @@ func TestOwnerReloadsTable(t *testing.T) {
 	}
 }
 
-// TestRemovedRowIsNoFault: flows outlive their server. A host that lacks the row is unfit only while the owner has it.
+// TestRemovedRowIsNoFault checks that flows may outlive their server. A host that lacks the row is unfit only while the owner has
+// it.
 func TestRemovedRowIsNoFault(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -87,7 +88,8 @@ func TestRemovedRowIsNoFault(t *testing.T) {
 	}
 }
 
-// TestRowRemovedOnAllHosts: servers come and go all day, and the standby stays fit. It is unfit if it alone has lost a row.
+// TestRowRemovedOnAllHosts checks that the standby stays fit while servers come and go on all hosts, and is unfit if it alone has
+// lost a row.
 func TestRowRemovedOnAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, field := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
@@ -111,7 +113,7 @@ func TestRowRemovedOnAllHosts(t *testing.T) {
 	})
 }
 
-// TestUseOfReusedNumber: packets show that the owner's element stands for the new row now.
+// TestUseOfReusedNumber checks that packets make the owner's element refer to the new row of a reused number.
 func TestUseOfReusedNumber(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +136,8 @@ func TestUseOfReusedNumber(t *testing.T) {
 	})
 }
 
-// TestChangeLeavesNames: a host that changes some bytes must not change the meaning of the others for their writer.
+// TestChangeLeavesNames checks that a host that changes some bytes of a value does not change what the other bytes mean to their
+// writer.
 func TestChangeLeavesNames(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -170,8 +173,8 @@ func TestChangeLeavesNames(t *testing.T) {
 	}
 }
 
-// TestMissingRowAndFitness: a missing row keeps the cluster out of sync. It makes a host unfit only while connections use
-// the row, and not in the moments in which all hosts remove it.
+// TestMissingRowAndFitness checks that a missing row keeps the cluster out of sync. It makes a host unfit only while connections
+// use the row, and not in the moments in which all hosts remove it.
 func TestMissingRowAndFitness(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -208,7 +211,8 @@ func TestMissingRowAndFitness(t *testing.T) {
 	})
 }
 
-// TestReusedNumberInCopies: neither the maps of into nor copies with other times decide about the owner's element.
+// TestReusedNumberInCopies checks that neither the maps of into nor copies with other times decide what the owner's element
+// refers to.
 func TestReusedNumberInCopies(t *testing.T) {
 	for _, into := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -237,7 +241,8 @@ func TestReusedNumberInCopies(t *testing.T) {
 	}
 }
 
-// TestWaitingPeerLeavesHostFit: entries that wait for an unused row do not keep a busy pair from proving its stores equal.
+// TestWaitingPeerLeavesHostFit checks that entries that wait for an unused row do not keep a busy pair from proving its stores
+// equal.
 func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -261,7 +266,8 @@ func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	})
 }
 
-// TestHandoverNeedsAllRows: a planned move can wait, so it does not assume that a missing row is out of use.
+// TestHandoverNeedsAllRows checks that a handover needs all rows. A planned move can wait, so it does not assume that a missing
+// row is unused.
 func TestHandoverNeedsAllRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -289,7 +295,7 @@ func TestHandoverNeedsAllRows(t *testing.T) {
 	})
 }
 
-// TestTakeoverReportsMissingRows: a host may be fit without the rows of old entries, but its takeover is not complete.
+// TestTakeoverReportsMissingRows checks that a host may be fit without the rows of old entries, but its takeover is not complete.
 func TestTakeoverReportsMissingRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

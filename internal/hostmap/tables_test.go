@@ -88,7 +88,7 @@ func (h *numbering) connect(flow, server int) {
 	}
 }
 
-// serverOf returns where the program sends a packet of a flow; 0: it makes a new choice.
+// serverOf returns the server to which the program sends a flow's packet, or 0 if the program would choose anew.
 func (h *numbering) serverOf(flow int) int {
 	if value, known := h.Map.Get(nodetest.Number(flow)); known {
 		return h.rows[int(binary.NativeEndian.Uint32(value))]
@@ -124,7 +124,7 @@ func connected(t *testing.T) (a, b *numbering) {
 	return a, b
 }
 
-// TestNumbersWaitForTheirRow: an entry whose server this host lacks stays out of the map, and every view names it.
+// TestNumbersWaitForTheirRow checks that an entry whose server this host lacks stays out of the map, and every view names it.
 func TestNumbersWaitForTheirRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -149,8 +149,8 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 	})
 }
 
-// TestRenumbering: elements follow their server to its new number, on the owner and elsewhere, also if the agent was
-// down meanwhile. That is no new version.
+// TestRenumbering checks that elements follow their server to its new number on all hosts, even if the agent was down meanwhile.
+// The renumbering creates no version.
 func TestRenumbering(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -194,8 +194,8 @@ func TestRenumbering(t *testing.T) {
 	}
 }
 
-// TestNumberReusedAtOnce: the program uses a number for its new server before the agent has read the table again. The
-// agent must not send that flow to the server that had the number.
+// TestNumberReusedAtOnce lets the program reuse a number for a new server before the agent has reread the table. The agent must
+// not send that flow to the number's previous server.
 func TestNumberReusedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -211,7 +211,8 @@ func TestNumberReusedAtOnce(t *testing.T) {
 	})
 }
 
-// TestNumberInKey: an element moves to the key with the new number, and leaves nothing behind.
+// TestNumberInKey checks that an element with a number in its key moves to the key with the new number, and leaves nothing
+// behind.
 func TestNumberInKey(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -246,7 +247,7 @@ func TestNumberInKey(t *testing.T) {
 	})
 }
 
-// TestNumberWhenKey: the key says whether the bytes are a number.
+// TestNumberWhenKey checks that a condition on the key decides whether bytes are translated as a number.
 func TestNumberWhenKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber+" when key[7:8]=1")
@@ -261,7 +262,7 @@ func TestNumberWhenKey(t *testing.T) {
 	})
 }
 
-// TestNumbersInCopies: the map of each CPU and the maps of into follow a renumbering.
+// TestNumbersInCopies checks that the map of each CPU and the maps of into follow a renumbering.
 func TestNumbersInCopies(t *testing.T) {
 	need.Long(t)
 	for _, into := range []bool{false, true} {
@@ -293,7 +294,7 @@ func TestNumbersInCopies(t *testing.T) {
 	}
 }
 
-// TestTableComesLate: the map waits for its table, and a table that vanishes is reported.
+// TestTableComesLate checks that the map waits for its table, and a table that vanishes is reported.
 func TestTableComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -317,8 +318,8 @@ func TestTableComesLate(t *testing.T) {
 	})
 }
 
-// TestRenumberingAtRandom holds the law that the agent never makes a connection go to another server. One host has the
-// traffic. The others renumber, lose and regain servers and restart, and so does the table of the first one, but for the rows in use.
+// TestRenumberingAtRandom checks that the agent never redirects a connection to another server. One host has the traffic. The
+// other hosts renumber, lose and regain servers, and restart. The first host's table changes too, except for the rows in use.
 func TestRenumberingAtRandom(t *testing.T) {
 	need.Long(t)
 	for story := range uint64(8) {
@@ -389,7 +390,8 @@ func TestRenumberingAtRandom(t *testing.T) {
 	}
 }
 
-// TestHardwareAddress: a host's own address becomes that of the interface with the same name, and others are copied.
+// TestHardwareAddress checks that a host's own hardware address is translated to that of the interface with the same name, and
+// that other addresses are copied.
 func TestHardwareAddress(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -437,7 +439,7 @@ func TestHardwareAddress(t *testing.T) {
 	})
 }
 
-// TestNumberWithoutRow: with a wrong table, all numbers become zero on other hosts. A rehearsal must not say yes.
+// TestNumberWithoutRow checks that a rehearsal does not say yes if a wrong table turns all numbers into zero on other hosts.
 func TestNumberWithoutRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber)
@@ -453,7 +455,8 @@ func TestNumberWithoutRow(t *testing.T) {
 	})
 }
 
-// TestOwnerRenumberedWhileDown: the next run knows that its entries are older than the new numbers.
+// TestOwnerRenumberedWhileDown checks that an owner that was renumbered while its agent was down knows that its entries predate
+// the new numbers.
 func TestOwnerRenumberedWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -467,7 +470,8 @@ func TestOwnerRenumberedWhileDown(t *testing.T) {
 	})
 }
 
-// TestRenamedInterfaceKeepsElements: its index stays, so the connections of a host that has died go on here.
+// TestRenamedInterfaceKeepsElements checks that a dead host's connections continue after an interface is renamed here, because
+// its index stays.
 func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -486,7 +490,8 @@ func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	})
 }
 
-// TestRenumberingOnStandby: packets can come before the takeover, so the agent deletes no element of this host's own.
+// TestRenumberingOnStandby checks that a renumbering on standby deletes none of the host's own elements, because packets can come
+// before the takeover.
 func TestRenumberingOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -507,7 +512,7 @@ func TestRenumberingOnStandby(t *testing.T) {
 	})
 }
 
-// TestRenumberedWhileUnreadable: a flow that began while the agent could not read the table may have the new numbers.
+// TestRenumberedWhileUnreadable checks that the agent allows for new numbers in a flow that began while the table was unreadable.
 func TestRenumberedWhileUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -522,7 +527,7 @@ func TestRenumberedWhileUnreadable(t *testing.T) {
 	})
 }
 
-// TestRenumberingWithExpiry: a time in the future does not show that a program has just written the element.
+// TestRenumberingWithExpiry checks that a time in the future is no evidence that a program has just written the element.
 func TestRenumberingWithExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s")
@@ -537,7 +542,8 @@ func TestRenumberingWithExpiry(t *testing.T) {
 	})
 }
 
-// TestChangeBehindWaitingEntry: an entry waits for its row, and a program gives the older element another server, without a later time.
+// TestChangeBehindWaitingEntry checks that a program's change of an element's server wins, even without a later time, over a
+// newer entry that waits for its row.
 func TestChangeBehindWaitingEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, booted := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now().Add(-time.Hour)

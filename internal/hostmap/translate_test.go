@@ -19,7 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnAddressInKey: a copied key waits while its hardware address is the receiver's, and never changes the writer's map.
+// TestOwnAddressInKey checks that a copied key waits while its hardware address is the receiver's, and never changes the writer's
+// map.
 func TestOwnAddressInKey(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -93,8 +94,8 @@ func TestOwnAddressInKey(t *testing.T) {
 	}
 }
 
-// TestFields: two hosts booted days apart and number their interfaces in another way. A flow
-// of one makes sense on the other, comes back as it was, and nothing echoes.
+// TestFields uses two hosts that booted days apart and number their interfaces differently. A flow must be valid on the other
+// host, come back unchanged, and cause no echo.
 func TestFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -158,7 +159,7 @@ func TestFields(t *testing.T) {
 	})
 }
 
-// TestMissingInterface: an entry waits for its interface, and the status says for which.
+// TestMissingInterface checks that an entry waits for its interface, and that the status names the interface.
 func TestMissingInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -201,8 +202,8 @@ func TestMissingInterface(t *testing.T) {
 	})
 }
 
-// TestSecondName: a value names an interface that has this name on another host only as its second
-// one. The host takes that, keeps it while the name moves or goes, and what it writes is no change.
+// TestSecondName covers an interface name that another host has only as an alternative name. That host accepts the value, and
+// keeps it while the name moves or vanishes. The agent's own writes must not count as changes.
 func TestSecondName(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -249,8 +250,8 @@ func TestSecondName(t *testing.T) {
 	})
 }
 
-// TestOtherFields: members whose fields differ do not exchange the map, and say so, until
-// another configuration makes the fields equal.
+// TestOtherFields checks that members whose fields differ do not exchange the map, and say so, until another configuration makes
+// the fields equal.
 func TestOtherFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -281,7 +282,7 @@ func TestOtherFields(t *testing.T) {
 	})
 }
 
-// TestEntryInHostForm: people name keys, and see values, as their kernel map has them.
+// TestEntryInHostForm checks that operators name keys, and see values, in the form of their own kernel map.
 func TestEntryInHostForm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -306,8 +307,8 @@ func TestEntryInHostForm(t *testing.T) {
 	})
 }
 
-// TestFieldsRestart: while the agent is down, NTP slews the wall clock, and an interface is
-// made again. Neither looks like a change that programs made.
+// TestFieldsRestart checks that neither an NTP slew nor a recreated interface during the agent's downtime looks like a change by
+// programs.
 func TestFieldsRestart(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -356,7 +357,7 @@ func TestFieldsRestart(t *testing.T) {
 	})
 }
 
-// TestTypesOfFile: members are found by the types of an object file if the map has none.
+// TestTypesOfFile checks that struct members are resolved by the types of an object file if the map has no BTF.
 func TestTypesOfFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
