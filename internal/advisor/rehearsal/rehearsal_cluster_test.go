@@ -39,7 +39,8 @@ func rehearsed(t *testing.T, change func(*node.Config), shape mapwatch.Shape) (a
 	return a, b
 }
 
-// TestRehearse: a rehearsal names each reason why a host could not go on, with the number of entries that end.
+// TestRehearse checks that a rehearsal names each reason why a host could not take over, with the number of entries that would be
+// lost.
 func TestRehearse(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -86,7 +87,8 @@ func TestRehearse(t *testing.T) {
 	}
 }
 
-// TestAddUnnamedFree: a command with more privileges than the agent adds what the code shows, once, and only of the agent's own kernel.
+// TestAddUnnamedFree checks that a command with more privileges than the agent adds the findings from the programs' code, once,
+// and only for the agent's own kernel.
 func TestAddUnnamedFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := rehearsed(t, nil, mapwatch.Shape{})
@@ -109,7 +111,7 @@ func TestAddUnnamedFree(t *testing.T) {
 	})
 }
 
-// addQueue adds a queue with something in it to a host.
+// addQueue adds a queue that is not empty to a host.
 func addQueue(t *testing.T, to *nodetest.Member) *fake.Map {
 	t.Helper()
 	queue := to.Kernel.AddMap(mapwatch.Shape{Target: nodetest.PortsPin, Type: mapwatch.TypeQueue, ValueBytes: 4})
@@ -119,14 +121,14 @@ func addQueue(t *testing.T, to *nodetest.Member) *fake.Map {
 	return queue
 }
 
-// addNumber adds a number that programs count up, from first to last and round again.
+// addNumber adds a port counter that runs from first to last and wraps around.
 func addNumber(to *nodetest.Member, first, last uint16) {
 	to.Map.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts})
 	to.Kernel.AddMap(mapwatch.Shape{Target: nodetest.PortsPin, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 4, MaxEntries: 1}).
 		SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: first, Last: last})
 }
 
-// TestRehearseNothing: what is no obstacle is not reported as one.
+// TestRehearseNothing checks that a rehearsal reports no obstacle in harmless situations.
 func TestRehearseNothing(t *testing.T) {
 	for name, happen := range map[string]func(t *testing.T, b *nodetest.Member){
 		"a queue of unknown purpose": func(t *testing.T, b *nodetest.Member) { addQueue(t, b) },
@@ -158,8 +160,8 @@ func TestRehearseNothing(t *testing.T) {
 	}
 }
 
-// TestRehearseRemoved: a rehearsal names what brings back elements that a program here has deleted. A scan
-// by hand is no help if the agent undoes such deletes by itself, and the program repeats them.
+// TestRehearseRemoved checks that a rehearsal names the remedy that restores elements which a local program has deleted. A manual
+// scan is no remedy if the agent already undoes such deletes and the program repeats them.
 func TestRehearseRemoved(t *testing.T) {
 	for deletes, want := range map[node.Deletes]string{node.DeletesAll: "mapgossip scan flows", node.DeletesNewest: "apply=takeover"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -175,8 +177,8 @@ func TestRehearseRemoved(t *testing.T) {
 	}
 }
 
-// TestRehearseWhom: without a name, each other member has its line, and an unknown name is answered
-// with those that there are.
+// TestRehearseWhom checks that a rehearsal without a name has a line for each other member, and answers an unknown name with the
+// known ones.
 func TestRehearseWhom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -207,7 +209,7 @@ func TestRehearseWhom(t *testing.T) {
 	})
 }
 
-// TestRehearseRoom: what has no room here counts for each of the others, as if it were the only one.
+// TestRehearseRoom checks that the rehearsal counts missing capacity for each other member as if it were the only one to fail.
 func TestRehearseRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -232,7 +234,7 @@ func TestRehearseRoom(t *testing.T) {
 	})
 }
 
-// TestRehearseConnections: the two elements of a connection count once, and it ends with either.
+// TestRehearseConnections checks that the two elements of a connection count once, and that the connection is lost with either.
 func TestRehearseConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -250,8 +252,8 @@ func TestRehearseConnections(t *testing.T) {
 	})
 }
 
-// TestRehearseDaemon: no program uses a map that is pinned beside one that they use. It is their daemon's, unless they use
-// another one of its name.
+// TestRehearseDaemon checks that an unused map that is pinned beside a used one counts as the daemon's, unless programs use
+// another map of its name.
 func TestRehearseDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		beside := path.Dir(nodetest.Pin) + "/connections"
@@ -273,7 +275,8 @@ func TestRehearseDaemon(t *testing.T) {
 	})
 }
 
-// TestRehearseKeeps: the option keeps is said to be wrong if it leads nowhere again and again, and nothing keeps an element there.
+// TestRehearseKeeps checks that a rehearsal calls keeps wrong if its links repeatedly lead nowhere, and no dependent has a
+// parent.
 func TestRehearseKeeps(t *testing.T) {
 	for flows, want := range map[uint32]string{1: "2 of 2 connections", 3: "4 of 4 connections; 0 keeps flows"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -296,8 +299,8 @@ func TestRehearseKeeps(t *testing.T) {
 	}
 }
 
-// TestRehearseWithoutMaps: connections whose maps have never been on this host are counted, too, and also
-// once if the program of one map only is missing.
+// TestRehearseWithoutMaps checks that a rehearsal also counts connections whose maps have never been on this host, and counts
+// each once if only one map is missing.
 func TestRehearseWithoutMaps(t *testing.T) {
 	for want, pins := range map[string][]string{
 		"0 of 10 connections; 10 map flows":   {nodetest.Pin, nodetest.ReversePin},
@@ -323,7 +326,7 @@ func TestRehearseWithoutMaps(t *testing.T) {
 	}
 }
 
-// TestRehearseInterface: the answer says how to give this host the interface that it lacks.
+// TestRehearseInterface checks that a rehearsal says how to give this host the interface that it lacks.
 func TestRehearseInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -344,7 +347,8 @@ func TestRehearseInterface(t *testing.T) {
 	})
 }
 
-// TestRehearseClocks: if the clock of this host is ahead, timeouts are over here that are not over there.
+// TestRehearseClocks checks that a rehearsal reports a local clock that is ahead, because timeouts then expire earlier here than
+// on the other host.
 func TestRehearseClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -363,7 +367,7 @@ func TestRehearseClocks(t *testing.T) {
 	})
 }
 
-// TestRehearseLate: what the other host has written and this one does not have yet is counted.
+// TestRehearseLate checks that a rehearsal counts the other host's writes that have not arrived yet.
 func TestRehearseLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -391,8 +395,8 @@ func TestRehearseLate(t *testing.T) {
 	})
 }
 
-// TestRehearsalsAreTrue: hosts whose maps, interfaces and roles differ at random rehearse the end of
-// another one. Then that dies, and what the programs there had is found here, as often as they said.
+// TestRehearsalsAreTrue lets hosts with random maps, interfaces and roles rehearse the death of another host, and then kills that
+// host. As many connections must survive as the rehearsals predicted.
 func TestRehearsalsAreTrue(t *testing.T) {
 	for seed := range nodetest.Seeds(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -473,7 +477,8 @@ func rehearsalIsTrue(t *testing.T, dice *rand.Rand) {
 	}
 }
 
-// TestRehearseUnsaidTime: programs compare a member with the clock, and it is copied as it is. This host has no traffic that would show it.
+// TestRehearseUnsaidTime checks that a rehearsal reports an undeclared time field: programs compare it with the clock, but it is
+// copied untranslated. This host has no traffic that would reveal it.
 func TestRehearseUnsaidTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := rehearsed(t, nil, mapwatch.Shape{})
@@ -484,7 +489,7 @@ func TestRehearseUnsaidTime(t *testing.T) {
 	})
 }
 
-// TestSurveyNamesDaemonsMaps: another member learns which replicated maps no program uses here.
+// TestSurveyNamesDaemonsMaps checks that another member learns which replicated maps no program uses here.
 func TestSurveyNamesDaemonsMaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -38,8 +38,8 @@ func standIn(t *testing.T, prepare func(*node.Config, *fake.Kernel, *fake.Map)) 
 	return r.Members[1]
 }
 
-// TestRehearseAgreesWithCheck: a fault that --check names, and that can cost connections, keeps the rehearsal
-// from saying yes. The probes do not change.
+// TestRehearseAgreesWithCheck checks that a fault that --check names, and that can cost connections, keeps the rehearsal from
+// saying yes. The health probes do not change.
 func TestRehearseAgreesWithCheck(t *testing.T) {
 	inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
 	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8}
@@ -92,7 +92,8 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 	}
 }
 
-// TestRehearseMisfit: keeps makes no keys of a map that came after the start. --check refuses that configuration.
+// TestRehearseMisfit checks that a rehearsal reports a keeps line whose keys do not fit a map that appeared after the start.
+// --check refuses that configuration.
 func TestRehearseMisfit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var kernels []*fake.Kernel
@@ -122,7 +123,7 @@ func wantAdvice(t *testing.T, n *nodetest.Member, want string) {
 	}
 }
 
-// TestStatusNamesOptions: the status has the warnings of --check about options.
+// TestStatusNamesOptions checks that the status has the warnings of --check about options.
 func TestStatusNamesOptions(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -133,7 +134,7 @@ func TestStatusNamesOptions(t *testing.T) {
 	})
 }
 
-// TestUnwritableMap: the rehearsal and the status name a frozen map before a write to it has failed.
+// TestUnwritableMap checks that the rehearsal and the status name a frozen map before a write to it has failed.
 func TestUnwritableMap(t *testing.T) {
 	need.Long(t)
 	const outer = nodetest.BalancerDir + "outer"
@@ -159,7 +160,7 @@ func TestUnwritableMap(t *testing.T) {
 	}
 }
 
-// TestRehearseFrozenOnce: the obstacle that counts the entries of a frozen map stands for the finding.
+// TestRehearseFrozenOnce checks that a rehearsal reports a frozen map once, as the obstacle that counts its entries.
 func TestRehearseFrozenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := standIn(t, func(c *node.Config, _ *fake.Kernel, m *fake.Map) {
