@@ -53,8 +53,8 @@ func TestReplacedBeforeFilled(t *testing.T) {
 	})
 }
 
-// TestAbsentMapForgets checks that a member whose only map is absent does not delay the collection of tombstones. That member
-// keeps only the tombstones of keys that the map may still hold when it returns.
+// TestAbsentMapForgets checks that a member whose only map is absent does not delay the collection of tombstones, because it has
+// no changes to stamp. That member keeps only the tombstones of keys that the map may still hold when it returns.
 func TestAbsentMapForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -105,7 +105,7 @@ func TestReplacedAgainAndAgain(t *testing.T) {
 	})
 }
 
-// TestUnpinnedMap checks that a map stays bound when its pin is removed, and that the agent reports the missing pin.
+// TestUnpinnedMap checks that the agent reports a map whose pin is removed, deletes nothing, and fills the next map at that pin.
 func TestUnpinnedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 5, simnet.Link{})

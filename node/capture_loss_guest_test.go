@@ -176,7 +176,8 @@ func (p *kernelPair) packetWriter() *packetWriter {
 	return &packetWriter{p, outcomes, sender}
 }
 
-// packetInstructions returns a program that writes the key and value from a UDP payload to m, and counts the outcome.
+// packetInstructions returns a program that writes the key and value from a packet's payload to m, and counts the outcome. The
+// payload follows the 8 bytes of the UDP header.
 func packetInstructions(m, outcomes *ebpf.Map) asm.Instructions {
 	const payload, keyAt, valueAt, outcomeAt = 8, -24, -16, -32
 	keyBytes := int32(m.KeySize())

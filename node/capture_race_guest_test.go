@@ -39,7 +39,7 @@ const (
 )
 
 // TestKernelRace lets two CPUs repeatedly write one key at the same moment, while the agent applies another member's writes to
-// that key. Records then arrive in another order than the writes. After each round, both kernel maps and both stores must be
+// that key. Records can then arrive in another order than the writes. After each round, both kernel maps and both stores must be
 // equal, and hold some writer's last write to each key. In an array, a value may mix words of several writes.
 func TestKernelRace(t *testing.T) {
 	for _, of := range kernelMaps() {

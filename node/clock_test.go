@@ -68,8 +68,8 @@ func TestClockAhead(t *testing.T) {
 	})
 }
 
-// TestClockBehind puts one of four members an hour behind. That member must report it, and its writes must still win over the
-// entries that they overwrite.
+// TestClockBehind puts one of four members two minutes behind. That member must report it, keep using its own clock, and refuse
+// entries from its future. After the clock is corrected, it must accept those entries, and its writes over them must win.
 func TestClockBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, nodetest.LAN, 0, 0, 0, -2*time.Minute)

@@ -130,8 +130,8 @@ func TestFollow(t *testing.T) {
 	})
 }
 
-// TestFollowWhatNoHookSaw checks that Follow reports a change that a scan finds, without a writer. Pre-existing elements are
-// reported without a time.
+// TestFollowWhatNoHookSaw checks that Follow reports changes without a writer if no hook saw them: a change that a scan finds,
+// and the pre-existing elements of a new map.
 func TestFollowWhatNoHookSaw(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -261,8 +261,8 @@ func TestUnjoined(t *testing.T) {
 	})
 }
 
-// TestHandoverOfTimedFlows moves the address later after the command than flows take to expire. The flow in use must stay on both
-// hosts and look recent on the new host. It must end without a further command when its packets stop.
+// TestHandoverOfTimedFlows delays the move of the address after the command for longer than flows take to expire. The flow in use
+// must stay on both hosts and look recent on the new host. It must end without a further command when its packets stop.
 func TestHandoverOfTimedFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -403,8 +403,8 @@ func TestHandoverSendsAllMaps(t *testing.T) {
 	})
 }
 
-// TestHandoverOfReusedKey checks that a new flow survives that reuses the key of an ended flow on the old host. The new host's
-// cleanup deletes the first flow before a scan has found the second.
+// TestHandoverOfReusedKey lets a new flow reuse the key of an ended flow on the old host. The new flow must survive, although the
+// new host's cleanup deletes the first flow before a scan has found the second.
 func TestHandoverOfReusedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })

@@ -69,7 +69,7 @@ func TestViewsAndHeld(t *testing.T) {
 		if s, err := a.Status(t.Context()); err != nil || len(s.Network.Differences) != 1 {
 			t.Errorf("%+v, %v", s.Network.Differences, err)
 		}
-		// A member that is cut off gives no answer, and does not delay the others further.
+		// A member that is cut off gives no answer, and Views waits only a limited time for it.
 		r.Net.Cut(b.Addr, a.Addr)
 		r.Net.Cut(a.Addr, b.Addr)
 		begin := time.Now()

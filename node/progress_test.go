@@ -203,8 +203,8 @@ func TestRemovedHasLeft(t *testing.T) {
 	})
 }
 
-// TestRemoveElsewhereDead checks that Remove names the members that it cannot notify, and those that consider the removed member
-// alive.
+// TestRemoveElsewhereDead checks that Remove names a member that it cannot notify, and that the removed member counts as alive
+// again when it returns.
 func TestRemoveElsewhereDead(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -168,8 +168,8 @@ func TestIntendedTargetReleasesRollout(t *testing.T) {
 	})
 }
 
-// TestParkedMapSurvivesSnapshot checks that a snapshot includes the maps that a hold has parked, because a snapshot replaces all
-// files of the state.
+// TestParkedMapSurvivesSnapshot checks that a snapshot includes the parked maps, which the configuration has dropped and whose
+// state stays on disk for a rollback. A snapshot replaces all files of the state.
 func TestParkedMapSurvivesSnapshot(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

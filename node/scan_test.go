@@ -142,7 +142,7 @@ func TestScanWaits(t *testing.T) {
 	})
 }
 
-// TestScanOfOverwrittenKey checks that a key that changes between any two lookups does not delay the report.
+// TestScanOfOverwrittenKey checks that a key that changes between any two lookups does not block the report.
 func TestScanOfOverwrittenKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

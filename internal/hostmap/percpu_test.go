@@ -42,7 +42,7 @@ func TestPerCPURules(t *testing.T) {
 			}
 			nodetest.Pass(5 * time.Second)
 			key := nodetest.PerCPUKey(all[0].Map, 7)
-			// counted checks that all CPUs of all hosts have the rule, and that no count was lost.
+			// rules checks that all CPUs of all hosts have the rule, and that no count was lost.
 			counted := make(map[*fake.Map][]uint64)
 			rules := func(rule uint64) {
 				t.Helper()
@@ -152,7 +152,7 @@ func TestPerCPUFlows(t *testing.T) {
 	})
 }
 
-// TestPerCPUOption checks that percpu=same is required for per-CPU maps, and refused for all others.
+// TestPerCPUOption checks that the option percpu is required for per-CPU maps, and refused for all others.
 func TestPerCPUOption(t *testing.T) {
 	for mapType, option := range map[string]node.PerCPU{mapwatch.TypePerCPUHash: "", mapwatch.TypeHash: node.PerCPUSame} {
 		kernel := fake.NewKernel(nil)

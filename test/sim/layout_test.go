@@ -96,8 +96,8 @@ func writeWide(t *testing.T, n *nodetest.Member, key, value int) {
 }
 
 // TestLayoutRollout rolls out a release with a larger value, host by host, while programs write on all hosts. Hosts of one layout
-// must lose none of their writes, no entry may cross layouts, and the status must show each member's layout. The test runs with
-// and without saved state, and with agents killed meanwhile.
+// must lose none of their writes, no entry may cross layouts, and the status must show each member's layout. In the end all hosts
+// must be in sync. The test runs once with agents that stay up, and once with each agent killed during its upgrade.
 func TestLayoutRollout(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -368,7 +368,8 @@ func TestReturnAmongStrangers(t *testing.T) {
 // cost is what a pair of idle members costs.
 type cost struct{ members, status, traffic, memory float64 }
 
-// costAfter returns the cost of a pair whose map has the given entries, after past other hosts have joined, written and gone.
+// costAfter returns the cost of a pair after other hosts have joined, written and gone. The parameter past is the number of those
+// hosts, and entries is the number of entries in the pair's map.
 func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 	heap := func() float64 {
 		var m runtime.MemStats

@@ -62,7 +62,7 @@ func TestMergeKeepsEntries(t *testing.T) {
 }
 
 // TestReturnAfterUpgrade upgrades one host from a release without cluster IDs, and keeps it away while the other host is
-// upgraded. The hosts get different IDs but share one history, so keys deleted meanwhile must stay deleted.
+// upgraded, so the absent host has the older ID. The hosts still share one history, and keys deleted meanwhile must stay deleted.
 func TestReturnAfterUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := newFleet(t, 2)

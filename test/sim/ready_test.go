@@ -21,8 +21,8 @@ func wantReadiness(t *testing.T, when string, want bool, hosts ...*nodetest.Memb
 	}
 }
 
-// TestFloodLeavesHostsReady checks that hosts whose maps are all full stay ready at every moment, and yield only while a host
-// with a larger map runs.
+// TestFloodLeavesHostsReady checks that hosts whose maps are all full stay ready at every moment. They are not ready only while a
+// host with a larger map runs.
 func TestFloodLeavesHostsReady(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -95,8 +95,8 @@ func TestSmallNewcomerIsNeverReady(t *testing.T) {
 	})
 }
 
-// TestLastHostRestarts checks that checks when a member becomes ready that restarts with its state while its only seed is
-// unavailable.
+// TestLastHostRestarts restarts a member with its state while it cannot reach its only seed, and checks in which cases the member
+// becomes ready.
 func TestLastHostRestarts(t *testing.T) {
 	need.Long(t)
 	const forgetAfter = 2 * time.Minute

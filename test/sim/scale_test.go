@@ -112,9 +112,9 @@ func measure(t *testing.T, members, zones int, link simnet.Link) (m measured) {
 	return m
 }
 
-// TestSimulationCounts checks that measures the traffic for counters to which the programs of all members add each second. It
-// prints the bytes sent and received per second, counter and member. MAPGOSSIP_SIMULATE=100 measures that many members instead of
-// 10.
+// TestSimulationCounts measures the traffic for counters to which the programs of all members add each second. It prints the
+// bytes that a member sends each second, in total and for each counter and member. MAPGOSSIP_SIMULATE=100 measures that many
+// members instead of 10.
 func TestSimulationCounts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

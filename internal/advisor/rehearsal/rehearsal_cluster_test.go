@@ -252,8 +252,8 @@ func TestRehearseConnections(t *testing.T) {
 	})
 }
 
-// TestRehearseDaemon checks that an unused map that is pinned beside a used one counts as the daemon's, unless programs use
-// another map of its name.
+// TestRehearseDaemon checks that a rehearsal assumes a user-space daemon behind a map that no program uses, if the map is pinned
+// beside a used one. That does not hold if programs use another map of the same name.
 func TestRehearseDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		beside := path.Dir(nodetest.Pin) + "/connections"
@@ -275,8 +275,8 @@ func TestRehearseDaemon(t *testing.T) {
 	})
 }
 
-// TestRehearseKeeps checks that a rehearsal calls keeps wrong if its links repeatedly lead nowhere, and no dependent has a
-// parent.
+// TestRehearseKeeps checks that a rehearsal calls keeps wrong if its links repeatedly lead to no element, while the dependent map
+// has an element without a parent.
 func TestRehearseKeeps(t *testing.T) {
 	for flows, want := range map[uint32]string{1: "2 of 2 connections", 3: "4 of 4 connections; 0 keeps flows"} {
 		synctest.Test(t, func(t *testing.T) {

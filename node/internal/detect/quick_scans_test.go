@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestQuickScans checks that checks how often a map is read during 10 s of inserts, and what the agents report. An idle map must
-// not be read more often than before.
+// TestQuickScans checks how often a map is read during 10 s of inserts, and what the agents report. Once the map is idle, it must
+// be read only once a second.
 func TestQuickScans(t *testing.T) {
 	need.Long(t)
 	const ms = time.Millisecond

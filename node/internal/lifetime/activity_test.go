@@ -28,7 +28,8 @@ func addLastingNAT(r *nodetest.Rig, reverse, flows node.MapOptions) nodetest.Res
 }
 
 // TestExpireWithoutKeeps checks that no host loses a NAT's reverse element if both tables have expire but no link, and packets
-// change only the first. That holds even if a member with only the reverse table expires it. The status says why.
+// change only the forward table. That holds even if a member expires the element because its reverse table is in a group of its
+// own. The status says why.
 func TestExpireWithoutKeeps(t *testing.T) {
 	need.Long(t)
 	flows := node.MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
@@ -208,7 +209,8 @@ func TestExpireWithWrongKeeps(t *testing.T) {
 	})
 }
 
-// TestWrongKeepsOfFound checks that is TestExpireWithWrongKeeps for a pre-existing connection that moves to another host.
+// TestWrongKeepsOfFound checks that no host loses the dependent of a pre-existing connection if keeps links to the wrong
+// elements, even after the connection has moved to another host.
 func TestWrongKeepsOfFound(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -289,8 +291,8 @@ func TestKeptElementComesLate(t *testing.T) {
 	})
 }
 
-// TestShortConnection checks that a dependent does not count as an orphan if its parent begins and ends within one iteration of
-// the event loop.
+// TestShortConnection checks that a dependent that the program leaves behind expires, even if its parent begins and ends within
+// one iteration of the event loop. The dependent must not count as an orphan.
 func TestShortConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

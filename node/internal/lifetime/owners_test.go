@@ -81,7 +81,8 @@ func cleanupWithoutOwner(t *testing.T, how string, state bool, away time.Duratio
 	nodetest.WantHalves(t, "after the owner's cleanup", false, false, a.NAT, b.NAT)
 }
 
-// TestCleanupForUnknownOwner checks that an agent treats an owner as gone even if it never met that owner, or has restarted.
+// TestCleanupForUnknownOwner checks that an agent knows that an owner has left, even if the agent never met that owner or has
+// restarted since.
 func TestCleanupForUnknownOwner(t *testing.T) {
 	for _, restart := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -150,7 +151,7 @@ func TestImpliedExpiry(t *testing.T) {
 	}
 }
 
-// TestOwnerReturnsChanged checks that a returning owner keeps an idle connection that another host has deleted by proxy.
+// TestOwnerReturnsChanged checks that a returning owner keeps an idle connection that another host has deleted in its absence.
 func TestOwnerReturnsChanged(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"renamed", "killed and renamed", "before its pin", "without the option"} {
@@ -185,7 +186,7 @@ func TestOwnerReturnsChanged(t *testing.T) {
 	}
 }
 
-// addSharingNAT adds a NAT whose connections all depend on one binding, through their reverse elements.
+// addSharingNAT adds a NAT whose connections share one binding. The binding is a dependent of their reverse elements.
 func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.RestartableNAT, hasBinding func() bool, bind func()) {
 	const pin, client = "/sys/fs/bpf/clients", "host"
 	h = r.AddOwnedNAT(flows, func(c *node.Config, h *nodetest.NAT) {

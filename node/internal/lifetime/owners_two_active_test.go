@@ -57,8 +57,8 @@ func carryTimed(t *testing.T, h *nodetest.NAT, when string, d time.Duration) {
 	}
 }
 
-// TestFormerActiveHostReturns checks that a connection survives on the new host when the former active host returns, whose
-// program has deleted that connection.
+// TestFormerActiveHostReturns checks that a connection survives on the new host when the former active host returns, although
+// that host's program has deleted the connection.
 func TestFormerActiveHostReturns(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"cut off", "killed", "stopped"} {

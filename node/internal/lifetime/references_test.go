@@ -82,8 +82,8 @@ func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	}
 }
 
-// TestReferences checks that each host's reference count matches its connections: after the program's timers have decremented it
-// on an idle host, after the agent's timer has not, and after a restart.
+// TestReferences checks that each host's reference count matches its connections. The program's timers decrement the count even
+// on a host without packets, and the agent's timer deletes a connection without decrementing it. The test also covers a takeover.
 func TestReferences(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -59,8 +59,9 @@ func TestAdoptedTimers(t *testing.T) {
 	})
 }
 
-// TestOnlyTimersShowUse checks that a connection whose packets change only its timer survives moves between hosts, also to a host
-// whose agent is down or cut off, and a failover. It ends after its last packet.
+// TestOnlyTimersShowUse uses a connection whose packets change only its timer, and whose timer callback deletes both halves. The
+// connection must survive a failover and moves between hosts, also to a host whose agent is down or cut off. It must end after
+// its last packet.
 func TestOnlyTimersShowUse(t *testing.T) {
 	need.Long(t)
 	for name, flows := range map[string]node.MapOptions{

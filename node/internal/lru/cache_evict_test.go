@@ -216,9 +216,8 @@ func TestEvictedSurviveRestart(t *testing.T) {
 	})
 }
 
-// TestUnseenDeleteOfLRU checks that checks how a key that vanishes without a record is classified. It counts as deleted if the
-// LRU map has never been full enough to evict, and as evicted otherwise. The test covers capture by scan, lost records and
-// restarts.
+// TestUnseenDeleteOfLRU checks that a key that vanishes without a record counts as deleted if the LRU map has never been full
+// enough to evict, and as evicted otherwise. The test covers capture by scan, and restarts.
 func TestUnseenDeleteOfLRU(t *testing.T) {
 	const evictsFrom = 80
 	for _, c := range []struct {
@@ -243,7 +242,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 				t.Errorf("%d entries count as evicted", evicted)
 			}
 		}
-		// fill lets host a write the elements. Host b then loses all but c.elements of them, and finally key 0.
+		// fill lets host a write the elements. shrink deletes all but c.elements of them. Key 0 then vanishes on the other host.
 		fill := func(t *testing.T, r *nodetest.Rig, a *nodetest.Member) {
 			for i := range c.most {
 				a.Write(t, i, i)

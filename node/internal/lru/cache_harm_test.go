@@ -286,7 +286,8 @@ func TestPortsOfLongLivedFlows(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlowsBesideDeadMember checks that flows in use still reach the living members while a dead member counts.
+// TestLongLivedFlowsBesideDeadMember checks that flows in use reach the living members while the cluster still waits for a dead
+// member.
 func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -207,8 +207,8 @@ func TestLongLivedFlow(t *testing.T) {
 	}
 }
 
-// TestDropDeletesNoElement checks that a host keeps its elements when the other members drop their entries, and that its scans do
-// not publish them again.
+// TestDropDeletesNoElement checks that a send-only host keeps its elements when the other members drop their entries, and that
+// its scans do not publish them again.
 func TestDropDeletesNoElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
