@@ -16,8 +16,8 @@
 // [TargetOf] names a map that this process has open, and [Serve] adds the HTTP endpoint.
 // A [Client] asks an agent that runs already, as the commands do.
 //
-// The types here are aliases. Packages node, node/option, node/status and api document their
-// fields. A program that was written against a release works with every later one.
+// The types here are aliases, and each one's comment names the type that documents its fields.
+// A program that was written against a release works with every later one.
 package mapgossip
 
 import (
@@ -27,11 +27,31 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
+// Node keeps the maps of one host equal to those of the other members. All methods are safe for concurrent use.
+//
+//	run and stop          Run, Close, Retire, StateOpened
+//	configure             Config, Reload, Skipped, Unsaid
+//	check readiness       WaitReady, Ready, ReadyForRollout, Healthy
+//	read the status       Status, StatusWithin, Maps, Members, Address, Ways
+//	monitor               Collector, Observe, UntilBeat
+//	read entries          Entry, Entries, Follow, Search, Read
+//	parse keys            ParseKey, Layouts
+//	write entries         Put, Delete, Load
+//	compare members       Copies, Diff, Views, Survey
+//	repair at once        Scan, Sync
+//	fail over             SetRole, Handover, Rehearse
+//	change the cluster    Merge, Remove
+//	rotate secret keys    Keys, InstallKey, UseKey, RemoveKey, SetKeyring
+//	deprecated            Held
+//
+// For all signatures, and for the full text of one method, run
+//
+//	go doc github.com/mapgossip/mapgossip/node.Node
+//	go doc github.com/mapgossip/mapgossip/node.Node.Run
+type Node = node.Node
+
 // To embed an agent.
 type (
-	// Node keeps the maps of one host equal to those of the other members.
-	// See [github.com/mapgossip/mapgossip/node.Node].
-	Node = node.Node
 	// Config is the configuration of a Node. Start from DefaultConfig.
 	// See [github.com/mapgossip/mapgossip/node.Config].
 	Config = node.Config
@@ -39,6 +59,7 @@ type (
 	// See [github.com/mapgossip/mapgossip/node/option.Fault].
 	Fault = node.Fault
 	// HostFacts are what Config.Host returns.
+	// See [github.com/mapgossip/mapgossip/node.HostFacts].
 	HostFacts = node.HostFacts
 	// MapConfig is one map to replicate, or a pattern that stands for several.
 	// See [github.com/mapgossip/mapgossip/node/option.MapConfig].
@@ -47,6 +68,7 @@ type (
 	// See [github.com/mapgossip/mapgossip/node/option.MapOptions].
 	MapOptions = node.MapOptions
 	// LoadOptions are the options of Node.Load and Client.Load.
+	// See [github.com/mapgossip/mapgossip/node.LoadOptions].
 	LoadOptions = node.LoadOptions
 )
 
@@ -152,43 +174,60 @@ type (
 	// See [github.com/mapgossip/mapgossip/node/status.Counters].
 	Counters = node.Counters
 	// Entry is one key of a map as a member has it.
+	// See [github.com/mapgossip/mapgossip/node.Entry].
 	Entry = node.Entry
 	// Rehearsal says what would become of the connections of another host if that died now.
+	// See [github.com/mapgossip/mapgossip/node.Rehearsal].
 	Rehearsal = node.Rehearsal
 	// Obstacle is a reason why some would not go on.
+	// See [github.com/mapgossip/mapgossip/node.Obstacle].
 	Obstacle = node.Obstacle
 	// KernelValue is what a kernel map has for a key.
+	// See [github.com/mapgossip/mapgossip/node.KernelValue].
 	KernelValue = node.KernelValue
 	// Change is a change of a map as it happens.
+	// See [github.com/mapgossip/mapgossip/node.Change].
 	Change = node.Change
 	// Writer says who made a local change.
+	// See [github.com/mapgossip/mapgossip/node.Writer].
 	Writer = node.Writer
 	// Copy is what one member has of a key.
+	// See [github.com/mapgossip/mapgossip/node.Copy].
 	Copy = node.Copy
 	// Difference is a key of which two members have different entries.
+	// See [github.com/mapgossip/mapgossip/node.Difference].
 	Difference = node.Difference
 	// ScanReport is the outcome of a comparison of a kernel map with the store.
+	// See [github.com/mapgossip/mapgossip/node.ScanReport].
 	ScanReport = node.ScanReport
 	// WriteReport counts what Put, Delete or Load did.
+	// See [github.com/mapgossip/mapgossip/node/status.WriteReport].
 	WriteReport = node.WriteReport
 	// View is what one member says of its maps and of the others.
+	// See [github.com/mapgossip/mapgossip/node.View].
 	View = node.View
 	// MapView is one map of a View.
+	// See [github.com/mapgossip/mapgossip/node.MapView].
 	MapView = node.MapView
 	// MemberView is one other member of a View.
+	// See [github.com/mapgossip/mapgossip/node.MemberView].
 	MemberView = node.MemberView
 	// MemberKeys is what one member answered about the keys that members encrypt with.
+	// See [github.com/mapgossip/mapgossip/node.MemberKeys].
 	MemberKeys = node.MemberKeys
 	// Role says whether this host carries the traffic of a map.
 	// See [github.com/mapgossip/mapgossip/node/status.Role].
 	Role = node.Role
 	// RoleReport says what a change of the role did.
+	// See [github.com/mapgossip/mapgossip/node.RoleReport].
 	RoleReport = node.RoleReport
 	// Observation is what metrics report.
+	// See [github.com/mapgossip/mapgossip/node.Observation].
 	Observation = node.Observation
 )
 
 // Held is the earlier name of Copy.
+// See [github.com/mapgossip/mapgossip/node.Copy].
 //
 // Deprecated: use Copy.
 type Held = node.Copy
@@ -220,13 +259,31 @@ var (
 	ErrNoTakeover    = node.ErrNoTakeover
 )
 
+// Client asks a running agent. The zero Client asks the agent of this host, and the field At selects other endpoints.
+//
+//	read the status       Status, StatusWithin, Maps, Map, Members, Config
+//	read entries          Entry, Entries, Watch, Only
+//	write entries         Put, Delete, Load
+//	compare members       Copies, Diff, Views, Survey
+//	repair at once        Scan, Sync
+//	fail over             SetRole, Handover, Rehearse
+//	change the cluster    Merge, Remove, Leave
+//	rotate secret keys    Keys, InstallKey, UseKey, RemoveKey
+//	read any route        Get
+//
+// For all signatures, and for the full text of one method, run
+//
+//	go doc github.com/mapgossip/mapgossip/api.Client
+//	go doc github.com/mapgossip/mapgossip/api.Client.Status
+type Client = api.Client
+
 // To ask an agent that runs already.
 type (
-	// Client asks a running agent. The zero Client asks the agent of this host.
-	Client = api.Client
 	// Endpoint is where an agent listens.
+	// See [github.com/mapgossip/mapgossip/api.Endpoint].
 	Endpoint = api.Endpoint
 	// Answer is what an agent answered.
+	// See [github.com/mapgossip/mapgossip/api.Answer].
 	Answer[T any] = api.Answer[T]
 )
 
