@@ -146,6 +146,9 @@ func TestArrows(t *testing.T) {
 			if strings.HasPrefix(imported, module+"/test") || strings.HasPrefix(imported, module+"/cmd") {
 				t.Errorf("%s imports %s: nothing depends on tests or programs", fields[0], imported)
 			}
+			if within(path, "internal") && imported == module+"/node" && path != "internal/agent" && path != "internal/config" {
+				t.Errorf("%s imports %s: in internal, only agent and config are above the Node", fields[0], imported)
+			}
 			for _, ban := range bans {
 				below := path == strings.TrimSuffix(ban.in, "/.") || strings.HasPrefix(path, ban.in+"/")
 				if below && within(imported, ban.imports) && !slices.ContainsFunc(ban.except, func(e string) bool { return within(imported, e) }) {
