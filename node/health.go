@@ -106,9 +106,9 @@ func (h *health) onlyEntriesWait(b *binding) bool {
 		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
 }
 
-// doubtLimit is how long an unsettled key may wait for the kernel's records, or for its lookup, before it counts as missing. A
+// unsettledLimit is how long an unsettled key may wait for the kernel's records, or for its lookup, before it counts as missing. A
 // key that is just being written is normally unsettled for some milliseconds.
-const doubtLimit = time.Second
+const unsettledLimit = time.Second
 
 // missing returns what a kernel map of this host should hold and does not.
 func (h *health) missing(b *binding) gossip.Missing {
@@ -122,7 +122,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 	} else {
 		m.Evicted = max(recent, excess)
 	}
-	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.PendingFor(h.clock.now()) > doubtLimit {
+	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.PendingFor(h.clock.now()) > unsettledLimit {
 		m.Waiting += b.State.Unsettled.Len()
 	}
 	if b.Stage == feature.Bound || b.Stage == feature.Importing { // a new kernel map is filled once its changes are captured

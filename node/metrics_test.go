@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestObserveStuckOwner checks that an observation returns in time while the event loop is stuck, and says what is missing.
-func TestObserveStuckOwner(t *testing.T) {
+// TestObserveStuckLoop checks that an observation returns in time while the event loop is stuck, and says what is missing.
+func TestObserveStuckLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		a, _ := r.Add(), r.Add()

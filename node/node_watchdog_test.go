@@ -30,8 +30,8 @@ func giveUp(t *testing.T, n *nodetest.Member) (after time.Duration, why string) 
 	return time.Since(begin), err.Error()
 }
 
-// TestStuckOwner checks that the watchdog ends Run and names the call if a write to the kernel map blocks the event loop.
-func TestStuckOwner(t *testing.T) {
+// TestStuckLoop checks that the watchdog ends Run and names the call if a write to the kernel map blocks the event loop.
+func TestStuckLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		a := r.Add()
@@ -43,7 +43,7 @@ func TestStuckOwner(t *testing.T) {
 		if after < 30*time.Second || after > 40*time.Second {
 			t.Errorf("gave up after %v, want 30 to 40 s", after)
 		}
-		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "replicator.apply > moodyMap.Apply > [sleep") {
+		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "replicator.apply > node_test.moodyMap.Apply > [sleep") {
 			t.Errorf("reason %q, want it to name Apply", why)
 		}
 		b.Stop()
@@ -51,8 +51,8 @@ func TestStuckOwner(t *testing.T) {
 	})
 }
 
-// TestSlowOwner checks that the watchdog tolerates a slow event loop as long as its iterations complete.
-func TestSlowOwner(t *testing.T) {
+// TestSlowLoop checks that the watchdog tolerates a slow event loop as long as its iterations complete.
+func TestSlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		a := r.Add()
@@ -85,7 +85,7 @@ func TestStopWhileStuck(t *testing.T) {
 			a.Write(t, 1, 1)
 			nodetest.Pass(time.Second)
 		}, "moodyMap.Apply > [sleep"},
-		{"capture", func(_ *nodetest.Member, kernel *moody) { kernel.ending.Store(int64(hang)) }, "Node.close > capturer.close > moodyWatch.Close > [sleep"},
+		{"capture", func(_ *nodetest.Member, kernel *moody) { kernel.ending.Store(int64(hang)) }, "Node.close > capturer.close > node_test.moodyWatch.Close > [sleep"},
 		{"scan", func(_ *nodetest.Member, kernel *moody) { kernel.reading.Store(int64(hang)); nodetest.Pass(time.Minute) }, "Loop.Run > [sync.WaitGroup.Wait"},
 	} {
 		t.Run(story.name, func(t *testing.T) {

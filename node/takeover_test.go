@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// endAgent removes the elements of some flows.
-func endAgent(t *testing.T, l *nodetest.Host, keys ...int) {
+// endFlows removes the elements of some flows.
+func endFlows(t *testing.T, l *nodetest.Host, keys ...int) {
 	t.Helper()
 	for _, key := range keys {
 		if err := l.Map.Remove(nodetest.Number(key), 0); err != nil {
@@ -48,7 +48,7 @@ func TestTakeover(t *testing.T) {
 		if s := p.B.MapStatus(t); s.Held != 10 || s.PendingApply != 0 || s.Entries != 10 {
 			t.Fatalf("%d held, %d pending, %d entries", s.Held, s.PendingApply, s.Entries)
 		}
-		endAgent(t, p.A, 9)
+		endFlows(t, p.A, 9)
 		p.InSync(t)
 		if s := p.B.MapStatus(t); s.Held != 9 {
 			t.Fatalf("%d held", s.Held)
@@ -64,7 +64,7 @@ func TestTakeover(t *testing.T) {
 			t.Fatalf("the second takeover wrote %d entries", r.Written)
 		}
 		nodetest.Pass(time.Minute)
-		endAgent(t, p.B, 8) // now it is a delete
+		endFlows(t, p.B, 8) // now it is a delete
 		p.B.Write(t, 7, 77)
 		delete(flows, 8)
 		flows[7] = 77
@@ -102,7 +102,7 @@ func TestPlannedMove(t *testing.T) {
 			}
 			from.GiveRole(t, node.RoleStandby)
 			for key := range flows {
-				endAgent(t, from, key)
+				endFlows(t, from, key)
 			}
 			to.GiveRole(t, node.RoleActive) // at once
 			nodetest.Pass(time.Minute)
@@ -135,11 +135,11 @@ func TestStandbyCollector(t *testing.T) {
 		p.A.Holds(t, flows)
 		p.A.GiveRole(t, node.RoleStandby)
 		nodetest.Pass(time.Minute)
-		endAgent(t, p.A, 1, 2, 3)
+		endFlows(t, p.A, 1, 2, 3)
 		nodetest.Pass(time.Minute)
 		p.InSync(t)
 		p.B.Holds(t, flows)
-		endAgent(t, p.A, 4, 5, 6)
+		endFlows(t, p.A, 4, 5, 6)
 		p.A.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
 		p.InSync(t)
@@ -167,7 +167,7 @@ func TestStandbyLeftovers(t *testing.T) {
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(3 * time.Second) // until a scan is over, only a record tells that a program deletes a key
 		p.B.Write(t, 0, 100)
-		endAgent(t, p.B, 1)
+		endFlows(t, p.B, 1)
 		nodetest.Pass(2 * time.Minute)
 		p.InSync(t)
 		flows := map[int]int{0: 100, 2: 2}
@@ -193,13 +193,13 @@ func TestStandbyOwnFlows(t *testing.T) {
 		p.B.Write(t, 2, 2)
 		nodetest.Pass(time.Minute)
 		p.A.Holds(t, map[int]int{1: 1, 2: 2})
-		endAgent(t, p.B, 1)
+		endFlows(t, p.B, 1)
 		nodetest.Pass(time.Minute)
 		p.A.Holds(t, map[int]int{2: 2})
 		p.B.Down(false)
 		p.B.Up()
 		nodetest.Pass(time.Minute)
-		endAgent(t, p.B, 2)
+		endFlows(t, p.B, 2)
 		nodetest.Pass(time.Minute)
 		p.InSync(t)
 		p.A.Holds(t, nil)
@@ -232,14 +232,14 @@ func TestRoleLasts(t *testing.T) {
 				}
 				restart(p.B, func() { p.A.Write(t, 3, 33); flows[3] = 33 })
 				p.B.Holds(t, nil)
-				restart(p.A, func() { endAgent(t, p.A, 4); delete(flows, 4) })
+				restart(p.A, func() { endFlows(t, p.A, 4); delete(flows, 4) })
 				p.A.Holds(t, flows)
 				if a, b := p.A.MapStatus(t), p.B.MapStatus(t); a.Role != node.RoleActive || b.Role != node.RoleStandby || b.Held != len(flows) {
 					t.Fatalf("%s, %s, %d held", a.Role, b.Role, b.Held)
 				}
 
 				p.A.GiveRole(t, node.RoleStandby)
-				restart(p.A, func() { endAgent(t, p.A, 5, 6) }) // a collector
+				restart(p.A, func() { endFlows(t, p.A, 5, 6) }) // a collector
 				p.B.GiveRole(t, node.RoleActive)
 				restart(p.B, func() {}) // before a scan has proven anything
 				p.B.Holds(t, flows)
@@ -389,7 +389,7 @@ func TestTakeoverBeforeMap(t *testing.T) {
 		p.B.Member.ReplaceMap(mapwatch.Shape{})
 		nodetest.Pass(time.Minute)
 		p.B.Holds(t, map[int]int{0: 0, 1: 1, 2: 2})
-		endAgent(t, p.B, 1)
+		endFlows(t, p.B, 1)
 		nodetest.Pass(time.Minute)
 		p.B.Holds(t, map[int]int{0: 0, 2: 2})
 	})
@@ -406,7 +406,7 @@ func TestRepeatedTakeover(t *testing.T) {
 		p.InSync(t)
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
-		endAgent(t, p.B, 1)
+		endFlows(t, p.B, 1)
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
 		p.B.Holds(t, nil)

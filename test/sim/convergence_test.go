@@ -18,9 +18,9 @@ import (
 
 // These regression tests each follow a single key.
 
-// limitedHosts starts a node whose kernel offers no better capture than mode, and
+// addLimited starts a node whose kernel offers no better capture than mode, and
 // which scans often, so that little time need pass.
-func limitedHosts(r *nodetest.Rig, mode mapwatch.Mode) *nodetest.Member {
+func addLimited(r *nodetest.Rig, mode mapwatch.Mode) *nodetest.Member {
 	config, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	config.ScanInterval = time.Second
 	kernel.LimitCapture(mode, "test")
@@ -33,7 +33,7 @@ func TestSameValueAgain(t *testing.T) {
 		t.Run(string(mode), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := nodetest.New(t, 1, nodetest.LAN)
-				a, b := r.Add(), limitedHosts(r, mode)
+				a, b := r.Add(), addLimited(r, mode)
 				nodetest.Pass(5 * time.Second)
 				a.Write(t, 1, 1)
 				nodetest.Pass(5 * time.Second)
@@ -61,9 +61,9 @@ func TestLastWriteWins(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dice := rand.New(rand.NewPCG(seed, seed+100))
 			r := nodetest.New(t, seed, simnet.Link{Delay: time.Millisecond, Jitter: 5 * time.Millisecond, Loss: 0.1})
-			limitedHosts(r, mapwatch.ModeFexit)
-			limitedHosts(r, mapwatch.ModeFentry)
-			limitedHosts(r, mapwatch.ModeScan)
+			addLimited(r, mapwatch.ModeFexit)
+			addLimited(r, mapwatch.ModeFentry)
+			addLimited(r, mapwatch.ModeScan)
 			nodetest.Pass(5 * time.Second)
 			last := map[int]int{}
 			for round := range 120 {
@@ -284,7 +284,7 @@ func TestLeaveByScan(t *testing.T) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFentry, mapwatch.ModeScan} {
 		synctest.Test(t, func(t *testing.T) {
 			r := nodetest.New(t, 1, nodetest.LAN)
-			a, b := r.Add(), limitedHosts(r, mode)
+			a, b := r.Add(), addLimited(r, mode)
 			nodetest.Pass(5 * time.Second)
 			for i := range 5000 {
 				b.Write(t, i, i)

@@ -97,7 +97,7 @@ func (c *referenceCounter) fault(m *feature.Map) error {
 // follow corrects the counts that carrying out r may have made wrong.
 func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	if own := c.of(m); own != nil {
-		own.followBindings(m, r)
+		own.followDependents(m, r)
 	}
 	parent := c.links.asParent(m)
 	if parent == nil || m.Kernel == nil {
@@ -137,8 +137,8 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// followBindings adopts the dependents that the agent has written, and forgets the deleted ones.
-func (r *references) followBindings(m *feature.Map, ready reconcile.Ready) {
+// followDependents adopts the dependents that the agent has written, and forgets the deleted ones.
+func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
 		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
 			delete(r.adopted, string(e.Key))
