@@ -56,7 +56,7 @@ func TestDrainedDuringScan(t *testing.T) {
 		for i := range 50 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		held := &heldMap{resume: make(chan struct{})}
 		if err := b.Call(t.Context(), func() { held.Map, b.Bindings()[0].Kernel = b.Bindings()[0].Kernel, held }); err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func TestDrainedDuringScan(t *testing.T) {
 		if err := <-scanned; err != nil {
 			t.Fatal(err)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != 0 {
 			t.Errorf("%d elements on the other member, want none", a.Map.Len())
 		}

@@ -61,7 +61,7 @@ func TestHandoverIsNoSplitBrain(t *testing.T) {
 		third := p.PrepareHost(2)
 		third.Config.Maps[0].Apply = node.ApplyTakeover
 		third.Up()
-		p.InSync(t)
+		p.WaitInSync(t)
 		done := make(chan error, 1)
 		go func() {
 			_, err := p.A.Handover(t.Context(), p.B.Config.Node)

@@ -28,7 +28,7 @@ func busyPair(t *testing.T, change func(*node.Config)) (nodetest.Pair, map[int]i
 		flows[i] = i
 		p.A.Write(t, i, i)
 	}
-	p.InSync(t)
+	p.WaitInSync(t)
 	return p, flows
 }
 
@@ -69,7 +69,7 @@ func TestHandover(t *testing.T) {
 			from.Write(t, base, 1)
 			pokeElement(t, from, 0, base)
 			from.HandOverTo(t, to)
-			to.Holds(t, flows)
+			to.WantContent(t, flows)
 			if again := from.HandOverTo(t, to); again.Written != 0 {
 				t.Fatalf("the repeated handover: %+v", again)
 			}
@@ -79,27 +79,27 @@ func TestHandover(t *testing.T) {
 			from.Write(t, base+1, 1)
 			pokeElement(t, from, 1, base)
 			nodetest.Pass(someScans)
-			to.Holds(t, flows)
+			to.WantContent(t, flows)
 			for key := range flows {
-				endAgent(t, to, key)
+				endFlows(t, to, key)
 			}
 			nodetest.Pass(someScans)
-			from.Holds(t, flows)
-			to.Holds(t, flows)
+			from.WantContent(t, flows)
+			to.WantContent(t, flows)
 
 			for key := range flows { // the address leaves, and the NAT removes all flows
-				endAgent(t, from, key)
+				endFlows(t, from, key)
 			}
-			endAgent(t, to, 2) // it is not scanned yet
+			endFlows(t, to, 2) // it is not scanned yet
 			to.GiveRole(t, node.RoleActive)
 			from.GiveRole(t, node.RoleStandby)
-			to.Holds(t, flows)
+			to.WantContent(t, flows)
 			nodetest.Pass(someScans)
 			rolesOf(t, p, node.RoleStandby, node.RoleActive, false)
-			endAgent(t, to, base)
+			endFlows(t, to, base)
 			delete(flows, base)
 			nodetest.Pass(someScans)
-			to.Holds(t, flows)
+			to.WantContent(t, flows)
 			if s := from.MapStatus(t); s.Entries != len(flows) {
 				t.Fatalf("%d entries, want %d", s.Entries, len(flows))
 			}
@@ -116,15 +116,15 @@ func TestHandoverWithoutFurtherCommand(t *testing.T) {
 		p, _ := busyPair(t, mode)
 		p.A.HandOverTo(t, p.B)
 		p.B.Write(t, 0, 100)
-		endAgent(t, p.A, 1, 2)
+		endFlows(t, p.A, 1, 2)
 		nodetest.Pass(2 * someScans)
 		p.A.Write(t, 2, 2) // a new flow, just like the old one
 		nodetest.Pass(someScans)
-		p.B.Holds(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
-		endAgent(t, p.B, 0, 1, 2, 3)
+		p.B.WantContent(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
+		endFlows(t, p.B, 0, 1, 2, 3)
 		nodetest.Pass(someScans)
-		p.A.Holds(t, map[int]int{2: 2, 3: 3})
-		p.B.Holds(t, map[int]int{2: 2, 3: 3})
+		p.A.WantContent(t, map[int]int{2: 2, 3: 3})
+		p.B.WantContent(t, map[int]int{2: 2, 3: 3})
 	})
 }
 
@@ -140,13 +140,13 @@ func TestHandoverLasts(t *testing.T) {
 			flows[10+i], flows[0] = 1, 10+i
 			p.A.Write(t, 10+i, 1)
 			pokeElement(t, p.A, 0, 10+i)
-			endAgent(t, p.B, 1, 2)
+			endFlows(t, p.B, 1, 2)
 			nodetest.Pass(someScans)
 			l.Up()
 			nodetest.Pass(someScans)
 			rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
-			p.A.Holds(t, flows)
-			p.B.Holds(t, flows)
+			p.A.WantContent(t, flows)
+			p.B.WantContent(t, flows)
 		}
 		p.A.GiveRole(t, node.RoleStandby) // says nothing of the address
 		nodetest.Pass(3 * time.Second)
@@ -160,7 +160,7 @@ func TestHandoverUndone(t *testing.T) {
 		p, flows := busyPair(t, mode)
 		for i, down := range []bool{false, true} {
 			p.A.HandOverTo(t, p.B)
-			endAgent(t, p.B, 1)
+			endFlows(t, p.B, 1)
 			flows[0] = 10 + i
 			pokeElement(t, p.A, 0, 10+i)
 			if down {
@@ -174,7 +174,7 @@ func TestHandoverUndone(t *testing.T) {
 			}
 			nodetest.Pass(someScans)
 			rolesOf(t, p, node.RoleActive, node.RoleStandby, false)
-			p.A.Holds(t, flows)
+			p.A.WantContent(t, flows)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestHandoverInterrupted(t *testing.T) {
 			nodetest.Pass(5 * time.Second)
 			rolesOf(t, p, node.RoleActive, node.RoleStandby, false)
 		}
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -210,7 +210,7 @@ func TestHandoverRefused(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), why) || p.A.MapStatus(t).Role != node.RoleActive {
 				t.Fatalf("to %s: %v, want %q", to, err, why)
 			}
-			p.B.Holds(t, nil)
+			p.B.WantContent(t, nil)
 			return err
 		}
 		if err := refused(p.A, "nobody", "name one of "+b); !errors.Is(err, node.ErrUnknownMember) {
@@ -229,7 +229,7 @@ func TestHandoverRefused(t *testing.T) {
 		p.B.Down(true)
 		nodetest.Pass(time.Minute)
 		refused(p.A, b, "does not answer")
-		p.A.Holds(t, flows)
+		p.A.WantContent(t, flows)
 	})
 }
 
@@ -344,12 +344,12 @@ func TestHandoverStraightBack(t *testing.T) {
 		p.A.Write(t, 10, 1)
 		p.B.Write(t, 11, 1)
 		p.B.HandOverTo(t, p.A)
-		p.A.Holds(t, flows)
-		endAgent(t, p.A, 0, 11)
+		p.A.WantContent(t, flows)
+		endFlows(t, p.A, 0, 11)
 		nodetest.Pass(someScans)
 		rolesOf(t, p, node.RoleActive, node.RoleStandby, true)
-		p.A.Holds(t, flows)
-		p.B.Holds(t, flows)
+		p.A.WantContent(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -362,12 +362,12 @@ func TestHandoverBesideThirdHost(t *testing.T) {
 		third.Up()
 		nodetest.Pass(someScans)
 		p.A.HandOverTo(t, p.B)
-		endAgent(t, p.A, 0, 1)
+		endFlows(t, p.A, 0, 1)
 		third.GiveRole(t, node.RoleActive)
 		nodetest.Pass(someScans)
-		endAgent(t, p.B, 0, 1)
+		endFlows(t, p.B, 0, 1)
 		nodetest.Pass(someScans)
-		third.Holds(t, flows)
+		third.WantContent(t, flows)
 		if a, b := p.A.MapStatus(t).Role, p.B.MapStatus(t).Role; a != node.RoleStandby || b != node.RoleStandby {
 			t.Fatalf("the hosts of the handover are %s and %s", a, b)
 		}
@@ -409,17 +409,17 @@ func TestHandoverOfReusedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
 		p.A.HandOverTo(t, p.B)
-		endAgent(t, p.A, 0)
+		endFlows(t, p.A, 0)
 		nodetest.Pass(someScans)
 		flows[0] = 100
 		p.A.Write(t, 0, 100)
-		endAgent(t, p.B, 0)
+		endFlows(t, p.B, 0)
 		if _, err := p.B.Scan(t.Context(), "flows"); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Pass(someScans)
-		p.A.Holds(t, flows)
-		p.B.Holds(t, flows)
+		p.A.WantContent(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -441,7 +441,7 @@ func TestHandoverWhileAgentIsDown(t *testing.T) {
 		nodetest.Pass(someScans)
 		p.A.Up()
 		nodetest.Pass(2 * someScans)
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -543,7 +543,7 @@ func TestHandoverOfElementThatMapsShare(t *testing.T) {
 		nodetest.Pass(5 * time.Second)
 		a.Connect(t, 2, 1)
 		nodetest.Pass(nodetest.NATTimeout / 2)
-		b.Whole(t, "after the late connection", 1)
+		b.WantBothHalves(t, "after the late connection", 1)
 	})
 }
 
@@ -595,9 +595,9 @@ func TestTakeoverKeepsUsedConnection(t *testing.T) {
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(someScans)
 		pokeElement(t, p.B, 0, 100)
-		endAgent(t, p.A, 0, 1)
+		endFlows(t, p.A, 0, 1)
 		nodetest.Pass(someScans)
-		p.B.Holds(t, map[int]int{0: 100, 2: 2, 3: 3})
+		p.B.WantContent(t, map[int]int{0: 100, 2: 2, 3: 3})
 	})
 }
 
@@ -607,11 +607,11 @@ func TestHandoverBackAfterFlush(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
 		p.A.HandOverTo(t, p.B)
-		endAgent(t, p.A, 0, 1, 2, 3)
+		endFlows(t, p.A, 0, 1, 2, 3)
 		nodetest.Pass(someScans)
 		p.B.HandOverTo(t, p.A)
-		endAgent(t, p.A, 0, 1)
+		endFlows(t, p.A, 0, 1)
 		nodetest.Pass(someScans)
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }

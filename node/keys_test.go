@@ -25,7 +25,7 @@ func TestKeyRotation(t *testing.T) {
 		f1, f2 := gossip.Fingerprint(one), gossip.Fingerprint(two)
 		kept := make([][][]byte, 3)
 		for i := range 3 {
-			r.Changed(func(c *node.Config) {
+			r.AddWith(func(c *node.Config) {
 				c.Keyring = [][]byte{one}
 				c.KeepKeyring = func(keys [][]byte) error { kept[i] = keys; return nil }
 			})
@@ -116,7 +116,7 @@ func TestKeyRotation(t *testing.T) {
 func TestReloadKeepsRotatedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
-		a := nodetest.New(t, 1, nodetest.LAN).Changed(func(c *node.Config) {
+		a := nodetest.New(t, 1, nodetest.LAN).AddWith(func(c *node.Config) {
 			c.Keyring = [][]byte{one}
 			c.KeepKeyring = func([][]byte) error { return nil }
 		})
@@ -141,8 +141,8 @@ func TestKeysAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
-		a := r.Changed(func(c *node.Config) { c.Keyring = [][]byte{one} })
-		r.Changed(func(c *node.Config) {
+		a := r.AddWith(func(c *node.Config) { c.Keyring = [][]byte{one} })
+		r.AddWith(func(c *node.Config) {
 			c.Keyring = [][]byte{one}
 			c.KeepKeyring = func([][]byte) error { return errors.New("write keyring: read-only") }
 		})

@@ -18,7 +18,7 @@ import (
 func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		booted := time.Now().Add(-time.Hour)
-		a := nodetest.New(t, 1, nodetest.LAN).Changed(func(c *node.Config) {
+		a := nodetest.New(t, 1, nodetest.LAN).AddWith(func(c *node.Config) {
 			c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
 			c.Maps[0].Fields, c.Maps[0].Expire = "value[0:8]: time deadline", 10*time.Second
 		})

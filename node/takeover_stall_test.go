@@ -24,7 +24,7 @@ func failsOverPromptly(t *testing.T, p nodetest.Pair) {
 	p.A.Down(true)
 	begin := time.Now()
 	p.B.GiveRole(t, node.RoleActive)
-	p.B.Holds(t, map[int]int{1: 2})
+	p.B.WantContent(t, map[int]int{1: 2})
 	if took := time.Since(begin); took > time.Second {
 		t.Errorf("the takeover took %v", took)
 	}

@@ -43,13 +43,13 @@ func TestTakeover(t *testing.T) {
 		for i := range 10 {
 			p.A.Write(t, i, i)
 		}
-		p.InSync(t)
-		p.B.Holds(t, nil)
+		p.WaitInSync(t)
+		p.B.WantContent(t, nil)
 		if s := p.B.MapStatus(t); s.Held != 10 || s.PendingApply != 0 || s.Entries != 10 {
 			t.Fatalf("%d held, %d pending, %d entries", s.Held, s.PendingApply, s.Entries)
 		}
 		endFlows(t, p.A, 9)
-		p.InSync(t)
+		p.WaitInSync(t)
 		if s := p.B.MapStatus(t); s.Held != 9 {
 			t.Fatalf("%d held", s.Held)
 		}
@@ -59,7 +59,7 @@ func TestTakeover(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 		flows := map[int]int{0: 0, 1: 1, 2: 2, 3: 3, 4: 4, 5: 5, 6: 6, 7: 7, 8: 8}
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 		if r := p.B.GiveRole(t, node.RoleActive); r.Written != 0 {
 			t.Fatalf("the second takeover wrote %d entries", r.Written)
 		}
@@ -69,12 +69,12 @@ func TestTakeover(t *testing.T) {
 		delete(flows, 8)
 		flows[7] = 77
 		nodetest.Pass(time.Minute)
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 
 		p.A.Up() // it believes that it is active until keepalived says otherwise
 		nodetest.Pass(3 * time.Second)
 		p.A.GiveRole(t, node.RoleStandby)
-		p.InSync(t)
+		p.WaitInSync(t)
 		if s := p.A.MapStatus(t); s.Entries != len(flows) {
 			t.Fatalf("%d entries, want %d", s.Entries, len(flows))
 		}
@@ -93,7 +93,7 @@ func TestPlannedMove(t *testing.T) {
 			flows[i] = i
 			p.A.Write(t, i, i)
 		}
-		p.InSync(t)
+		p.WaitInSync(t)
 		from, to := p.A, p.B
 		for move := range 4 {
 			flows[move] = 100 + move
@@ -106,9 +106,9 @@ func TestPlannedMove(t *testing.T) {
 			}
 			to.GiveRole(t, node.RoleActive) // at once
 			nodetest.Pass(time.Minute)
-			p.InSync(t)
-			to.Holds(t, flows)
-			from.Holds(t, nil)
+			p.WaitInSync(t)
+			to.WantContent(t, flows)
+			from.WantContent(t, nil)
 			if s := from.MapStatus(t); s.Held != len(flows) || s.Entries != len(flows) || s.Tombstones != 0 {
 				t.Fatalf("move %d: %d held, %d entries, %d tombstones", move, s.Held, s.Entries, s.Tombstones)
 			}
@@ -129,22 +129,22 @@ func TestStandbyCollector(t *testing.T) {
 			flows[i] = i
 			p.B.Write(t, i, i)
 		}
-		p.InSync(t)
+		p.WaitInSync(t)
 		p.A.GiveRole(t, node.RoleActive) // both are, for a while
-		p.InSync(t)
-		p.A.Holds(t, flows)
+		p.WaitInSync(t)
+		p.A.WantContent(t, flows)
 		p.A.GiveRole(t, node.RoleStandby)
 		nodetest.Pass(time.Minute)
 		endFlows(t, p.A, 1, 2, 3)
 		nodetest.Pass(time.Minute)
-		p.InSync(t)
-		p.B.Holds(t, flows)
+		p.WaitInSync(t)
+		p.B.WantContent(t, flows)
 		endFlows(t, p.A, 4, 5, 6)
 		p.A.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
-		p.InSync(t)
-		p.A.Holds(t, flows)
-		p.B.Holds(t, flows)
+		p.WaitInSync(t)
+		p.A.WantContent(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -157,7 +157,7 @@ func TestStandbyLeftovers(t *testing.T) {
 		for i := range 3 {
 			p.A.Write(t, i, i)
 		}
-		p.InSync(t)
+		p.WaitInSync(t)
 		p.A.GiveRole(t, node.RoleStandby)
 		for i := range 3 { // packets that were still on their way
 			if err := p.A.Map.Poke(nodetest.Number(i), nodetest.Number(50+i)); err != nil {
@@ -169,16 +169,16 @@ func TestStandbyLeftovers(t *testing.T) {
 		p.B.Write(t, 0, 100)
 		endFlows(t, p.B, 1)
 		nodetest.Pass(2 * time.Minute)
-		p.InSync(t)
+		p.WaitInSync(t)
 		flows := map[int]int{0: 100, 2: 2}
-		p.B.Holds(t, flows)
+		p.B.WantContent(t, flows)
 		if _, there := p.A.Map.Get(nodetest.Number(1)); there {
 			t.Error("a flow that has ended is still in the map on standby")
 		}
 		p.A.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
-		p.A.Holds(t, flows)
-		p.B.Holds(t, flows)
+		p.A.WantContent(t, flows)
+		p.B.WantContent(t, flows)
 	})
 }
 
@@ -192,17 +192,17 @@ func TestStandbyOwnFlows(t *testing.T) {
 		p.B.Write(t, 1, 1)
 		p.B.Write(t, 2, 2)
 		nodetest.Pass(time.Minute)
-		p.A.Holds(t, map[int]int{1: 1, 2: 2})
+		p.A.WantContent(t, map[int]int{1: 1, 2: 2})
 		endFlows(t, p.B, 1)
 		nodetest.Pass(time.Minute)
-		p.A.Holds(t, map[int]int{2: 2})
+		p.A.WantContent(t, map[int]int{2: 2})
 		p.B.Down(false)
 		p.B.Up()
 		nodetest.Pass(time.Minute)
 		endFlows(t, p.B, 2)
 		nodetest.Pass(time.Minute)
-		p.InSync(t)
-		p.A.Holds(t, nil)
+		p.WaitInSync(t)
+		p.A.WantContent(t, nil)
 		if s := p.B.MapStatus(t); s.Entries != 0 || s.Held != 0 {
 			t.Fatalf("%d entries, %d held", s.Entries, s.Held)
 		}
@@ -222,18 +222,18 @@ func TestRoleLasts(t *testing.T) {
 					flows[i] = i
 					p.A.Write(t, i, i)
 				}
-				p.InSync(t)
+				p.WaitInSync(t)
 				restart := func(l *nodetest.Host, meanwhile func()) {
 					l.Down(kill)
 					meanwhile()
 					l.Up()
 					nodetest.Pass(time.Minute)
-					p.InSync(t)
+					p.WaitInSync(t)
 				}
 				restart(p.B, func() { p.A.Write(t, 3, 33); flows[3] = 33 })
-				p.B.Holds(t, nil)
+				p.B.WantContent(t, nil)
 				restart(p.A, func() { endFlows(t, p.A, 4); delete(flows, 4) })
-				p.A.Holds(t, flows)
+				p.A.WantContent(t, flows)
 				if a, b := p.A.MapStatus(t), p.B.MapStatus(t); a.Role != node.RoleActive || b.Role != node.RoleStandby || b.Held != len(flows) {
 					t.Fatalf("%s, %s, %d held", a.Role, b.Role, b.Held)
 				}
@@ -242,7 +242,7 @@ func TestRoleLasts(t *testing.T) {
 				restart(p.A, func() { endFlows(t, p.A, 5, 6) }) // a collector
 				p.B.GiveRole(t, node.RoleActive)
 				restart(p.B, func() {}) // before a scan has proven anything
-				p.B.Holds(t, flows)
+				p.B.WantContent(t, flows)
 				if a, b := p.A.MapStatus(t), p.B.MapStatus(t); a.Role != node.RoleStandby || b.Role != node.RoleActive || a.Entries != len(flows) {
 					t.Fatalf("%s, %s, %d entries", a.Role, b.Role, a.Entries)
 				}
@@ -348,11 +348,11 @@ func TestReloadWithTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, func(c *node.Config) { c.Maps[0].Apply = "" })
 		p.A.Write(t, 1, 1)
-		p.InSync(t)
+		p.WaitInSync(t)
 		p.B.Reconfigure(t, func(c *node.Config) { c.Maps[0].Apply = node.ApplyTakeover })
 		p.A.Write(t, 2, 2)
-		p.InSync(t)
-		p.B.Holds(t, map[int]int{1: 1, 2: 2})
+		p.WaitInSync(t)
+		p.B.WantContent(t, map[int]int{1: 1, 2: 2})
 		p.B.Config.Maps[0].Apply = node.ApplyTakeover
 		p.B.Down(false)
 		p.B.Up()
@@ -362,8 +362,8 @@ func TestReloadWithTakeover(t *testing.T) {
 		}
 		p.B.GiveRole(t, node.RoleStandby)
 		p.A.Write(t, 3, 3)
-		p.InSync(t)
-		p.B.Holds(t, map[int]int{1: 1, 2: 2})
+		p.WaitInSync(t)
+		p.B.WantContent(t, map[int]int{1: 1, 2: 2})
 	})
 }
 
@@ -377,7 +377,7 @@ func TestTakeoverBeforeMap(t *testing.T) {
 		for i := range 3 {
 			p.A.Write(t, i, i)
 		}
-		p.InSync(t)
+		p.WaitInSync(t)
 		p.B.Down(false)
 		p.B.Kernel.Unpin(nodetest.Pin)
 		p.B.Up()
@@ -388,10 +388,10 @@ func TestTakeoverBeforeMap(t *testing.T) {
 		}
 		p.B.Member.ReplaceMap(mapwatch.Shape{})
 		nodetest.Pass(time.Minute)
-		p.B.Holds(t, map[int]int{0: 0, 1: 1, 2: 2})
+		p.B.WantContent(t, map[int]int{0: 0, 1: 1, 2: 2})
 		endFlows(t, p.B, 1)
 		nodetest.Pass(time.Minute)
-		p.B.Holds(t, map[int]int{0: 0, 2: 2})
+		p.B.WantContent(t, map[int]int{0: 0, 2: 2})
 	})
 }
 
@@ -403,13 +403,13 @@ func TestRepeatedTakeover(t *testing.T) {
 		p := nodetest.NewPair(t, mode)
 		p.A.GiveRole(t, node.RoleActive)
 		p.A.Write(t, 1, 1)
-		p.InSync(t)
+		p.WaitInSync(t)
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
 		endFlows(t, p.B, 1)
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(time.Minute)
-		p.B.Holds(t, nil)
+		p.B.WantContent(t, nil)
 	})
 }
 

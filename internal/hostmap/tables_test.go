@@ -402,7 +402,7 @@ func TestHardwareAddress(t *testing.T) {
 		addresses[1].Store(&map[string][]byte{"lan0": mac(3), "lan0.7": mac(3)})
 		began := time.Now()
 		for i := range addresses {
-			r.Changed(func(c *node.Config) {
+			r.AddWith(func(c *node.Config) {
 				c.Maps[0].Fields = "value[0:6]: hardware address"
 				c.Host = func(bool) (node.HostFacts, error) {
 					return node.HostFacts{Monotonic: time.Since(began), HardwareAddresses: *addresses[i].Load()}, nil

@@ -274,7 +274,7 @@ func TestNumberInOtherOrder(t *testing.T) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 			h := addCounter(r, 1000, 60000, "", func(c *node.Config) { c.Maps[0].Free = numberPin + port + "from 1000 to 60000 at value[2:4]" })
 			nodetest.Pass(5 * time.Second)
-			for range 3 * nodetest.FreeOwn {
+			for range 3 * nodetest.ConnectionsToValidate {
 				h.connect(t, 1)
 				nodetest.Pass(100 * time.Millisecond)
 			}
@@ -320,7 +320,7 @@ func TestNumberOfShortConnections(t *testing.T) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 			h := addCounter(r, 1000, 60000, "", func(c *node.Config) { c.Maps[0].Free = numberPin + port + "from 1000 to 60000 at value[2:4]" })
 			nodetest.Pass(5 * time.Second)
-			for range 3 * nodetest.FreeOwn {
+			for range 3 * nodetest.ConnectionsToValidate {
 				h.end(t, h.connect(t, 1))
 				nodetest.Pass(100 * time.Millisecond)
 			}

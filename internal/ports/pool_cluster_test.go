@@ -251,7 +251,7 @@ func TestFreeOfOtherBytes(t *testing.T) {
 		a := r.AddRouter(1000)
 		b := r.AddRouter(1000, func(c *node.Config) { c.Maps[0].Free = nodetest.PortsPin + "=0xffff+key" })
 		nodetest.Pass(5 * time.Second)
-		for client := range uint32(nodetest.FreeVain) {
+		for client := range uint32(nodetest.UnlistedPortsToWarn) {
 			a.Connect(t, client)
 		}
 		nodetest.Pass(2 * time.Second)
@@ -277,7 +277,7 @@ func TestFreeInOtherOrder(t *testing.T) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 			a := r.AddRouter(1<<16, func(c *node.Config) { c.Maps[0].Free = nodetest.PortsPin + "=" + free })
 			nodetest.Pass(5 * time.Second)
-			for client := range uint32(2 * nodetest.FreeOwn) {
+			for client := range uint32(2 * nodetest.ConnectionsToValidate) {
 				a.Connect(t, client)
 			}
 			nodetest.Pass(3 * time.Second)

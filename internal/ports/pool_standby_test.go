@@ -26,7 +26,7 @@ func TestFreePortsAfterKillOnStandby(t *testing.T) {
 				nodetest.Pass(5 * time.Second)
 				a.GiveRole(t, node.RoleActive)
 				var keys [][]byte
-				for client := range uint32(3 * nodetest.FreeVain) {
+				for client := range uint32(3 * nodetest.UnlistedPortsToWarn) {
 					keys = append(keys, a.Connect(t, client))
 				}
 				nodetest.Pass(3 * time.Second)
@@ -82,7 +82,7 @@ func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
 					nodetest.Pass(5 * time.Second)
 					a.GiveRole(t, node.RoleActive)
 					var keys [][]byte
-					for client := range uint32(3 * nodetest.FreeVain) {
+					for client := range uint32(3 * nodetest.UnlistedPortsToWarn) {
 						keys = append(keys, a.Connect(t, client))
 					}
 					nodetest.Pass(3 * time.Second)

@@ -84,8 +84,8 @@ func (l *Host) Up() {
 	l.Member = l.Rig.Start(l.Config, l.Kernel, l.Map)
 }
 
-// Holds fails the test unless the kernel map has exactly the wanted keys and values.
-func (l *Host) Holds(t *testing.T, want map[int]int) {
+// WantContent fails the test unless the kernel map has exactly the wanted keys and values.
+func (l *Host) WantContent(t *testing.T, want map[int]int) {
 	t.Helper()
 	content := make(map[string]string)
 	for key, value := range want {

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Changed starts one more member with a changed configuration.
-func (r *Rig) Changed(change func(*node.Config)) *Member {
+// AddWith starts one more member with a changed configuration.
+func (r *Rig) AddWith(change func(*node.Config)) *Member {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	change(&c)
 	return r.Start(c, kernel, m)

@@ -145,8 +145,8 @@ func (h *NAT) Collect(t *testing.T, own bool) {
 	}
 }
 
-// Whole fails the test unless the host has both halves of these connections.
-func (h *NAT) Whole(t *testing.T, when string, ids ...uint32) {
+// WantBothHalves fails the test unless the host has both halves of these connections.
+func (h *NAT) WantBothHalves(t *testing.T, when string, ids ...uint32) {
 	t.Helper()
 	for _, id := range ids {
 		if forward, reverse := h.Has(id); !forward || !reverse {

@@ -52,9 +52,9 @@ func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
 	return reports[0]
 }
 
-// InSync waits until both hosts have the same entries, and A is healthy. A must also report that it is in sync, or, if both hosts
+// WaitInSync waits until both hosts have the same entries, and A is healthy. A must also report that it is in sync, or, if both hosts
 // have the same role, that it is not.
-func (p Pair) InSync(t *testing.T) {
+func (p Pair) WaitInSync(t *testing.T) {
 	t.Helper()
 	Pass(5 * time.Second) // An earlier status could date from before the last write.
 	for begin := time.Now(); ; Pass(100 * time.Millisecond) {

@@ -131,8 +131,8 @@ func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, vi
 	}
 }
 
-// errLeftKeys ends the quick scans of a map until a regular scan has taken its new keys.
-var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
+// errTooManyNewKeys ends the quick scans of a map until a regular scan has taken its new keys.
+var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
 func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
@@ -141,7 +141,7 @@ func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*h
 			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
 			err := lease.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
 				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, now) {
-					left = errLeftKeys
+					left = errTooManyNewKeys
 				}
 			})
 			return cmp.Or(err, left)

@@ -40,11 +40,11 @@ func restBetweenChunks() scan.Rest {
 func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
 	drained := false // This scan takes over m.Drained.
-	vouched := true
+	trustedAtStart := true
 	var features []feature.ScanHooks
 	var lease feature.Lease
 	var began int64
-	var is equality
+	var snapshot equality
 	if err := sc.host.Loop.Call(ctx, func() {
 		if kernel == nil {
 			kernel = m.Kernel
@@ -56,8 +56,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			kernel = nil // The map was bound after this scan became due. Only its first scan can tell who wrote the contents.
 			return
 		}
-		drained, m.Drained, lease, vouched = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
-		m.scanBegan, m.equal, is.store = sc.host.Now(), nil, m.State.Store.Digest()
+		drained, m.Drained, lease, trustedAtStart = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
+		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
 		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // A final scan may be cut short before Unseen.
@@ -75,7 +75,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	if kernel == nil {
 		return feature.ErrReplaced
 	}
-	still := func(f func()) error { return lease.Call(ctx, f) }
+	callIfBound := func(f func()) error { return lease.Call(ctx, f) }
 	wait := func() error {
 		if !s.Ahead() {
 			return nil
@@ -93,7 +93,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 				f.Read(ctx, c)
 			}
 		}
-		is.chunks = append(is.chunks, sc.hashChunk(c))
+		snapshot.chunks = append(snapshot.chunks, sc.hashChunk(c))
 		read += c.Len
 		return lease.CallTimed(ctx, sc.host.Now, &waited, func(now int64) {
 			sc.compare(m, s, elements{c.Keys, c.Values, c.Len, c.ReadAt}, purpose == scanImport, now)
@@ -106,13 +106,13 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		})
 	})
 	if err != nil {
-		if replaced := still(func() {}); replaced != nil { // A replaced kernel map is closed, which explains err.
+		if replaced := callIfBound(func() {}); replaced != nil { // A replaced kernel map is closed, which explains err.
 			return replaced
 		}
 		return err
 	}
 	for done := false; !done; {
-		if err := still(func() { done = m.State.Unseen(s, sc.host.Now()) }); err != nil {
+		if err := callIfBound(func() { done = m.State.Unseen(s, sc.host.Now()) }); err != nil {
 			return err
 		}
 		if err := wait(); err != nil {
@@ -120,22 +120,22 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		}
 	}
 	for done := false; !done; {
-		if err := still(func() { now := sc.host.Now(); done = m.State.Conns.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
+		if err := callIfBound(func() { now := sc.host.Now(); done = m.State.Conns.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
 			return err
 		}
 	}
-	return still(func() {
+	return callIfBound(func() {
 		m.fullFrom = began
 		m.work.Add(work - waited)
 		m.noteScanned(began, sc.host.Now())
 		entries, _ := m.State.Store.Len()
 		// An import overwrites some of the elements that it has read. With several kernel maps, duplicates in one can hide a key
 		// that another lacks. In both cases, equal counts prove nothing.
-		settled := purpose != scanImport && len(kernel.Watched()) == 1
-		if settled && s.Equal() == entries && read == entries && is.store == m.State.Store.Digest() {
-			m.equal = &is
+		countsProveEquality := purpose != scanImport && len(kernel.Watched()) == 1
+		if countsProveEquality && s.Equal() == entries && read == entries && snapshot.store == m.State.Store.Digest() {
+			m.equal = &snapshot
 		}
-		if !vouched && m.State.Standby.TrustsRemovals() {
+		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
 			sc.SaveState() // The next run can trust the kernel map.
 		}
 		for _, f := range features {

@@ -221,15 +221,15 @@ func TestKeepsInFullMap(t *testing.T) {
 			a.Packet(t, 3)
 			a.Packet(t, 4)
 			nodetest.Pass(5 * time.Second)
-			a.Whole(t, fmt.Sprint(second, " s"), 3, 4)
+			a.WantBothHalves(t, fmt.Sprint(second, " s"), 3, 4)
 			if second < 100 {
-				b.Whole(t, fmt.Sprint(second, " s"), 1, 2)
+				b.WantBothHalves(t, fmt.Sprint(second, " s"), 1, 2)
 				if _, reverse := b.Has(3); reverse {
 					t.Fatal("the map is not full")
 				}
 			}
 		}
-		b.Whole(t, "there is room", 3, 4)
+		b.WantBothHalves(t, "there is room", 3, 4)
 	})
 }
 
@@ -256,14 +256,14 @@ func TestKeepsOnStandby(t *testing.T) {
 			}
 			nodetest.Pass(time.Second)
 			if turn > 0 {
-				active.Whole(t, fmt.Sprint("takeover ", turn), 1, 2)
+				active.WantBothHalves(t, fmt.Sprint("takeover ", turn), 1, 2)
 			}
 			for second := 0; second < 200; second += 5 {
 				active.Packet(t, 1)
 				active.Packet(t, 2)
 				nodetest.Pass(5 * time.Second)
 				other.Collect(t, true)
-				active.Whole(t, fmt.Sprintf("%d s after takeover %d", second, turn), 1, 2)
+				active.WantBothHalves(t, fmt.Sprintf("%d s after takeover %d", second, turn), 1, 2)
 			}
 		}
 		nodetest.Pass(3 * time.Minute)
@@ -314,7 +314,7 @@ func TestKeptEndsAfterKill(t *testing.T) {
 				up()
 				for range 60 {
 					if nodetest.Pass(5 * time.Second); inUse {
-						b.Whole(t, "after the restart", 1)
+						b.WantBothHalves(t, "after the restart", 1)
 						b.Packet(t, 1)
 					}
 				}
@@ -346,12 +346,12 @@ func TestKeepsAfterRestart(t *testing.T) {
 					t.Helper()
 					for begin := time.Now(); time.Since(begin) < d; nodetest.Pass(5 * time.Second) {
 						a.Packet(t, 1)
-						a.Whole(t, fmt.Sprint(time.Since(begin)), 1)
+						a.WantBothHalves(t, fmt.Sprint(time.Since(begin)), 1)
 					}
 				}
 				nodetest.Pass(5 * time.Second)
 				flow(time.Minute)
-				b.Whole(t, "before", 1)
+				b.WantBothHalves(t, "before", 1)
 				agent.Down(true)
 				flow(3 * time.Minute)
 				if forward, reverse := b.Has(1); forward || reverse {
@@ -362,7 +362,7 @@ func TestKeepsAfterRestart(t *testing.T) {
 				}
 				up()
 				flow(3 * time.Minute)
-				b.Whole(t, "after", 1)
+				b.WantBothHalves(t, "after", 1)
 			})
 		})
 	}

@@ -128,13 +128,13 @@ func TestImpliedExpiry(t *testing.T) {
 					a.Packet(t, 1)
 					a.Packet(t, 2)
 					nodetest.Pass(3 * nodetest.NATTimeout)
-					a.Whole(t, "while the owner is alive", 1, 2)
+					a.WantBothHalves(t, "while the owner is alive", 1, 2)
 					if a.Agent.Down(kill); apply == node.ApplyTakeover {
 						b.BecomeActive(t)
 					}
 					for passed := time.Duration(0); passed < 2*nodetest.NATTimeout; passed += 5 * time.Second {
-						if b.Whole(t, "after the move", 2); passed < nodetest.NATTimeout-5*time.Second {
-							b.Whole(t, "before the timeout", 1)
+						if b.WantBothHalves(t, "after the move", 2); passed < nodetest.NATTimeout-5*time.Second {
+							b.WantBothHalves(t, "before the timeout", 1)
 						}
 						b.Packet(t, 2)
 						nodetest.Pass(5 * time.Second)
@@ -143,8 +143,8 @@ func TestImpliedExpiry(t *testing.T) {
 					nodetest.WantHalves(t, "after twice the timeout", false, false, b.NAT)
 					a.Up()
 					nodetest.Pass(2 * nodetest.NATTimeout)
-					a.Whole(t, "after the owner's return", 1)
-					b.Whole(t, "after the owner's return", 1, 2)
+					a.WantBothHalves(t, "after the owner's return", 1)
+					b.WantBothHalves(t, "after the owner's return", 1, 2)
 				})
 			})
 		}
@@ -256,7 +256,7 @@ func TestAgentTimerEndsLinkedElements(t *testing.T) {
 					}
 					err := b.Map.StartTimer(forward, nodetest.NATTimeout, false)
 					nodetest.Pass(5 * time.Second)
-					if b.Whole(t, "while packets flow", 1); err != nil || !hasBinding() {
+					if b.WantBothHalves(t, "while packets flow", 1); err != nil || !hasBinding() {
 						t.Fatalf("while packets flow: binding %t, %v", hasBinding(), err)
 					}
 				}

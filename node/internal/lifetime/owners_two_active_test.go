@@ -49,7 +49,7 @@ func carryTimed(t *testing.T, h *nodetest.NAT, when string, d time.Duration) {
 	t.Helper()
 	forward, _ := nodetest.NATKeys(1)
 	for range d / time.Second {
-		h.Whole(t, when, 1)
+		h.WantBothHalves(t, when, 1)
 		if err := h.Map.StartTimer(forward, nodetest.NATTimeout, false); err != nil {
 			t.Fatal(err)
 		}

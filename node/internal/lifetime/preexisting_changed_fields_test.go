@@ -109,7 +109,7 @@ func TestChangedFieldsAfterFailover(t *testing.T) {
 		nodetest.Pass(time.Second)
 		changeFields(t, b, otherFields, nil)
 		nodetest.WantHalves(t, "after the change", false, false, a.NAT, b.NAT)
-		b.Whole(t, "after the change", 2)
+		b.WantBothHalves(t, "after the change", 2)
 	})
 }
 

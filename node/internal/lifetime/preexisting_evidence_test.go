@@ -30,8 +30,8 @@ func TestFoundBesideUnsharedMap(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodetest.Pass(time.Minute)
-		a.Holds(t, map[int]int{1: 1})
-		b.Holds(t, map[int]int{1: 1})
+		a.WantContent(t, map[int]int{1: 1})
+		b.WantContent(t, map[int]int{1: 1})
 	})
 }
 

@@ -155,7 +155,7 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 					}
 				}
 				nodetest.WantHalves(t, "after the restart", c.restored, c.restored, a.NAT, b.NAT)
-				b.Whole(t, "after the restart", 2)
+				b.WantBothHalves(t, "after the restart", 2)
 			})
 		})
 	}
@@ -188,8 +188,8 @@ func TestFlushAfterLongDowntime(t *testing.T) {
 		a.Agent.Disk = fakefs.New()
 		a.Agent.Up()
 		carry(2, 12*time.Second)
-		a.Whole(t, "after the restart", 1)
-		b.Whole(t, "on the other host", 1)
+		a.WantBothHalves(t, "after the restart", 1)
+		b.WantBothHalves(t, "on the other host", 1)
 	})
 }
 
@@ -224,7 +224,7 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 				a.Agent.Down(true)
 				b.BecomeActive(t)
 				nodetest.WantHalves(t, "after a failover", c.restored, c.restored, b.NAT)
-				b.Whole(t, "after a failover", 3)
+				b.WantBothHalves(t, "after a failover", 3)
 			})
 		})
 	}
@@ -279,7 +279,7 @@ func TestUndoBesideATimerMap(t *testing.T) {
 		dropConnection(a.NAT, 1)
 		nodetest.Pass(15 * time.Second)
 		a.BecomeActive(t)
-		a.Whole(t, "after the undo", 1)
+		a.WantBothHalves(t, "after the undo", 1)
 	})
 }
 

@@ -51,7 +51,7 @@ func TestFirstTakeover(t *testing.T) {
 					a.Agent.Down(true)
 					b.BecomeActive(t)
 					nodetest.WantHalves(t, "after the takeovers", test.restores, test.restores, a.NAT, b.NAT)
-					b.Whole(t, "after the takeovers", 2)
+					b.WantBothHalves(t, "after the takeovers", 2)
 				})
 			})
 		}

@@ -229,7 +229,7 @@ func TestUndoAfterFlushBetweenScans(t *testing.T) {
 		nodetest.Pass(12 * time.Second)
 		a.BecomeActive(t)
 		nodetest.Pass(2 * time.Second)
-		a.Whole(t, "after the undo", 1, 3, 4, 5)
+		a.WantBothHalves(t, "after the undo", 1, 3, 4, 5)
 	})
 }
 
@@ -257,7 +257,7 @@ func TestUndoAfterPartition(t *testing.T) {
 		nodetest.Pass(time.Second)
 		b.Agent.Down(true)
 		a.BecomeActive(t)
-		a.Whole(t, "after the failback", 1, 2)
+		a.WantBothHalves(t, "after the failback", 1, 2)
 	})
 }
 
@@ -302,7 +302,7 @@ func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 			b.Packet(t, 2)
 			nodetest.Pass(time.Second)
 		}
-		b.Whole(t, "after the restart", 1)
+		b.WantBothHalves(t, "after the restart", 1)
 	})
 }
 
@@ -320,10 +320,10 @@ func TestReloadAfterFailover(t *testing.T) {
 			b.Packet(t, 6)
 			nodetest.Pass(time.Second)
 		}
-		b.Whole(t, "after the failover", 1)
+		b.WantBothHalves(t, "after the failover", 1)
 		b.Map, b.Reverse = b.Kernel.AddMap(b.Map.Shape()), b.Kernel.AddMap(b.Reverse.Shape())
 		nodetest.Pass(8 * time.Second)
-		b.Whole(t, "after the reload", 1)
+		b.WantBothHalves(t, "after the reload", 1)
 	})
 }
 
@@ -384,7 +384,7 @@ func TestTimedFailoverInFirstTimeout(t *testing.T) {
 		}
 		a.Agent.Down(true)
 		nodetest.Pass(nodetest.NATTimeout / 3) // to detect the death, and for the next scan
-		b.Whole(t, "after the failover", 1)
+		b.WantBothHalves(t, "after the failover", 1)
 	})
 }
 
@@ -408,7 +408,7 @@ func TestRuleIsNoTraffic(t *testing.T) {
 		nodetest.Pass(15 * time.Second)
 		a.Agent.Down(true)
 		nodetest.Pass(2 * time.Second)
-		b.Whole(t, "after the failover", 1)
+		b.WantBothHalves(t, "after the failover", 1)
 	})
 }
 
@@ -431,7 +431,7 @@ func TestFailbackOfFoundConnection(t *testing.T) {
 		dropConnection(a.NAT, 1, 2)
 		nodetest.Pass(3 * time.Second)
 		a.BecomeActive(t)
-		a.Whole(t, "after the failback", 1, 2)
+		a.WantBothHalves(t, "after the failback", 1, 2)
 	})
 }
 

@@ -73,7 +73,7 @@ func (c *Cache) react(m *feature.Map) {
 }
 
 // updatePeers tells an LRU map about the other members. waits means that no legacy member may be queried now.
-func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, waits bool) {
+func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, awaitsLegacy bool) {
 	others = c.Cluster().Capacities(m.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
 	peers.Filled = c.Host.Filled(m.Name) && !others.Living.Unknown
@@ -82,15 +82,15 @@ func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities
 	unmet := c.Unmet(others.Living.Members, now)
 	entries, _ := m.State.Store.Len()
 	capacity := m.State.LRU.Cache.Capacity()
-	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+feature.TombstoneLimit(capacity)
-	peers.Earlier = others.Living.Earlier || waits
+	awaitsLegacy = (others.Awaited.Earlier || unmet) && entries < 2*capacity+feature.TombstoneLimit(capacity)
+	peers.Earlier = others.Living.Earlier || awaitsLegacy
 	if others.Dead {
 		c.maps[m].missedAt = c.Host.Wall(now)
 	}
 	peers.Unheard = m.State.Store.Progress().Complete(c.Host.Self) < c.maps[m].missedAt
 	m.State.LRU.Cache.SetPeers(peers)
 	m.State.LRU.Cache.Owns = c.owners(m, others.Nodes)
-	return others, waits
+	return others, awaitsLegacy
 }
 
 // owners returns the function for reconcile.Cache.Owns. members is the sorted list of the members that are alive or expected
@@ -115,19 +115,19 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 	if !m.Shape.Evicts() {
 		return
 	}
-	others, waits := c.updatePeers(m, now)
+	others, awaitsLegacy := c.updatePeers(m, now)
 	entries, tombstones := m.State.Store.Len()
 	capacity := m.State.LRU.Cache.Capacity()
 	m.State.LRU.Maintain(true, now)
 
-	switch a := &c.maps[m].query; {
-	case !others.Living.Earlier || waits || entries < 2*capacity-capacity/8:
-		a.due = 0
-	case a.due == 0:
-		a.due = now + int64(others.Before)*int64(queryStagger)
+	switch query := &c.maps[m].query; {
+	case !others.Living.Earlier || awaitsLegacy || entries < 2*capacity-capacity/8:
+		query.due = 0
+	case query.due == 0:
+		query.due = now + int64(others.Before)*int64(queryStagger)
 		fallthrough
 	default:
-		if !a.running && now >= a.due && (entries > a.left+capacity/8 || now-a.ended > int64(queryInterval)) {
+		if !query.running && now >= query.due && (entries > query.left+capacity/8 || now-query.ended > int64(queryInterval)) {
 			c.dropUnheld(ctx, m)
 		}
 	}
@@ -140,8 +140,8 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 // dropUnheld begins to drop the old entries that no legacy member has in its kernel map. It does not block.
 func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 	surplus := m.State.LRU.Surplus()
-	a := &c.maps[m].query
-	a.running = true
+	query := &c.maps[m].query
+	query.running = true
 	c.Host.Loop.Go(func() {
 		unheld, err := c.Cluster().Unheld(ctx, m.Name, surplus)
 		if err != nil {
@@ -156,8 +156,8 @@ func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 			})
 		}
 		_ = c.Host.Loop.Call(ctx, func() {
-			*a = legacyQuery{ended: c.Host.Now()}
-			a.left, _ = m.State.Store.Len()
+			*query = legacyQuery{ended: c.Host.Now()}
+			query.left, _ = m.State.Store.Len()
 		})
 	})
 }

@@ -28,7 +28,7 @@ func TestEvictedAreBoundedForUpdates(t *testing.T) {
 			}
 		}
 		nodetest.Pass(30 * time.Second)
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if s := b.MapStatus(t); s.Entries > 3*nodetest.LRUEntries {
 			t.Errorf("%d entries", s.Entries)
 		}
@@ -56,20 +56,20 @@ func TestEvictLocal(t *testing.T) {
 		for i := range nodetest.LRUEntries {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		for i := range 10 {
 			if err := b.Map.Evict(nodetest.Number(i), 1); err != nil {
 				t.Fatal(err)
 			}
 		}
 		nodetest.Pass(time.Minute) // with scans
-		r.Agree(t, time.Second)
+		r.WaitUntilAgreed(t, time.Second)
 		if a.Map.Len() != nodetest.LRUEntries || b.Map.Len() != nodetest.LRUEntries-10 || b.MapStatus(t).Evicted != 10 || b.MapStatus(t).Evict != node.EvictLocal {
 			t.Fatalf("%d and %d elements, %d evicted", a.Map.Len(), b.Map.Len(), b.MapStatus(t).Evicted)
 		}
 		a.Write(t, 3, 33)
 		b.Write(t, 4, 44)
-		r.Agree(t, time.Second)
+		r.WaitUntilAgreed(t, time.Second)
 		for _, n := range r.Members {
 			for key, want := range map[int]int{3: 33, 4: 44} {
 				if got, ok := n.Map.Get(nodetest.Number(key)); !ok || string(got) != string(nodetest.Number(want)) {
@@ -83,7 +83,7 @@ func TestEvictLocal(t *testing.T) {
 		if err := b.Map.Remove(nodetest.Number(50), 0); err != nil { // a real delete is replicated as usual
 			t.Fatal(err)
 		}
-		r.Agree(t, time.Second)
+		r.WaitUntilAgreed(t, time.Second)
 		if _, ok := a.Map.Get(nodetest.Number(50)); ok {
 			t.Error("a deleted key is still there")
 		}
@@ -98,7 +98,7 @@ func TestEvictDelete(t *testing.T) {
 		for i := range nodetest.LRUEntries + 20 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != nodetest.LRUEntries || b.Map.Len() != nodetest.LRUEntries {
 			t.Errorf("%d and %d elements", a.Map.Len(), b.Map.Len())
 		}
@@ -126,7 +126,7 @@ func TestEvictedAreBounded(t *testing.T) {
 			nodetest.Pass(time.Second)
 		}
 		nodetest.Pass(30 * time.Second)
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		s := a.MapStatus(t)
 		if s.Entries > 2*nodetest.LRUEntries || s.Entries < nodetest.LRUEntries || s.Tombstones > nodetest.LRUEntries {
 			t.Errorf("%d entries and %d tombstones of %d keys", s.Entries, s.Tombstones, 2*next)
@@ -146,7 +146,7 @@ func TestDrainedLRU(t *testing.T) {
 		for i := range 50 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		for i := range 5 {
 			if err := b.Map.Evict(nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
@@ -156,7 +156,7 @@ func TestDrainedLRU(t *testing.T) {
 		if err := b.Map.Drain(); err != nil {
 			t.Fatal(err)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != 5 {
 			t.Errorf("%d elements on the other member, want the 5 that were evicted", a.Map.Len())
 		}
@@ -174,14 +174,14 @@ func TestLostEvictions(t *testing.T) {
 		for i := range 50 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		for i := range 5 {
 			if err := b.Map.Evict(nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
 			}
 		}
 		nodetest.Pass(3 * time.Second)
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != 50 || b.MapStatus(t).Evicted != 5 {
 			t.Errorf("%d elements, %d evicted", a.Map.Len(), b.MapStatus(t).Evicted)
 		}
@@ -199,7 +199,7 @@ func TestEvictedSurviveRestart(t *testing.T) {
 		for i := range 50 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		for i := range 5 {
 			if err := l.Map.Evict(nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
@@ -209,7 +209,7 @@ func TestEvictedSurviveRestart(t *testing.T) {
 		l.Down(true)
 		l.Up()
 		nodetest.Pass(10 * time.Second)
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != 50 || l.Map.Len() != 45 {
 			t.Errorf("%d and %d elements", a.Map.Len(), l.Map.Len())
 		}
@@ -234,7 +234,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 		shape := mapwatch.Shape{Target: nodetest.Pin, Type: mapwatch.TypeLRUHash, MaxEntries: nodetest.LRUEntries, EvictsFrom: evictsFrom}
 		check := func(t *testing.T, r *nodetest.Rig, a, b *nodetest.Member) {
 			t.Helper()
-			r.Agree(t, 10*time.Second)
+			r.WaitUntilAgreed(t, 10*time.Second)
 			if _, there := a.Map.Get(nodetest.Number(0)); there == c.deleted {
 				t.Errorf("the other member has the key: %t", there)
 			}
@@ -247,7 +247,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 			for i := range c.most {
 				a.Write(t, i, i)
 			}
-			r.Agree(t, 10*time.Second)
+			r.WaitUntilAgreed(t, 10*time.Second)
 		}
 		shrink := func(t *testing.T, a *nodetest.Member) {
 			for i := c.elements; i < c.most; i++ {
@@ -310,7 +310,7 @@ func TestEvictedThenEmptied(t *testing.T) {
 		for i := range 90 {
 			a.Write(t, i, i)
 		}
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		for i := range 5 {
 			if err := l.Map.Evict(nodetest.Number(i), 0); err != nil {
 				t.Fatal(err)
@@ -321,7 +321,7 @@ func TestEvictedThenEmptied(t *testing.T) {
 		l.Down(true)
 		l.Up()
 		nodetest.Pass(10 * time.Second)
-		r.Agree(t, 10*time.Second)
+		r.WaitUntilAgreed(t, 10*time.Second)
 		if a.Map.Len() != 20 || l.Map.Len() != 15 {
 			t.Errorf("%d and %d elements, want 20 and 15", a.Map.Len(), l.Map.Len())
 		}
