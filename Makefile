@@ -25,7 +25,7 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help cluster cluster-tools check-tools test-readme build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -213,6 +213,9 @@ bench: ## a table of figures, each beside a yardstick measured in the same run, 
 	$(ROOT) $(GO) run ./test/cmd/bench
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 100000 -run '^(renew|churn|tombstones|refresh)$$'
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 10000000 -run '^(firstfill|renew)$$'
+
+bench-compare: ## ROWS='agents|churn' BASE=COMMIT: rows of this tree and of the last release in turns, each ratio with its spread
+	$(ROOT) $(GO) run ./test/cmd/benchcompare $(if $(ROWS),-run '$(value ROWS)') $(if $(BASE),-base '$(BASE)')
 
 bench-parts: ## every Go benchmark that needs no guest
 	$(GO) test -run '^$$' -bench . ./...
