@@ -33,7 +33,7 @@ func (s *Server) search(w http.ResponseWriter, r *http.Request) {
 		answer(w, http.StatusNotImplemented, Error{"this agent does not search entries: its program must give api.NewServer a Node with the method Search"})
 		return
 	}
-	q, err := parseQuery(r.URL.Query())
+	q, err := parseQuery(r.URL.RawQuery)
 	if err != nil {
 		answer(w, http.StatusBadRequest, Error{err.Error()})
 		return
@@ -45,7 +45,11 @@ func (s *Server) search(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func parseQuery(values url.Values) (q inspect.Query, err error) {
+func parseQuery(raw string) (q inspect.Query, err error) {
+	values, err := url.ParseQuery(raw)
+	if err != nil { // Without the malformed parameter, a search would match every entry.
+		return q, fmt.Errorf("the query is malformed: %w: percent-encode its values", err)
+	}
 	q = inspect.Query{Text: values.Get("q"), Writer: values.Get("writer"), Backward: values.Has("before"), Limit: defaultPageEntries}
 	if q.Tombstones, err = wantsTombstones(values); err != nil {
 		return q, err

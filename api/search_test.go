@@ -38,7 +38,8 @@ func TestSearch(t *testing.T) {
 		search(a, "before=", 70, 50, 120, 70)
 		search(a, "writer=n0", 0, 50, 60, 1)
 		search(a, "q=value=0000000000000001", 0, 30, 30, 2)
-		for query, want := range map[string]string{"q=nonsense": "want 8 bytes in hex", "limit=0": "from 1 to 1000", "limit=1001": "from 1 to 1000",
+		for query, want := range map[string]string{"q=nonsense": "want 8 bytes in hex", "q=%zz": "percent-encode", "q=1;x": "percent-encode",
+			"limit=0": "from 1 to 1000", "limit=1001": "from 1 to 1000",
 			"after=x": "not hex", "after=00&before=00": "exclude each other", "tombstones=maybe": "want 0 or 1"} {
 			if w := get(t, a.Node, http.MethodGet, "/v1/maps/flows/search?"+query); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), want) {
 				t.Errorf("%s: %d %s, want 400 and %q", query, w.Code, w.Body, want)

@@ -108,7 +108,7 @@ func (c *call) check(ctx context.Context) error {
 // addOnlyMap supplies a missing argument NAME if the agent has exactly one map, and reports whether it did.
 func (c *call) addOnlyMap(ctx context.Context) bool {
 	args, takes := c.flags.Args(), c.command.takes
-	if len(args) != len(takes)-1 || !strings.HasPrefix(takes[0], "NAME") || slices.Contains(args, "") || c.Err() != nil {
+	if !c.command.optionalName || len(args) != len(takes)-1 || slices.Contains(args, "") || c.Err() != nil {
 		return false
 	}
 	names := mapNames(ctx, c.agent)

@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// A command without NAME sends the same requests as with the name of the agent's only map.
+// A reading command without NAME sends the same requests as with the name of the agent's only map.
 func TestOnlyMapIsDefault(t *testing.T) {
 	requests := func(args ...string) (sent []string) {
 		seen := make(chan string, 100)
@@ -28,8 +28,7 @@ func TestOnlyMapIsDefault(t *testing.T) {
 		}
 		return sent
 	}
-	list := writeFile(t, "00\n", 0o600)
-	for _, args := range [][]string{{"dump"}, {"scan"}, {"get", "00"}, {"delete", "-1"}, {"put", "00", "01"}, {"load", list, "--value", "01"}} {
+	for _, args := range [][]string{{"dump"}, {"scan"}, {"get", "00"}} {
 		got, want := requests(args...), requests(slices.Insert(slices.Clone(args), 1, "flows")...)
 		if len(want) == 0 || !slices.Equal(got, want) {
 			t.Errorf("%q sends %q, want %q", args, got, want)
@@ -37,7 +36,8 @@ func TestOnlyMapIsDefault(t *testing.T) {
 	}
 }
 
-// A missing argument stays a usage error if the agent has several maps, or if the missing argument is not NAME.
+// A missing argument stays a usage error if the agent has several maps, if the missing argument is not NAME, or if the
+// command writes.
 func TestOnlyMapIsNotGuessed(t *testing.T) {
 	two := fake.Well()
 	two.Maps = append(two.Maps, node.MapStatus{Name: "acl"})
@@ -45,7 +45,11 @@ func TestOnlyMapIsNotGuessed(t *testing.T) {
 		state node.Status
 		args  []string
 	}{
-		{two, []string{"delete", "00"}},
+		{two, []string{"get", "00"}},
+		{fake.Well(), []string{"get", "flows"}},
+		{fake.Well(), []string{"delete", "00"}},
+		{fake.Well(), []string{"put", "00", "01"}},
+		{fake.Well(), []string{"load", writeFile(t, "00\n", 0o600), "--value", "01", "--replace"}},
 		{fake.Well(), []string{"delete", "flows"}},
 		{fake.Well(), []string{"put", "flows", "00"}},
 		{fake.Well(), []string{"delete", ""}},

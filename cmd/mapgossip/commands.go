@@ -23,6 +23,10 @@ type command struct {
 	takes []string             // takes names the required arguments.
 	key   bool                 // key means that the remaining words are a map key: see types.read.
 	more  bool                 // more means that the command checks its arguments itself.
+
+	// optionalName lets NAME default to the agent's only map. A command that writes must not set it, because the user may
+	// mean a map that has not appeared on this host yet.
+	optionalName bool
 }
 
 func commands() []command {

@@ -23,7 +23,7 @@ import (
 )
 
 func dumpCommand() command {
-	return command{name: "dump", run: runDump, takes: []string{"NAME"}, key: true, flags: func(flags *pflag.FlagSet) {
+	return command{name: "dump", run: runDump, takes: []string{"NAME"}, optionalName: true, key: true, flags: func(flags *pflag.FlagSet) {
 		clientFlags(flags)
 		flags.Bool("tombstones", false, "")
 	}}

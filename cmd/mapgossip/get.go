@@ -15,7 +15,7 @@ import (
 )
 
 func getCommand() command {
-	return command{name: "get", run: runGet, takes: []string{"NAME", "KEY"}, key: true, flags: func(flags *pflag.FlagSet) {
+	return command{name: "get", run: runGet, takes: []string{"NAME", "KEY"}, optionalName: true, key: true, flags: func(flags *pflag.FlagSet) {
 		clientFlags(flags)
 		flags.Bool("members", false, "")
 	}}

@@ -11,7 +11,7 @@ import (
 )
 
 func scanCommand() command {
-	return command{name: "scan", run: runScan, takes: []string{"NAME"}, flags: clientFlags}
+	return command{name: "scan", run: runScan, takes: []string{"NAME"}, optionalName: true, flags: clientFlags}
 }
 
 // runScan makes the agent compare the kernel map with its store now.
