@@ -19,7 +19,7 @@ soak-race: check-tools # but for three packages that only read files and run pro
 soak-sockets:
 	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')
 
-soak-simulation: # test-bench has the 100 members of TestSimulation
+soak-simulation: # Row members of the benchmark runs TestSimulation with 100 members.
 	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/ports ./internal/hostmap ./internal/advisor/rehearsal ./test/sim
 	$(ROOT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -run '^TestDropsBesideRelease$$' ./test/upgrade
 

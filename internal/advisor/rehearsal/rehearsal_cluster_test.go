@@ -102,6 +102,7 @@ func TestAddUnnamedFree(t *testing.T) {
 		elsewhere[0].ID++
 		named[0].Free = nodetest.PortsPin + "=key[0:4] from 1024 to 65535"
 		add := func(configured []node.MapConfig, bound []node.MapStatus) bool {
+			//lint:ignore SA1019 Released programs call this function, so it must keep working.
 			return node.AddUnnamedFree(t.Context(), b.Kernel, configured, bound, hosts)
 		}
 		if add(b.Config().Maps, elsewhere) || add(named, bound) || !add(b.Config().Maps, bound) || add(b.Config().Maps, bound) || hosts[0].OK {
