@@ -6,24 +6,25 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// This file is the seam between the merge and the lifetime of connections. The merge uses Conns only through the methods here,
-// which are grouped by event. The rules are in the other files conn_*.go.
+// This file connects the code that merges changes into the store with the rules for the lifetime of connections. That code uses
+// Conns only through the methods here, which are grouped by event. The rules are in the other files conn_*.go.
 //
-// A method whose comment says "It acts in all maps" also has an effect or a result that matters in a map without options.
-// The others do nothing in a map that has never had an option about lifetime or deletes, and whose host takes no part in a
-// handover. Some state outlasts a reload that removes its option.
+// A method whose comment says "It acts in all maps" also matters in a map that has no options. The other methods do nothing in a
+// map that has never had an option about lifetime or deletes, unless its host takes part in a handover (a planned move of the
+// traffic from an outgoing to an incoming host). "Never" matters, because some state outlasts a reload that removes its option.
 
-// Conns decides who owns an element, and how long the element lives. Most of its parts matter only if the elements are
-// connections. Pre-existing elements and Options.Expire also occur in other maps.
+// Conns decides which host owns an element, and how long the element lives. The owner is the host that last wrote or used the
+// element. Most parts of Conns matter only if the elements are connections. The exceptions are Options.Expire and the rules for
+// pre-existing elements, which were in the kernel map before the agent ran.
 type Conns struct {
 	Uses              Uses              // which elements the programs of this host use
 	Activity          Activity          // whether packets change the elements at all, on any host
-	Owners            Owners            // which owners are absent, and which deletes were made by proxy
+	Owners            Owners            // which owners are absent, and which deletes others made in their name
 	ImpliedExpiry     ImpliedExpiry     // which entries are deleted because no program will delete them
 	Deadlines         Deadlines         // which connections are not restored because their deadline has passed
-	LastLookups       LastLookups       // which elements wait for a last lookup before the agent deletes them
+	LastLookups       LastLookups       // which elements are checked for a use just before the agent deletes them
 	DeletedDependents DeletedDependents // the values of deleted dependents, which a new connection may still need
-	Undone            Undone            // whether the agent keeps undoing the same deletes
+	Undone            Undone            // whether the agent keeps restoring elements that a program keeps deleting
 	Preexisting       Preexisting       // which host wins for an element from before the agents ran
 	Stale             Stale             // which entries stay out of the kernel map because their connections may have ended
 
@@ -32,7 +33,7 @@ type Conns struct {
 	booted int64 // the wall time of the host's boot, as of the latest Age; 0: unknown
 }
 
-// attach connects the parts to each other and to m.
+// attach initializes the fields of Conns, and gives each one pointers to the state of m that it needs.
 func (cs *Conns) attach(m *Map) {
 	o, store, keys, values := &m.options, m.Store, &m.keys, &m.Values
 	cs.m, cs.Preexisting, cs.Stale, cs.Deadlines = m, Preexisting{m: m}, Stale{m: m}, Deadlines{m: m}
@@ -45,23 +46,27 @@ func (cs *Conns) attach(m *Map) {
 	cs.Undone = Undone{options: o, owners: &cs.Owners}
 }
 
-// Every merge, in map.go and options.go.
+// Events of every merge into the store, and changes of the options, in map.go and options.go.
 
-// optionsChanging forgets what was learned under the present options and does not hold under the next ones, o.
+// optionsChanging is called before a reload replaces the map's options by o. It forgets the observations that are valid only
+// under the present options.
 func (cs *Conns) optionsChanging(o *Options) {
 	m := cs.m
 	if m.options.Kept == 0 && !m.options.Beside {
 		cs.Uses.firstWatermark = 0
 	}
 	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
-		cs.Activity.last = 0 // The earlier activity showed only under the old options.
+		// The earlier uses were detected by a means that the new options lack or change.
+		cs.Activity.last = 0
 	}
 	if m.options.Deadlines && !o.Deadlines {
 		cs.Deadlines.clear()
 	}
 }
 
-// ownersPolicy resolves FateOwn for a local change: the change counts if this member owns the entry, or if the owner is gone.
+// ownersPolicy applies the policy FateOwn, "only the owner's changes count", to a change by a program of this host. It returns
+// FateSpread (replicate the change) if this member owns the entry, or if the owner has left the cluster for good. Otherwise it
+// returns FateUndo (revert the change). The argument known says whether the store has the key.
 func (cs *Conns) ownersPolicy(slot crdt.Slot, known bool) Fate {
 	m := cs.m
 	e, _ := m.Store.At(slot)
@@ -73,7 +78,8 @@ func (cs *Conns) ownersPolicy(slot crdt.Slot, known bool) Fate {
 	return FateSpread
 }
 
-// merging compares e with the entry that it may replace, for activity and for orphans. The store has not merged e yet.
+// merging is called just before the store merges e. It compares e with the key's present entry to learn whether packets change
+// the elements of this map, and whether e leaves dependents without a parent.
 func (cs *Conns) merging(e *crdt.Entry, now int64) {
 	m := cs.m
 	if (m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
@@ -99,7 +105,8 @@ func (cs *Conns) merged(slot crdt.Slot, deleted bool) {
 		cs.DeletedDependents.drop(slot)
 	}
 	if m.options.Pair {
-		m.keys.reset(undoneAt, slot) // The undone delete was of an earlier version.
+		// The time at which the agent last reverted a delete applied only to the replaced version.
+		m.keys.reset(undoneAt, slot)
 	}
 }
 
@@ -111,13 +118,14 @@ func (cs *Conns) changed(slot crdt.Slot) {
 
 // Changes by programs of this host, in record.go, settle.go and stamp.go.
 
-// needsRefresh reports whether a write that changes nothing still gives cur a new version. at (boot time) and wall are its time.
+// needsRefresh reports whether a program's write that leaves the value as it was must still give the entry cur a new version, so
+// that other hosts learn that the element is in use. The write happened at the boot time at, which is the wall time wall.
 func (cs *Conns) needsRefresh(slot crdt.Slot, cur *crdt.Entry, at, wall int64) bool {
 	return cs.m.options.Refresh > 0 && cs.isDue(slot, *cur, at, wall)
 }
 
-// programWrote notes that a program gave a known key the content c at the given boot time, which may mean that a port was reused.
-// The change is not merged yet.
+// programWrote notes that a program gave the content c to a key that the store already has, at the given boot time. In a NAT, for
+// example, that can mean that the port now belongs to a new connection. The store has not merged the change yet.
 func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 	m := cs.m
 	if m.Standby.Outgoing() {
@@ -128,8 +136,8 @@ func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// ofBackdatedDelete returns the version of a program's delete of an entry with the time after. It returns false if the
-// delete gets the present time, as in a plain map.
+// ofBackdatedDelete returns the version of the tombstone for a program's delete of a connection. The argument after is the
+// timestamp of the deleted entry. It returns false if the tombstone simply gets the present time, as in a map without options.
 //
 // Another host may have used the connection without this member's knowledge, during a partition or a restart. So the tombstone
 // is only just newer than the entry, and each later use wins over it.
@@ -143,8 +151,9 @@ func (s *Stamps) ofBackdatedDelete(after crdt.Timestamp) (crdt.Version, bool) {
 	return crdt.Version{}, false
 }
 
-// deleteCameLater reports whether a program deleted a connection after a change that was captured at the given boot time. The
-// change must then lose, although the backdated tombstone may be older.
+// deleteCameLater reports whether a program deleted a connection after a change that the agent observed at the given boot time.
+// That change must lose to the delete. Versions cannot decide this, because the tombstone of a connection is dated just after the
+// deleted entry, not at the time of the delete.
 func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 	m := cs.m
 	if !m.options.connects() {
@@ -154,19 +163,22 @@ func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 	return r.deleted && captured < r.captured
 }
 
-// timeOfChange corrects the arguments of Stamps.ofChange for a change that a lookup has read as kernel. The change was first
-// seen at captured (boot time). ownInPlace means that a program changed an element of this member in place.
+// timeOfChange dates a program's change that a lookup has found. It returns corrected values of made, the wall time of the
+// change, and of after, the timestamp that the new version must exceed. The argument kernel is what the lookup read, and captured
+// is the boot time at which the agent first saw the change. ownInPlace is set if a program modified the value of an element that
+// this member owns, without inserting it anew.
 func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp, ownInPlace bool, captured, now int64, wall func(int64) int64) (int64, crdt.Timestamp) {
 	m := cs.m
 	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Preexisting.watched && m.options.Expire == 0 {
-		// The program made the change while the agent was down, and before the address moved. So any write of the incoming host
-		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would expire the
-		// entry.
+		// This host is handing its traffic over, and the program made the change while the agent was down, before the traffic
+		// moved. So any write of the host that takes over is later, and must win. The change is therefore dated just after the
+		// entry: two logical steps, so that it does not tie with a tombstone. This is not done with Options.Expire, under which
+		// such an old version would expire the entry.
 		made, after = 0, after.Next()
 	}
 	if m.options.Refresh > 0 && kernel.Present {
-		// The lookup may be much later than the change. The entry includes the packets since then, so no scan takes them for a
-		// use.
+		// The lookup may be much later than the change, and its value then has the time of a later packet. The version gets that
+		// packet's time, so that the next scan does not take the packet for a new use.
 		if packet := m.Values.latest(kernel.Value); packet <= wall(now) {
 			made = max(made, packet)
 		}
@@ -174,20 +186,24 @@ func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp,
 	return made, after
 }
 
-// deleting returns the version of the tombstone for a program's delete: v, or that of a delete by proxy if the owner is absent.
+// deleting returns the version of the tombstone for a program's delete of key. That is v, unless the entry's owner is absent: the
+// tombstone then gets the version that the owner would have given it (a delete by proxy).
 func (cs *Conns) deleting(key []byte, v crdt.Version) crdt.Version {
 	return cs.ImpliedExpiry.deleting(key, v)
 }
 
-// overwriting notes that a lookup has read a new value for a known key. Between two scans, the agent's timer may have deleted
-// the element, and its client may have come back.
+// overwriting notes that a lookup has read a new value for a key that the store already has. Unseen between two scans, a timer
+// that the agent started may have deleted the old element, and the same client may have opened a new connection. The dependents
+// of the old element must then be cleaned up.
 func (cs *Conns) overwriting(slot crdt.Slot) { cs.ImpliedExpiry.timingOut(slot) }
 
-// stamped notes that a program's change to c, made at the given boot time, has become the entry. It acts in all maps.
+// stamped notes that a program's write of the content c, made at the given boot time, has got a version and is now the entry in
+// slot. It acts in all maps.
 func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted(slot, c, at) }
 
-// insertedOrDeleted schedules lookups of the dependents of an element that a program has inserted or deleted without a record.
-// After an insert with a reused port, a dependent has an old key and a new value.
+// insertedOrDeleted schedules lookups of the dependents of an element that a program has inserted or deleted without the kernel
+// reporting it. The dependents have probably changed, too. For example, if a new connection reuses a port, the dependent for that
+// port keeps its key and gets a new value.
 func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
 	cs.Preexisting.searchDependents(slot, now)
 }
@@ -196,24 +212,32 @@ func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
 
 // arrival is what Conns has decided about an incoming entry before the store merges it. The zero value asks for nothing special.
 type arrival struct {
-	held       fingerprint // not 0: a last lookup must precede the delete, see classifyDelete
-	how        endCause    // why a tombstone ends the present entry
-	mustWrite  bool        // the entry is written even if the kernel map has its value, because the element's timer must stop
-	savesOlder bool        // until the last lookup, the saved state says what the kernel map still holds
+	// If held is not 0, the element is looked up before it is deleted, and stays if a program has used it. held is then the
+	// fingerprint of the element's value if it is unused.
+	held fingerprint
+	how  endCause // why a tombstone ends the present entry
+	// mustWrite forces a write even if the kernel map has the value already. The element has moved to another owner, and a write
+	// stops its bpf_timer on this host.
+	mustWrite bool
+	// savesOlder makes the state on disk include the value that stays in the kernel map until the delayed delete.
+	savesOlder bool
 }
 
-// needsLookup reports whether the entry is a tombstone whose delete must wait for a last lookup.
+// needsLookup reports whether the entry is a tombstone whose element may be deleted only after a lookup has shown it unused.
 func (a arrival) needsLookup() bool { return a.held != 0 }
 
 // isBackdated reports whether the entry is a tombstone whose version does not say when it was made.
 func (a arrival) isBackdated() bool { return a.how == endExpired || a.how == endByProxy }
 
-// rejects reports whether e must not be merged over cur, the entry in slot, at least not yet. It may publish cur again instead.
-// The other arguments are those of Map.Receive. It acts in all maps, where it defends pre-existing elements, and refuses
-// deletes by proxy.
+// rejects reports whether the incoming entry e must not be merged over cur, the entry in slot, at least not yet. It may give cur
+// a newer version instead, so that cur wins on all members. The other arguments are those of Map.Receive.
+//
+// It acts in all maps: it defends elements from before the agents ran, and refuses deletes that other members made in this
+// member's name while they took it for absent.
 func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joining bool, now int64) bool {
 	m := cs.m
-	// Each call's guard repeats a condition of the callee, so that a plain update copies no entry.
+	// The conditions before the following calls repeat checks that the called methods make anyway. They save an ordinary update
+	// the cost of copying both entries.
 	if e.Version.Member == m.member {
 		cs.Stale.compare(*cur, *e)
 	}
@@ -245,8 +269,9 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 	return in
 }
 
-// received notes that e, which the member from sent, has won. known means that the store had the key before, and same that the
-// earlier entry had the same content. It acts in all maps, where it records that another host writes the map.
+// received notes that the store has accepted e, sent by the member from, as the key's newest entry. The argument known says
+// whether the store had the key before, and same whether the earlier entry had the same content. It acts in all maps, where it
+// records that another host writes the map.
 func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, same bool, now int64) {
 	m := cs.m
 	if !known {
@@ -254,62 +279,73 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 	}
 	if !isPreexisting(e.Version) && e.Version.Member != m.member {
 		if m.Standby.hadActive, cs.Preexisting.othersWrite = true, true; !same {
-			m.keys.reset(strandedAt, slot) // A new value is no longer stranded, as after a write on this host.
+			// The earlier value may have been due for deletion as a dependent without a parent. A new value cancels that.
+			m.keys.reset(strandedAt, slot)
 		}
 	}
 	if !e.Deleted && e.Version.Member == m.member {
 		if !known {
 			cs.Stale.noteMissing(slot, *e, now)
 		}
-		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now) // The time of a pre-existing version is rounded down.
+		// An element that was written since the boot, and that the first scan did not find, was probably deleted by a program.
+		// The extra second allows for the versions of pre-existing elements, whose time is rounded down.
+		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now)
 	}
 }
 
-// isExpiry reports whether an entry that has won counts in Counters.Expired. from is empty if this member made the entry.
+// isExpiry reports whether a tombstone that the store has accepted counts as an expiry in the statistics, and not as a program's
+// delete. The argument from is the sender, or empty if this member made the tombstone.
 func (cs *Conns) isExpiry(how endCause, from string) bool {
 	return how == endExpired || from == "" && cs.m.options.impliesExpiry()
 }
 
-// ownerChanged notes that e has given an element of this member to another one, with the same value. Another value would be
-// another connection. This member may take the element back.
+// ownerChanged notes that e makes another member the owner of an element that this member owned. e has the same value, so it is
+// still the same connection. If e was delayed, as by a partition, packets may have come here since, and this member claims the
+// element again.
 func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 	if !cs.Preexisting.isCopy(slot) {
 		cs.takeBack(slot, *e, now)
 	}
 }
 
-// postponeDelete schedules the last lookup for a tombstone that has won. older is the content of the entry that it replaced,
-// and waiting means that the kernel map lacked that entry.
+// postponeDelete delays the delete for an accepted tombstone until a lookup has shown that no program uses the element. The
+// argument older is the content of the deleted entry, and waiting says that this content never reached the kernel map.
 func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting bool, older *Content, now int64) {
 	if u := cs.deleteUnused(slot, key, in.held, in.how, now); in.savesOlder && u.older == nil && !waiting {
-		u.older = older // Otherwise the next run would take the element for a new one, which nothing deletes.
+		// This is saved to disk. After a restart, the agent would otherwise take the element for a new one, and never delete it.
+		u.older = older
 	}
 }
 
-// isLapsed reports whether the entry in a slot is left out of the kernel map on purpose, see Deadlines.lapse.
+// isLapsed reports whether the entry in a slot is left out of the kernel map on purpose: its connection's deadline has passed, or
+// a new connection has taken one of its dependents.
 func (cs *Conns) isLapsed(slot crdt.Slot) bool { return cs.m.keys.is(slot, flagLapsed) }
 
-// defersLapsed reports whether the write of e, which replaces a lapsed entry, is left to the Restorer. The connection may still
-// be expired. same means that both entries have the same content.
+// defersLapsed is called when e replaces an entry that was left out of the kernel map because its connection was over. The
+// connection may still be over, so defersLapsed leaves it to the Restorer whether to write e, and reports whether it did. The
+// argument same says whether both entries have the same content.
 func (cs *Conns) defersLapsed(slot crdt.Slot, e *crdt.Entry, same bool, now int64) bool {
 	return (same || cs.Deadlines.of(*e) != 0) && cs.Deadlines.defers(slot, false, now)
 }
 
 // Lookups, in unsettled.go and settle.go.
 
-// delaysDelete reports whether the key's entry is a tombstone, and its element stays in the kernel map until a last lookup.
+// delaysDelete reports whether the key's entry is a tombstone whose element stays in the kernel map until a lookup has shown
+// whether a program still uses it.
 func (u *unsettledKey) delaysDelete() bool { return u.held != 0 }
 
-// onlyAwaitsDelete is delaysDelete for an element that has not turned out to be in use.
+// onlyAwaitsDelete reports whether the element's delete is delayed for a lookup, and no use of the element has shown so far.
 func (u *unsettledKey) onlyAwaitsDelete() bool { return u.held != 0 && u.held != spared }
 
-// delaysLookup reports whether a last lookup must wait, because a parent may have been used before the entry was deleted.
+// delaysLookup reports whether the lookup that precedes a dependent's delete must wait. It waits until the agent knows all uses
+// of parents up to the time of the delete, because a parent in use keeps the dependent alive.
 func (cs *Conns) delaysLookup(u *unsettledKey) bool {
 	return u.onlyAwaitsDelete() && cs.Uses.parentsKnownUntil() <= u.endedAt
 }
 
-// isChange reports whether the element that a lookup has found is a local change, whatever its value. Either a program uses
-// an element whose entry is deleted, or a new connection has the key of a withheld entry. live means that the entry has a value.
+// isChange reports whether the element that a lookup has found must be published as a local change, whatever its value. There are
+// two cases. A program uses an element whose entry is deleted. Or the agent has kept the entry out of the kernel map as stale, so
+// the element must be a new connection with the same key. The argument live is false if the entry is a tombstone.
 func (cs *Conns) isChange(slot crdt.Slot, known bool, u *unsettledKey, live bool) bool {
 	return u.held != 0 && !live && cs.Uses.revives(slot, u.held, *u.lookup, u.lookupAt) || known && cs.m.keys.is(slot, flagWithheld)
 }
@@ -321,7 +357,8 @@ func (cs *Conns) hasIdleTimeout() bool { return cs.m.options.IdleTimeout > 0 }
 // deleted a dependent that a new connection needs, the dependent is restored.
 func (cs *Conns) confirmedAbsent(slot crdt.Slot, now int64) { cs.restoreDependent(slot, now) }
 
-// undoingDelete notes that a program's delete does not count, and that the entry is about to be written again.
+// undoingDelete notes that the agent is about to restore an element that a program has deleted, because the map's policy does not
+// let this host delete it.
 func (cs *Conns) undoingDelete(slot crdt.Slot, now int64) {
 	m := cs.m
 	cs.Undone.note(slot, now)
@@ -333,8 +370,8 @@ func (cs *Conns) undoingDelete(slot crdt.Slot, now int64) {
 	}
 }
 
-// defersRestore reports whether the write of a missing element is left to the Restorer, because its deadline may have passed.
-// undoes means that a program has deleted the element.
+// defersRestore leaves it to the Restorer whether to write an element that the kernel map lacks, if the connection's deadline may
+// have passed, and reports whether it did. The argument undoes says that the write would revert a program's delete.
 func (cs *Conns) defersRestore(slot crdt.Slot, undoes bool, now int64) bool {
 	return cs.Deadlines.defers(slot, undoes, now)
 }
@@ -344,8 +381,9 @@ func (cs *Conns) needsTombstone(slot crdt.Slot) bool { return cs.DeletedDependen
 
 // Writes, in backlog.go and ready.go.
 
-// mayBeTaken reports whether a queued write inserts a connection that may have ended: an earlier one of this host, or a
-// pre-existing one. A new connection may have its key, although no record or scan has shown that yet. So a lookup comes first.
+// mayBeTaken reports whether the key of a queued insert must be looked up first, because a new connection may have taken the key
+// without the agent having seen that yet. This applies to connections that may have ended: those that this host wrote earlier,
+// and those from before the agents ran.
 func (cs *Conns) mayBeTaken(slot crdt.Slot) bool {
 	m := cs.m
 	if m.options.IdleTimeout == 0 || m.Standby.now || !m.keys.is(slot, flagWrite) || !m.Backlog.inserts(slot) {
@@ -355,19 +393,23 @@ func (cs *Conns) mayBeTaken(slot crdt.Slot) bool {
 	return v.Member == m.member || isPreexisting(v)
 }
 
-// deletesFirst reports whether deletes precede updates in a batch of writes, because they release ports.
+// deletesFirst reports whether deletes precede updates in a batch of writes. They do in a map of connections, where a delete
+// frees a port that an update may give to another connection.
 func (cs *Conns) deletesFirst() bool { return cs.m.options.connects() }
 
-// withholds reports whether a queued entry stays out of the kernel map as a stale connection, and marks the entry if so.
+// withholds reports whether a queued entry must stay out of the kernel map because its connection may have ended long ago, see
+// Stale. If so, it flags the entry as withheld.
 func (cs *Conns) withholds(slot crdt.Slot) bool { return cs.Stale.withhold(slot) }
 
-// dueLookups returns at most limit keys whose last lookup is due.
+// dueLookups returns at most limit keys that must be looked up now, to check that their elements are unused before they are
+// deleted.
 func (cs *Conns) dueLookups(limit int) []string { return cs.LastLookups.take(limit) }
 
 // writing sets Op.IfAbsent in those writes of the next Ready that must not replace a new connection.
 func (cs *Conns) writing() { cs.Deadlines.protect() }
 
-// adopt notes that an element gets the agent's timer, if the map has timers: the agent has written it, or takes it over.
+// adopt notes that the element's bpf_timer runs with the agent's callback from now on, not with the program's, because the agent
+// has written the element or taken it over. It does nothing in a map without timers.
 func (cs *Conns) adopt(slot crdt.Slot) { cs.ImpliedExpiry.adopt(slot) }
 
 // deleted notes that the agent has deleted an element from the kernel map at the given boot time.
@@ -389,11 +431,13 @@ func (cs *Conns) evicted(slot crdt.Slot) { cs.Deadlines.evicted(slot) }
 // importing notes that the first scan has read more elements at the given boot time. It acts in all maps.
 func (cs *Conns) importing(at int64) { cs.Preexisting.watched = at }
 
-// importElement makes an entry of a pre-existing element, whose age is unknown. It acts in all maps.
+// importElement creates the entry for an element that was in the kernel map before the agent ran, and whose age is therefore
+// unknown. It acts in all maps.
 func (cs *Conns) importElement(key []byte, kernel Content) { cs.Preexisting.importElement(key, kernel) }
 
-// overridesTombstone publishes an element that the first scan of a replaced kernel map has read, if the element may be a new
-// connection under this member's old tombstone. It reports whether it did.
+// overridesTombstone handles an element that the first scan finds after the kernel map was replaced by a new one. If the key has
+// a tombstone in this member's name, the tombstone may be about the old map, and the element a new connection. overridesTombstone
+// then publishes the element with a newer version, and returns true.
 func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, now int64) bool {
 	m := cs.m
 	e, _ := m.Store.At(slot)
@@ -405,7 +449,8 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 	return true
 }
 
-// restoring counts, for the log, that the entry in a slot is written over what the first scan has read. It acts in all maps.
+// restoring notes that the agent is about to write the entry in slot over kernel, the content that the first scan has read. Such
+// writes are counted for a log message. It acts in all maps.
 func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
 
 // latestUse returns the boot time at which a program of this host last wrote or used an element, or 0. It acts in all maps.
@@ -416,16 +461,18 @@ func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 
 // Restarts and reloads, in restart.go and restart_reload.go.
 
-// restored notes e, an entry of the earlier run. ours means that a program of this host wrote it, and outlived is
-// Standing.Outlived. It acts in all maps.
+// restored notes that the entry e was loaded from the state that the agent saved before its restart. The argument ours says that
+// a program of this host wrote e. For an entry from before the agents ran, outlived (Standing.Outlived) says that this host had
+// an element with the same key then, too. It acts in all maps.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
 	cs.Stale.resumed = cs.Stale.resumed || m.restored.same && ours && !e.Deleted
 	m.keys.setAlsoPreexisting(slot, m.restored.same && outlived && !e.Deleted && isPreexisting(e.Version))
 }
 
-// postponesRestoredDelete schedules a last lookup if the first scan has read an element under a saved tombstone, and reports
-// whether it did. A connection in use may depend on the element, or the element's timer may run.
+// postponesRestoredDelete handles an element that the first scan has read, and for whose key the saved state has a tombstone. It
+// delays the delete until a lookup has shown the element unused, and reports whether it did. A connection in use may depend on
+// the element, or a packet may have started the element's timer.
 func (cs *Conns) postponesRestoredDelete(slot crdt.Slot, kernel Content, now int64) bool {
 	m := cs.m
 	e, _ := m.Store.At(slot)
@@ -437,17 +484,20 @@ func (cs *Conns) postponesRestoredDelete(slot crdt.Slot, kernel Content, now int
 	return true
 }
 
-// importEnding notes that the first scan has read the whole kernel map. During a handover, it marks the restored dependents.
+// importEnding notes that the first scan has read the whole kernel map. If traffic is being handed over from or to this host, it
+// marks which entries of the saved state have a parent.
 func (cs *Conns) importEnding() {
 	if m := cs.m; m.restored != nil && (m.Standby.incoming || m.Standby.Outgoing()) {
 		cs.ImpliedExpiry.recallDependents(cs.links)
 	}
 }
 
-// imported notes that the first scan is over, and restores the tombstones from before a change of the fields. It acts in all maps.
+// imported notes that the first scan is over. If the map's configured fields have changed since the state was saved, it puts
+// saved tombstones back into the store, for keys that the scan has not found. It acts in all maps.
 func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 
-// rebound forgets what was known of the earlier kernel map. The Backlog is empty already. It acts in all maps.
+// rebound forgets what was known of the old kernel map, when the agent switches to a new one. The caller has already emptied the
+// Backlog of queued writes. It acts in all maps.
 func (cs *Conns) rebound() {
 	cs.Preexisting.recalled, cs.DeletedDependents.elements, cs.Stale.resumed = nil, nil, false
 	cs.Deadlines.clear()
@@ -455,12 +505,13 @@ func (cs *Conns) rebound() {
 	cs.Uses.firstWatermark = 0
 }
 
-// lookupsCleared forgets the pending last lookups, after Unsettled has forgotten their keys.
+// lookupsCleared empties the queue of elements that wait for a lookup before their delete. Unsettled has already forgotten their
+// keys.
 func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
-// Lists and their operators, in list.go and operator.go.
+// Blocklists, and edits by a human operator, in list.go and operator.go.
 
-// hasImported reports whether the first scan has found pre-existing elements. It acts in all maps.
+// hasImported reports whether the first scan has found elements from before the agent ran. It acts in all maps.
 func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }
 
 // isPresent reports whether a member is alive, or may be. It acts in all maps.
@@ -480,7 +531,8 @@ func (cs *Conns) edited(slot crdt.Slot) {
 	m.keys.unset(slot, flagWithheld)
 }
 
-// editQueued notes that an operator's value is about to be written. This host is the owner now, so its timer must run.
+// editQueued notes that a value which an operator has set is about to be written to the kernel map. The edit makes this host the
+// element's owner, and the element's bpf_timer must run on its owner, so editQueued asks the caller to start it.
 func (cs *Conns) editQueued(slot crdt.Slot) {
 	if cs.m.options.movesTimers() {
 		cs.m.out.used(slot, true)

@@ -7,9 +7,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// If one element changes activityChanges times, over at least Options.Expire/renewalsPerExpire, the changes count as activity,
-// whatever they are. Fewer or quicker changes can be the steps of a connection that packets do not change in between: retried,
-// established, closed.
+// activityChanges is how often one element must change, in any field, to prove that packets keep changing the map's elements. The
+// changes must also span at least Options.Expire/renewalsPerExpire. Fewer or quicker changes may only be state transitions (such
+// as retried, established, closed) of a connection whose other packets leave no trace.
 const activityChanges = 3
 
 // changes counts the changes or deletes of one element.
@@ -18,12 +18,12 @@ type changes struct {
 	since int64 // boot time: when the first one happened
 }
 
-// Activity counts the changes of at most activityElements elements, and then starts over.
+// activityElements bounds the memory of Activity: once it counts the changes of this many elements, it discards all counts.
 const activityElements = 4096
 
-// Activity knows whether the elements of a map show their use on any host, and whether they may be connections. If they may be
-// connections and show no use, as in the second table of a NAT, the age of an entry says nothing, and Options.Expire would
-// delete live connections. So their entries stay. In every other map, such as a blocklist, entries expire by their age.
+// Activity decides whether it is safe to expire a map's entries by their age. It is unsafe if the elements may be connections,
+// and packets leave no trace in them on any host. An example is the reverse table of a NAT, which packets only read. An old entry
+// may then be a busy connection, so no entry expires. In every other map, such as a blocklist, Options.Expire applies.
 //
 // Elements may be connections if Options.Connections says so, or while elements change in a neighbouring map: one that may hold
 // parts of the same connections (Options.Beside).
@@ -31,58 +31,66 @@ type Activity struct {
 	options *Options
 	values  *Values
 
-	last     int64 // boot time: when an element last showed a use; 0: none has
-	changed  int64 // boot time: when a program last changed an element; 0: none has
-	beside   int64 // boot time: when a program last changed an element of a neighbouring map
-	changes  map[crdt.Slot]changes
-	orphaned int64 // boot time: when a dependent without a parent was last prolonged; 0: never
-	held     bool  // an entry was old enough to expire, and stayed
-	unused   bool  // no element showed a use in the agent's earlier run
-	unlinked bool  // nothing ties this map to its neighbours, see SetUnlinked
+	last    int64 // boot time: when a change last proved that packets use the elements; 0: never
+	changed int64 // boot time: when a program last changed an element; 0: none has
+	beside  int64 // boot time: when a program last changed an element of a neighbouring map
+	changes map[crdt.Slot]changes
+	// orphaned is the boot time at which the agent last saved from expiry a dependent that no parent refers to, or 0.
+	orphaned int64
+	held     bool // an entry was old enough to expire, and stayed because it may be in use
+	unused   bool // packets left no trace in any element before the agent's restart
+	unlinked bool // nothing suggests that neighbouring maps hold parts of this map's connections
 }
 
-// Last returns the boot time at which an element last showed a use, or 0 if none has.
+// Last returns the boot time at which a change of an element last proved that packets use this map, on any host, or 0.
 func (s *Activity) Last() int64 { return s.last }
 
-// Changed returns the boot time at which a program of any host last changed an element, or 0. One change proves no use, but is
-// reason enough to suspend expiry in the neighbouring maps.
+// Changed returns the boot time at which a program of any host last changed an element, or 0. One change does not prove that
+// packets use the element. But it suspends expiry in neighbouring maps, which may hold other parts of the same connection.
 func (s *Activity) Changed() int64 { return s.changed }
 
-// SetBeside takes the latest result of Changed among the neighbouring maps.
+// SetBeside sets the boot time at which a program last changed an element in a neighbouring map, that is, in any map that may
+// hold other parts of this map's connections.
 func (s *Activity) SetBeside(at int64) { s.beside = at }
 
-// RecallUse notes at the start that elements showed a use in the agent's earlier run.
+// RecallUse is called at the agent's start if the saved state says that packets leave a trace in the elements. Entries can then
+// expire by age without new proof of that.
 func (s *Activity) RecallUse(now int64) { s.last = max(now, 1) }
 
-// Changing reports whether a program has changed an element within Options.Expire, as far as uses are known.
+// Changing reports whether a program has changed an element within Options.Expire before the time of the latest SetWatermark. It
+// is always false in a map without Options.Beside. The result is saved for Activity.RecallChange.
 func (u *Uses) Changing() bool {
 	return u.activity.changed != 0 && u.activity.besideInUse(u.activity.changed, u.watermark)
 }
 
-// RecallChange notes at the start that elements were changing when the agent's earlier run ended.
+// RecallChange is called at the agent's start if the saved state says that programs were changing elements until the agent
+// stopped. The map then counts as changed at now.
 func (s *Activity) RecallChange(now int64) { s.changed = max(now, 1) }
 
-// RecallNoUse notes at the start that no element showed a use in the agent's earlier run.
+// RecallNoUse is called at the agent's start if the saved state says that packets left no trace in any element.
 func (s *Activity) RecallNoUse() { s.unused = true }
 
-// WasUnused reports whether RecallNoUse was called.
+// WasUnused reports whether the saved state said that packets left no trace in any element before the agent's restart.
 func (s *Activity) WasUnused() bool { return s.unused }
 
-// SetUnlinked says that no option links this map to its neighbours, and that those declare no use and showed none in the
-// earlier run. Entries then expire without a wait after the start, unless Options.Connections is set.
+// SetUnlinked sets whether this map is unrelated to its neighbours, the maps that might hold parts of the same connections. It is
+// unrelated if no option links it to them, and neither their options nor the agent's earlier run suggest that packets change
+// them. Its entries then expire right from the agent's start, unless Options.Connections is set.
 func (s *Activity) SetUnlinked(is bool) { s.unlinked = is }
 
-// waits reports whether the neighbouring maps count as changed at the agent's start, because their earlier activity is unknown.
+// waits reports whether expiry is suspended after the agent's start. The agent does not know what happened in the neighbouring
+// maps before then, and so assumes that they were in use.
 func (s *Activity) waits() bool { return !s.unlinked || s.options.Connections }
 
-// ExpireWaits reports whether entries stay that are old enough to expire, because the agent has not watched the neighbouring
-// maps for long enough.
+// ExpireWaits reports whether expiry is holding back old entries because the agent started less than Options.Expire ago. It
+// cannot know yet whether the entries belong to connections that are in use in another map.
 func (u *Uses) ExpireWaits(now int64) bool {
 	s := u.activity
 	return s.held && s.lacking() && s.waits() && u.firstWatermark != 0 && s.besideInUse(u.firstWatermark, now)
 }
 
-// BlocksExpiry reports whether entries stay that are old enough to expire, because they may be connections and show no use.
+// BlocksExpiry reports whether expiry is holding back old entries because they may be connections in which packets leave no
+// trace.
 func (s *Activity) BlocksExpiry(now int64) bool {
 	return s.held && s.lacking() && (s.undeclared() || s.beside != 0 && s.besideInUse(s.beside, now))
 }
@@ -93,25 +101,28 @@ func (s *Activity) Orphans(now int64) bool {
 	return s.orphaned != 0 && s.options.Kept > 0 && time.Duration(now-s.orphaned) < s.options.Expire
 }
 
-// note records whether the step from cur to the newer entry e shows that packets use the map's elements.
+// note compares the entry cur with its successor e, and records whether the difference proves that packets change the map's
+// elements.
 func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
 	if !was.Present || !is.Present || e.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
-		return // No program made e: it is pre-existing, or an agent has only renewed the version, as in Conns.prolong.
+		// No program's update led to e. For example, e is from before the agents ran, or an agent only renewed the version.
+		return
 	}
 	if !was.Equal(is) || s.values.untimed() {
 		s.changed = now
 	}
 	if s.options.Expire == 0 && !s.options.adoptsTimers() {
-		return // Only the neighbouring maps need to know, and Changed serves them.
+		return // Nothing in this map expires, and the neighbouring maps need only s.changed.
 	}
 	if cur.Version.Time.Wall == 0 {
-		return // cur may have pre-existed on another host, with other times.
+		return // cur is from before the agents ran, perhaps on another host, so its times can differ without a packet.
 	}
 	if e.Version.Time.Logical > 0 || e.Version == cur.Version {
-		return // an agent may have corrected the times, see Map.ClocksMoved
+		return // An agent may have made e, to adjust the times in the value after a clock was set (Map.ClocksMoved).
 	}
-	timed := s.options.adoptsTimers() || s.options.HasTimer // Timers delete idle elements anyway, so a guess gains nothing.
+	// Where timers delete idle elements anyway, nothing is gained by inferring a use from the mere number of changes.
+	timed := s.options.adoptsTimers() || s.options.HasTimer
 	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
 		if timed {
@@ -128,27 +139,31 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	s.last, s.changes = now, nil
 }
 
-// undeclared reports whether the elements are connections, and the configuration does not say how their use shows. If the value
-// has a bpf_timer, no field can say so, because packets may change only the timer.
+// undeclared reports whether the elements are connections, and the configuration gives the agent no way to see that one is in
+// use, such as a field with the time of the last packet. If the value has a bpf_timer, no field is enough, because packets may
+// change only the timer.
 func (s *Activity) undeclared() bool {
 	o := s.options
 	return o.Connections && !o.adoptsTimers() && (o.HasTimer || s.values.steady == nil && (o.Refresh == 0 || o.Static))
 }
 
-// HidesUse reports whether the elements are connections whose use does not show. Their dependents must not expire either.
+// HidesUse reports whether the elements are connections for which the agent cannot tell busy from idle. Neither they nor their
+// dependents may then expire by age.
 func (s *Activity) HidesUse() bool { return s.lacking() && s.undeclared() }
 
-// besideInUse reports whether a neighbouring map that last changed at the boot time changed still counts as in use at the boot
-// time at.
+// besideInUse reports whether a neighbouring map still counts as in use, which it does for Options.Expire after its last change.
+// The arguments are boot times: that of the last change, and the time asked about.
 func (s *Activity) besideInUse(changed, at int64) bool {
 	return s.options.Beside && time.Duration(at-changed) < s.options.Expire
 }
 
-// lacking reports whether entries expire by age, although no use has shown that an old entry is an idle one.
+// lacking reports whether Options.Expire is set, but there is no proof yet that packets change the elements. An old entry is then
+// not necessarily idle. It is false for dependents, whose parents show their use.
 func (s *Activity) lacking() bool { return s.options.Expire > 0 && s.options.Kept == 0 && s.last == 0 }
 
-// hides reports whether any element may be in use, however old its entry is. All uses of the neighbouring maps are known
-// between the boot times from and until. Both are 0 if none are known yet.
+// hides reports whether expiry must be suspended because any element may be in use, however old its entry is. The arguments bound
+// the period, in boot time, for which the agent knows all uses of the neighbouring maps. Both are 0 if there is no such period
+// yet.
 func (s *Activity) hides(from, until int64) bool {
 	changed := s.beside
 	if s.waits() {

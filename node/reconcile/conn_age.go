@@ -11,9 +11,10 @@ import (
 // packet, or a counter. With Options.Refresh, such an update is a use and not a change, see Values.SetNormal. But the entry is
 // refreshed with a new version from time to time, so that no host takes the element for idle.
 //
-// With Options.OneHost, the host that used an element last owns it (see FateOwn). If the element has the time of its last
-// packet, a refresh has that time, not the time of the scan. So it does not matter which host scans first. Wrong clocks can
-// make the wrong host the owner. So a delete is never applied without a lookup if Uses has seen packets lately.
+// With Options.OneHost, the host that used an element last owns it (see FateOwn). If the value has the time of its last packet,
+// the refreshed version gets that time, not the time of the scan. So it does not matter which host scans first. Wrong clocks can
+// still make the wrong host the owner, which would then delete a connection that is busy here. So if this host has seen packets
+// lately, it looks the element up before it applies a delete.
 //
 // With Options.Expire, each member deletes by itself the entries that no member has written or refreshed for that long. The
 // tombstone has the version of the entry, so all members make the same one, and any newer version wins over it, however late it
@@ -21,11 +22,12 @@ import (
 // the entry was made, the element gets a new version instead. So an agent that stalled or was cut off deletes nothing that is
 // in use on its host.
 //
-// The tombstone of an entry below the floor is obsolete at once. A member that offers the entry later gets the answer that it
-// was deleted (crdt.ErrDeleted), and makes the same last lookup.
+// Members discard tombstones that are older than a time called the floor. An expiry's tombstone has the entry's old version, so
+// it may be discarded at once. A member that offers the entry later gets the answer that it was deleted (crdt.ErrDeleted), and
+// likewise deletes its element only if a lookup shows no use.
 
-// Age refreshes the entries whose elements programs of this host use, and deletes the entries that are too old. Call it after
-// Map.Scanned, with the same elements. wall is at as wall time.
+// Age gives a new version to the entries whose elements programs of this host use, and deletes the entries that are too old. Call
+// it after Map.Scanned, with the same n elements. The scan read them at the boot time at, which is the wall time wall.
 func (cs *Conns) Age(keys, values []byte, n int, at, wall, now int64) {
 	m := cs.m
 	if n == 0 || !m.options.ages() || m.restored.replaced() {
@@ -45,14 +47,15 @@ func (cs *Conns) Age(keys, values []byte, n int, at, wall, now int64) {
 	}
 }
 
-// age is Age for one element, whose entry is in slot.
+// age refreshes or expires the entry in slot. The argument kernel is what the scan has read for its key.
 func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	m := cs.m
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
 	u := m.Unsettled.find(e.Key)
 	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
-		m.Unsettled.spare(e.Key, u, now) // This must happen before a lookup deletes the element's dependents.
+		// The element is in use although its entry is deleted. It must be revived before its dependents are deleted, too.
+		m.Unsettled.spare(e.Key, u, now)
 	}
 	if m.keys.is(slot, flagRetained) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
 		if is := cs.Uses.shows(kernel); cs.Uses.saw(slot, is, is, at) {
@@ -70,10 +73,12 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 		if !same {
 			return
 		}
-		// On standby, a use of an inherited element stems from the last packets before the address moved, and does not count.
+		// A standby has no traffic. If an entry from another host or from before the standby looks used here, the cause is the
+		// last packets before the traffic moved away. They must not make this host the owner.
 		if m.options.Refresh > 0 && cs.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
-			// Keep and Claim give an old value a new version. With the old time in the value, other hosts' cleanups would
-			// delete the connection early.
+			// A recent version does not imply a recent value, because agents also renew versions without reading the element (as
+			// Keep does). If the packet time in the entry lags behind, other hosts' programs would take the connection for idle,
+			// and delete it early.
 			stale := m.Values.lead(kernel.Value, e.Value) >= m.options.Refresh
 			if cs.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				cs.refresh(slot, e, kernel, at, wall, now)
@@ -93,8 +98,8 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	}
 }
 
-// overAt reports whether a live entry expires at wall, and returns the version of its tombstone. An entry with a time in the
-// future, such as a ban, does not expire.
+// overAt reports whether the entry e, which is no tombstone, is due to expire at the wall time wall, and returns the version for
+// its tombstone. An entry whose value has a time in the future, such as the end of a ban, does not expire by age.
 func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Version, bool) {
 	m := cs.m
 	if m.options.Expire == 0 {
@@ -107,8 +112,9 @@ func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Ver
 	return e.Version, cs.Uses.mayExpire(slot)
 }
 
-// isDue reports whether e is old enough that a use refreshes it. at is the boot time of the use, and wall its wall time. If
-// this host's clock is behind, the version lies in the future and says nothing about its age, so the boot clock counts.
+// isDue reports whether e is old enough that a use of its element must give it a new version. The use happened at the boot time
+// at, which is the wall time wall. If this host's clock is behind, the version lies in the future. The age is then measured on
+// the boot clock, from when this host got the version.
 func (cs *Conns) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 	m := cs.m
 	age := ageOf(e.Version, wall)
@@ -128,7 +134,8 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 		return
 	}
 	m.out.used(slot, e.Version.Member != m.member)
-	m.keys.synced(slot) // The entry may have waited since Map.ClocksMoved.
+	// A clock change (Map.ClocksMoved) may have marked the entry as differing from its element. They are equal again.
+	m.keys.synced(slot)
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
@@ -136,9 +143,9 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	cs.Uses.published(slot)
 }
 
-// Overwrites notes what an element holds at the boot time at, just before a write of Ready.Write replaces it. Otherwise the
-// write could hide a use. It is for maps with Options.Refresh whose values have times. value is nil if the kernel map lacks the
-// element.
+// Overwrites takes the value that an element holds at the boot time at, just before the agent overwrites it. The agent's write
+// would otherwise erase the trace of a packet that came since the last scan. Call it in maps with Options.Refresh whose values
+// contain times. The value is nil if the kernel map lacks the element.
 func (cs *Conns) Overwrites(key, value []byte, at int64) {
 	m := cs.m
 	switch slot, known := m.Store.Find(key); {
@@ -159,9 +166,9 @@ func (cs *Conns) expire(e crdt.Entry, now int64) {
 	}
 }
 
-// AgeUnseen deletes the entries that are too old and that the kernel map lacks: the kernel has evicted or refused them, they
-// wait, or a program keeps deleting them. Once the scan has read the whole map, call AgeUnseen until it returns true. wall is
-// now as wall time.
+// AgeUnseen expires the old entries that the scan s has not found in the kernel map. Such an entry was evicted or refused by the
+// kernel, is not written yet, or is deleted by a program again and again. Once the scan has read the whole map, call AgeUnseen
+// until it returns true. The present is now in boot time, and wall in wall time.
 func (cs *Conns) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 	m := cs.m
 	if m.options.Expire == 0 && m.options.IdleTimeout == 0 || m.restored != nil {

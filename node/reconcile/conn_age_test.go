@@ -17,7 +17,8 @@ func newAgingMap() *Map {
 	return m
 }
 
-// laterBy returns the argument later of Values.SetNormal for values whose last byte is a time, counted in units since start.
+// laterBy returns a function for Values.SetNormal that compares two values whose last byte is a time, counted in units since
+// start. If a has the later time, the function returns that time and how far it is ahead of b's.
 func laterBy(start, unit int64) func(a, b []byte) (int64, time.Duration) {
 	return func(a, b []byte) (int64, time.Duration) {
 		if b == nil {
@@ -44,14 +45,14 @@ func (m *Map) apply(at int64) (ops []mapwatch.Op) {
 	return ops
 }
 
-// scan passes one element to the Map as a scan does that reads it at the boot time at, and ends at now.
+// scan simulates a scan that reads one element at the boot time at, and passes it to the Map at the boot time now.
 func (m *Map) scan(key, value []byte, at, now int64) {
 	s := m.BeginScan(at, nil, false)
 	m.Scanned(s, key, value, 1, false, at, now)
 	m.Conns.Age(key, value, 1, at, at, now)
 }
 
-// settleAll answers the lookups of all unsettled keys with the content kernel, at the boot time at.
+// settleAll answers every pending lookup with the content kernel, at the boot time at.
 func (m *Map) settleAll(kernel Content, at int64) {
 	for _, key := range m.Unsettled.DueLookups(10, at) {
 		m.Unsettled.LookedUp(key, kernel.Clone(), at)
@@ -102,7 +103,8 @@ func TestRefreshOfOthersIsWritten(t *testing.T) {
 	m.Receive(e, "other", false, agingStart)
 	m.apply(agingStart)
 	now := agingStart + int64(20*time.Second)
-	m.scan(number(1), number(1<<8), now, now) // the key is unsettled: the scan read another state
+	// The scan reads a value that differs from the entry, so the key needs a lookup.
+	m.scan(number(1), number(1<<8), now, now)
 	e.Value, e.Version.Time.Wall = number(9), now
 	m.Receive(e, "other", false, now)
 	now += int64(time.Second)
@@ -116,14 +118,15 @@ func TestRefreshOfOthersIsWritten(t *testing.T) {
 	}
 }
 
-// TestKeptTimeIsNoUse covers an element that retains a later time than its entry has. If that time came with an earlier entry,
-// this host has not used the element. If it came from a packet here, this host becomes the owner.
+// TestKeptTimeIsNoUse covers an element whose time of the last packet is later than the one in its entry. If the agent wrote that
+// time for an earlier entry, it shows no use on this host. If a packet here set the time, this host becomes the owner.
 func TestKeptTimeIsNoUse(t *testing.T) {
 	for _, packet := range []bool{false, true} {
 		m := newAgingMap()
 		m.options.OneHost = true
 		e := remoteEntry(1, agingStart+int64(10*time.Second))
-		for _, seen := range []int{9, 5} { // two hosts refresh at once, and the one without packets wins
+		for _, seen := range []int{9, 5} {
+			// Two other hosts refresh the entry at once, and the one with the older packet time wins.
 			e.Value = number(seen)
 			e.Version.Time = e.Version.Time.Next()
 			m.Receive(e, "other", false, e.Version.Time.Wall)
@@ -218,8 +221,8 @@ func TestExpiredWithoutKernel(t *testing.T) {
 	}
 }
 
-// TestNewestDeletes checks that with FateOwn, a delete counts only if this member wrote the entry last. Otherwise the entry is
-// written again.
+// TestNewestDeletes checks the policy FateOwn: a program's delete is replicated only if this member wrote the entry last.
+// Otherwise the agent restores the element.
 func TestNewestDeletes(t *testing.T) {
 	for _, own := range []bool{false, true} {
 		m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn})
@@ -241,8 +244,8 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
-// TestDeletesOfPreexisting checks that the delete of an element that pre-existed on this host counts. With FateOwn, its
-// tombstone has a pre-existing version, so that another host on which the key pre-existed can refuse it.
+// TestDeletesOfPreexisting checks that the delete of an element from before the agent ran is replicated. With FateOwn, the
+// tombstone's version is marked as pre-existing, too, so that another host that started with the same key can refuse it.
 func TestDeletesOfPreexisting(t *testing.T) {
 	for name, test := range map[string]struct {
 		options   Options
@@ -267,7 +270,8 @@ func TestDeletesOfPreexisting(t *testing.T) {
 	}
 }
 
-// TestRefreshWritesCopies lets packets change one copy of a key. The refresh must write that copy's time to the other copies.
+// TestRefreshWritesCopies covers a kernel map that holds several copies of a key, of which packets change only one. When the
+// entry is refreshed, that copy's packet time must be written to the other copies.
 func TestRefreshWritesCopies(t *testing.T) {
 	m := newAgingMap()
 	m.options.Copies = true
@@ -282,7 +286,8 @@ func TestRefreshWritesCopies(t *testing.T) {
 	}
 }
 
-// TestRefreshOfStaleValue gives an old value a new version, as Keep and Claim do. The next packet must still be sent at once.
+// TestRefreshOfStaleValue starts with an entry whose version is recent and whose packet time is old, as after an agent has
+// renewed only the version. The time of the next packet must be published at once, although the version is not due for a refresh.
 func TestRefreshOfStaleValue(t *testing.T) {
 	m, now := newAgingMap(), agingStart+int64(27*time.Second)
 	e := remoteEntry(1, now)

@@ -7,17 +7,21 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Some programs store a deadline in each connection, and leave expired connections to a collector. The agent must not undo that
-// collector: a restored connection occupies its port, and the next collection deletes its dependents, whoever has them by then.
+// Some programs store a deadline in each connection, and have a garbage collector that deletes the expired ones. The agent must
+// not restore what that collector has deleted. A restored connection occupies its port. And the next collection deletes its
+// dependents again, although a new connection may use them by then.
 //
-// So with Options.Deadlines, a removed element is not restored at once. Its entry is deferred, and a Restorer then writes the
-// entry or lets it lapse. A lapsed entry stays in the store like an evicted one, but does not count as missing. It gets no
-// tombstone, because its owner may have extended the deadline.
+// So with Options.Deadlines, a removed element is not restored at once. Its entry is "deferred" until a Restorer has checked the
+// deadline. The Restorer either writes the entry, or lets it "lapse": the entry stays in the store and out of the kernel map, and
+// does not count as missing. It gets no tombstone, because its owner may have extended the deadline.
 //
-// HAZARD: the kernel map has never had an expired connection, as when its host joins. The agent writes that connection once,
-// because the entries of a connection arrive in any order, and no collector finds dependents without their parent.
+// HAZARD: an expired connection arrives that this kernel map has never held, as when the host joins. The agent writes it once all
+// the same. The entries of a connection arrive in any order, so dependents may be written already, and the collector finds them
+// only through their parent.
 
-// Deadlines knows which entries of one map are deferred or lapsed, and what the sweeps of a Restorer have found.
+// Deadlines keeps expired connections from being restored to one kernel map. It knows which entries wait for a check of their
+// deadline (deferred), which stay out of the kernel map (lapsed), and the results of the latest sweep. A sweep is a Restorer's
+// pass over the connections of all maps.
 type Deadlines struct {
 	// Of returns the deadline (wall time) of a value, or 0 if the value has none. It is nil if no value has one.
 	Of func(value []byte) int64
@@ -25,13 +29,13 @@ type Deadlines struct {
 	m        *Map
 	deferred map[crdt.Slot]deferral
 	roots    []crdt.Slot        // These deferred entries have a deadline, and no Restorer has queued them yet.
-	admitted map[crdt.Slot]bool // These queued writes must not replace an element.
+	admitted map[crdt.Slot]bool // These writes are queued, and must fail if a program has taken the key.
 	swept    int64              // boot time: when the latest complete sweep began
 	wanted   bool               // An entry waits for the next sweep.
-	crowded  bool               // The kernel has evicted entries, which wait for a sweep that finds space.
+	crowded  bool               // The kernel has evicted entries, which a sweep restores once there is space.
 	scans    int                // This many scans have ended since the latest eviction.
 	proven   bool               // An entry has had a deadline that was in the future when the entry was made.
-	searched bool               // All entries were checked for such a deadline.
+	searched bool               // isProven has searched the whole store once.
 }
 
 type deferral struct {
@@ -39,8 +43,9 @@ type deferral struct {
 	undoes bool  // The write would undo a program's delete.
 }
 
-// of returns the deadline (wall time) of an entry, or 0. No deadline passes until one has been in the future: the field
-// may really hold the time of the last packet, and every idle connection would then count as expired.
+// of returns the deadline (wall time) of an entry, or 0 if it has none. Until some entry has had a deadline in the future, it
+// returns math.MaxInt64 for every deadline. The field that is configured as a deadline may really hold the time of the last
+// packet, and every connection would then count as expired.
 func (d *Deadlines) of(e crdt.Entry) int64 {
 	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
 		return 0
@@ -52,7 +57,8 @@ func (d *Deadlines) of(e crdt.Entry) int64 {
 	return deadline
 }
 
-// isProven reports whether any entry has had a deadline in the future. Only its first call searches the store.
+// isProven reports whether the configured field has turned out to be a deadline: in some entry, it lay in the future when the
+// entry was made. Only the first call searches the store.
 func (d *Deadlines) isProven() bool {
 	if !d.searched {
 		d.searched = true
@@ -63,7 +69,8 @@ func (d *Deadlines) isProven() bool {
 	return d.proven
 }
 
-// prove sets proven if the deadline of the entry in a slot lies clearly after the time of its version.
+// prove checks whether the entry in a slot shows that the configured field really is a deadline. It does if the field lies more
+// than a second after the time of the entry's version.
 func (d *Deadlines) prove(slot crdt.Slot) {
 	if d.proven || d.Of == nil {
 		return
@@ -81,7 +88,9 @@ func (d *Deadlines) isExpired(e crdt.Entry, wall int64) bool {
 	return deadline != 0 && time.Duration(wall-deadline) > d.m.options.Refresh
 }
 
-// defers leaves the write of a waiting entry to the Restorer if a deadline may govern the entry, and reports whether it did.
+// defers puts off the write of an entry that the kernel map lacks until the Restorer has checked its deadline, and reports
+// whether it did. It does so if the entry has a deadline, or may have a parent with one. The argument undoes says that the write
+// would revert a program's delete.
 func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 	m := d.m
 	if !m.options.Deadlines || m.keys.prior(slot) != absence || m.Standby.now {
@@ -102,14 +111,16 @@ func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 	return true
 }
 
-// isOmitted reports whether the kernel map lacks an entry because it is deferred or lapsed.
+// isOmitted reports whether the agent leaves an entry out of the kernel map on purpose: its deadline is not checked yet
+// (deferred), or its connection is over (lapsed).
 func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
 	_, deferred := d.deferred[slot]
 	return d.m.keys.prior(slot) == absence && (deferred || d.m.keys.is(slot, flagLapsed))
 }
 
-// hasSpace reports whether an LRU map is so far from full that writes displace nothing, as after a collection. Only
-// scans count private elements, so a whole scan must have followed the latest eviction.
+// hasSpace reports whether an LRU map is so far from full that writes evict nothing, as after the program's garbage collection.
+// Elements that are not replicated take space, too, and only a scan counts them. So a whole scan must have followed the latest
+// eviction.
 func (d *Deadlines) hasSpace() bool {
 	return d.scans >= 2 && d.m.Capacity.holds(d.m.Capacity.evictsFrom/4)
 }
@@ -122,13 +133,14 @@ func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 		m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
 }
 
-// evicted notes that the kernel has evicted an element, which a later sweep may restore or find orphaned.
+// evicted notes that the kernel has evicted an element. A later sweep over all connections may restore the element, or delete its
+// entry if no parent is left.
 func (d *Deadlines) evicted(slot crdt.Slot) {
 	d.crowded, d.scans = true, 0
 	d.checkOrphan(slot)
 }
 
-// admit queues the write of an entry whose key the kernel map lacks, and so ends its deferral.
+// admit ends the wait for a check of the deadline, and queues the write of an entry whose key the kernel map lacks.
 func (d *Deadlines) admit(slot crdt.Slot) {
 	m := d.m
 	if d.deferred[slot].undoes || !m.keys.waits(slot) {
@@ -145,8 +157,8 @@ func (d *Deadlines) admit(slot crdt.Slot) {
 	}
 }
 
-// protect sets Op.IfAbsent for the admitted entries in Ready.Write, so that their writes fail if a program has taken their
-// keys.
+// protect sets Op.IfAbsent on the writes in Ready.Write that admit has queued, so that they fail if a program has meanwhile given
+// the key to a new connection.
 func (d *Deadlines) protect() {
 	if len(d.admitted) == 0 {
 		return
@@ -178,7 +190,8 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	}
 }
 
-// changed discards what sweeps have found about an entry, because the entry has a new version.
+// changed notes that an entry has a new version, and forgets whether the earlier version was expired, without a parent, or
+// waiting to be restored.
 func (d *Deadlines) changed(slot crdt.Slot) {
 	if d.m.options.Deadlines {
 		d.prove(slot)
@@ -198,8 +211,8 @@ func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	}
 }
 
-// noteWrite notes that a program has given a dependent another value at the boot time at, before the change is merged. See
-// part.isTaken.
+// noteWrite records the boot time at if a program has then given a dependent another value, which means that a new connection has
+// taken the dependent. The Restorer then does not restore the old connection. The store has not merged the change yet.
 func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
 		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
@@ -208,13 +221,15 @@ func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// hasPassed reports whether the latest sweep has found an entry only in connections whose deadline has passed.
+// hasPassed reports whether all connections that contain an entry were past their deadline in the latest sweep. It is false if
+// the sweep found the entry in no connection.
 func (d *Deadlines) hasPassed(slot crdt.Slot) bool {
 	return d.swept != 0 && d.m.keys.last(expiredAt, slot) >= d.swept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// IsOver reports whether no failover needs the entry in a slot, as of the latest sweep. Unlike a restore, this check allows no
-// time for the owner to publish a later deadline: this host's collector does not either, and most such connections are closed.
+// IsOver reports whether the entry in a slot belongs to a connection that has ended, so that no failover needs it, as of the
+// latest sweep. Unlike the decision to restore an entry, IsOver allows no extra time for the owner to publish a later deadline.
+// The program's garbage collector allows none either, and most connections past their deadline are closed.
 func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
@@ -222,10 +237,11 @@ func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 // Lapsed returns how many entries stay out of the kernel map because their connections have expired or have lost a dependent.
 func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
 
-// Applies reports whether deadlines govern the entries.
+// Applies reports whether the map's elements, or their parents, store a deadline that the agent checks before it restores them.
 func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
 
-// Refills reports whether the kernel map is a new one, which gets the entries at the end of its first scan.
+// Refills reports whether the kernel map has been replaced by a new one, to which the agent writes the stored entries once its
+// first scan is over.
 func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbound }
 
 // WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it restores or reports.
@@ -236,8 +252,9 @@ func (d *Deadlines) WantsSweep() bool {
 // BeginSweep clears the requests for a sweep, because a pass of Restorer.Sweep over all entries is about to begin.
 func (d *Deadlines) BeginSweep() { d.wanted, d.crowded = false, d.crowded && !d.hasSpace() }
 
-// EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began. The absent entries of expired
-// connections lapse, and evicted orphans are deleted. Other deferred entries, such as port forwards, are written.
+// EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began, and decides about the entries
+// that the kernel map lacks. Those of expired connections stay out. Evicted dependents of this member that have lost their
+// connection are deleted. Other entries that waited for the sweep, such as static port forwards, are written.
 func (d *Deadlines) EndSweep(began, now int64) {
 	if !d.Applies() {
 		return
@@ -246,10 +263,13 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
 		if e, _ := d.m.Store.At(slot); e.Version.Member == d.m.member && d.hasSpace() {
-			d.m.keys.unset(slot, flagMissed) // The overflow is over, and no takeover needs what this host has lost of its own.
+			// The map has space again, so stop reporting this eviction. The entry is this member's own, and a failover to this
+			// host needs only the entries of other hosts.
+			d.m.keys.unset(slot, flagMissed)
 		}
 		switch {
-		case !d.hasPassed(slot), d.m.Standby.now: // The sweep of a rehearsal must not change what a takeover writes.
+		case !d.hasPassed(slot), d.m.Standby.now:
+			// A standby sweeps for a rehearsal (a dry run of a failover), which must not change what a real takeover writes.
 		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
 		default:
@@ -270,7 +290,8 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	}
 }
 
-// clear hands the deferred and lapsed entries back to the Backlog, and forgets the sweeps.
+// clear queues the writes of all entries that were left out of the kernel map because of deadlines, and forgets the results of
+// the sweeps.
 func (d *Deadlines) clear() {
 	for slot := range d.m.keys.all() {
 		if d.isOmitted(slot) {

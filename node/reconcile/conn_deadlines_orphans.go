@@ -7,17 +7,20 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A collector deletes a connection together with its dependents. If the owner's LRU map has evicted a dependent, no delete
-// follows, and the collectors of other hosts cannot find their copies without the parent. Without records, a delete from a full
-// map counts as an eviction, too. So the owner makes the tombstone of an orphan that its kernel map lacks.
+// A program's garbage collector deletes a connection together with its dependents. If the owner's LRU map has already evicted a
+// dependent, there is nothing to delete, and no tombstone results. The other hosts keep their copies of the dependent, which
+// their collectors cannot find without the parent. The same happens if the agent only scans the map, and mistakes a delete from a
+// full map for an eviction. So the owner's agent makes the tombstone of such an orphan if its own kernel map lacks the element.
 //
-// An orphan has lost its connection: it has a link back to a deleted root, or its parent in the same map has one, as for
-// replies. A port forward cannot refer to its connections, and so is no orphan. A sweep first shows that no other connection
-// has the entry.
+// An orphan is a dependent whose connection's root, the entry with the deadline, is deleted. Only two kinds of dependents
+// qualify: one with a link back to that root, and one whose parent in the same map has such a link (for example, a NAT's entry
+// for replies). A static port forward has no link to the connections that use it, and so is never an orphan. Before an orphan is
+// deleted, a sweep over all connections must show that no other connection refers to it.
 //
 // HAZARD: the owner's agent stops between the collection and that sweep. The copies then stay until their maps evict them.
 
-// merging marks the orphans that e leaves behind by replacing its key's entry. The store has not merged e yet.
+// merging is called just before the store merges e. If e deletes or replaces part of a connection, merging marks the dependents
+// that lose their connection as orphans.
 func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	m := d.m
 	if !m.options.Deadlines || !m.options.Keeps || d.Of != nil && !e.Deleted {
@@ -28,7 +31,9 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 		return
 	}
 	for to, key := range m.Conns.links.dependents(cur) {
-		if d.Of == nil && to.Conns.Deadlines.Of != nil { // The root may be deleted later, and then no longer leads to the dependents of cur.
+		if d.Of == nil && to.Conns.Deadlines.Of != nil {
+			// cur has no deadline, and links to a map that has: the map of its root. Once cur is replaced, no link leads from the
+			// root to the dependents of cur. A later delete of the root would miss them, so they are marked now.
 			d.orphanDependents(cur, now)
 			return
 		}
@@ -49,7 +54,7 @@ func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
 	return false
 }
 
-// orphanDependents marks those dependents of an entry as orphans that are in the entry's own map.
+// orphanDependents marks the dependents of e that are in e's own map as orphans, that is, as having lost their connection.
 func (d *Deadlines) orphanDependents(e crdt.Entry, now int64) {
 	for to, key := range d.m.Conns.links.dependents(e) {
 		if to == d.m {
@@ -66,8 +71,8 @@ func (d *Deadlines) orphan(key []byte, now int64) {
 	}
 }
 
-// checkOrphan requests a sweep if the entry in a slot is an orphan that this member must delete. A scan can show the eviction
-// before or after the parent's delete.
+// checkOrphan requests a sweep if the entry in a slot is an evicted orphan of this member, which the sweep may then delete. It is
+// called both for the eviction and for the parent's delete, because the agent can see those in either order.
 func (d *Deadlines) checkOrphan(slot crdt.Slot) { d.wanted = d.wanted || d.isLostOrphan(slot) }
 
 // isLostOrphan reports whether the entry in a slot is an orphan that this member owns and that the kernel has evicted.
@@ -81,15 +86,16 @@ func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
 }
 
-// awaitsTombstone reports whether an entry became an orphan around the latest sweep, so that its owner will soon delete it. If
-// the entry lasts longer, its owner still has the element.
+// awaitsTombstone reports whether an entry has lost its connection so recently that its owner's tombstone can still be expected:
+// less than Options.Kept before the latest sweep, or since. If no tombstone has come by then, the owner still has the element.
 func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
 	at := d.m.keys.last(orphanedAt, slot)
 	return at != 0 && time.Duration(d.swept-at) < d.m.options.Kept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// endOrphans makes the tombstones of the lost orphans that the latest sweep has found in no connection. It deletes nothing from
-// the kernel map, where a new connection may have the key by now. Any later write wins over such a tombstone.
+// endOrphans deletes the entries of this member's evicted dependents that the latest sweep has found in no connection. It deletes
+// nothing from the kernel map, where a new connection may have the key by now. Each tombstone is only just newer than its entry,
+// so any later write wins over it.
 func (d *Deadlines) endOrphans(now int64) {
 	m, ended := d.m, 0
 	for slot := range m.keys.all() {

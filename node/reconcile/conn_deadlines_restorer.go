@@ -9,13 +9,15 @@ import (
 // maxParts limits the entries of one connection, and so cuts a chain of links. A real connection has one to three elements.
 const maxParts = 8
 
-// Restorer decides about the deferred entries of all maps of a host, see conn_deadlines.go. A connection is an entry with a
-// deadline, called its root, together with the root's direct and indirect dependents.
+// Restorer decides whether entries that the kernel maps lack are written again, or stay out because their connection's deadline
+// has passed. It works on all maps of a host. A connection is an entry with a deadline, called its root, together with the root's
+// direct and indirect dependents.
 //
-// A root is decided at once. A dependent does not name its parents, and can have several. So unless it is restored together
-// with a root, a dependent waits for a sweep through all roots.
+// A root can be decided at once, by its deadline. A dependent does not name its parents, and can have several. So unless it is
+// restored together with a root, a dependent waits for a sweep through all roots.
 //
-// Dependents are written before their parents. If a new connection takes the key of a dependent, its parents lapse.
+// Dependents are written before their parents. If a new connection takes the key of a dependent, the old parents are not
+// restored.
 type Restorer struct {
 	// Lookup returns what a kernel map holds for a key, or false if that is not known.
 	Lookup func(m *Map, key []byte) (Content, bool)
@@ -35,8 +37,8 @@ func (p part) entry() crdt.Entry {
 	return e
 }
 
-// restoration is a queued connection. Of its parts, in the order of Restorer.connection, only the first parts may still need a
-// write.
+// restoration is a connection that is queued to be restored. Its entries are written from last to first, in the order that
+// Restorer.connection returns. The field parts says how many entries at the start of that list may still need a write.
 type restoration struct {
 	root  part
 	parts int
@@ -68,8 +70,9 @@ func isLive(parts []part, wall int64) bool {
 	})
 }
 
-// Sweep visits the connections whose roots are in the slots [from, to) of m. It marks each as expired or as needed, and queues
-// the live ones that the kernel map lacks. wall and now are the present.
+// Sweep visits the connections whose roots (the entries with the deadline) are in the slots [from, to) of m. It marks their
+// entries as expired or as needed, and queues for restoring each live connection of which a kernel map lacks an entry. The
+// present is now in boot time, and wall in wall time.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt
@@ -91,7 +94,8 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	}
 }
 
-// Take queues the roots that a map has deferred.
+// Take queues the connections of m that have gone missing from the kernel map since the last call, so that Step checks their
+// deadlines and restores them.
 func (r *Restorer) Take(m *Map) {
 	for _, slot := range m.Conns.Deadlines.roots {
 		r.queue = append(r.queue, restoration{part{m, slot}, maxParts})
@@ -99,11 +103,11 @@ func (r *Restorer) Take(m *Map) {
 	m.Conns.Deadlines.roots = nil
 }
 
-// Due reports whether Step has something to do.
+// Due reports whether any connection is queued for Step.
 func (r *Restorer) Due() bool { return len(r.queue) > 0 }
 
-// Step queues the write of at most one entry of each queued connection. If it returns true, carry out the Ready of
-// each map, and call it again.
+// Step queues the write of at most one entry of each queued connection. If it returns true, carry out the writes that Map.Ready
+// returns for each map, and call Step again.
 func (r *Restorer) Step(wall, now int64) (wrote bool) {
 	queue := r.queue
 	r.queue = nil
@@ -113,7 +117,7 @@ func (r *Restorer) Step(wall, now int64) (wrote bool) {
 	return wrote
 }
 
-// step is Step for one connection.
+// step queues the write of the next missing entry of one connection, dependents first, and reports whether it did.
 func (r *Restorer) step(next restoration, wall, now int64) bool {
 	root, parts := next.root, r.connection(next.root)
 	if len(parts) == 0 {
@@ -121,10 +125,12 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	}
 	if d := &root.m.Conns.Deadlines; !isLive(parts, wall) {
 		d.lapse(root.slot)
-		d.wanted = d.wanted || root.m.options.Kept > 0 // The root may be a dependent of a live connection.
+		// The expired root may itself be a dependent of a live connection, which only a sweep can show.
+		d.wanted = d.wanted || root.m.options.Kept > 0
 		return false
 	}
-	last := -1 // This part is the last one that needs a write.
+	// last is the index of the last entry in parts that needs a write; -1: none does.
+	last := -1
 	for i, p := range parts {
 		kernel, known := r.Lookup(p.m, p.entry().Key)
 		switch {
@@ -152,8 +158,10 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	return true
 }
 
-// isTaken reports whether a program of this host has given a dependent to a new connection since another member's root got its
-// version. kernel is what the element holds, and booted is the wall time of the boot.
+// isTaken reports whether a program of this host has reused the dependent p for a new connection, so that the old connection must
+// not be restored. The argument root is the version of the old connection's entry with the deadline. Only another member's
+// connection can lose a dependent in this way. kernel is what the dependent's element holds, and booted is the wall time of the
+// host's boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {
@@ -165,8 +173,9 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	return kernel.Present && !m.Values.Same(kernel, contentOf(e)) && m.Values.fingerprint(kernel) != m.keys.prior(p.slot)
 }
 
-// mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its
-// delete yet.
+// mayRestore reports whether the Restorer may write the entry p, whose key a lookup has not found in the kernel map. A program
+// may just have deleted the element, unseen by the agent so far. In that case p is written only if the map's policy would revert
+// the delete anyway.
 func (p part) mayRestore() bool {
 	m := p.m
 	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||

@@ -6,9 +6,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Connections can share a dependent. A program that finds the dependent in the map does not write it, so only the new
-// connection shows the use. The agent may delete the dependent before it has seen that connection, and no order of reads and
-// writes rules that out.
+// Connections can share a dependent. If a program opens a new connection and finds the dependent already in the map, it does not
+// write the dependent, so only the new parent shows that the dependent is needed. The agent may apply another host's delete of
+// the dependent before it has seen that parent, and no order of reads and writes rules that out.
 //
 // So the agent remembers the value of each dependent that it deletes, until it has seen all connections from before the delete.
 // If one of them refers to the dependent, and a lookup shows that no program has written the key, the agent restores the
@@ -30,7 +30,7 @@ type DeletedDependents struct {
 
 	elements map[crdt.Slot]removal
 	latest   int64 // boot time: when the agent last deleted a remembered element
-	read     int64 // boot time: the argument of the last Forget
+	read     int64 // boot time: the agent had seen all connections from before then, as of the last Forget
 }
 
 type removal struct {
@@ -45,9 +45,9 @@ func (r *DeletedDependents) Len() int { return len(r.elements) }
 // Latest returns the boot time at which the agent last deleted a remembered element, or 0.
 func (r *DeletedDependents) Latest() int64 { return r.latest }
 
-// Forget notes that records or scans have shown all connections that began on this host before the boot time read, and forgets
-// the dependents that none of them needs. Call it each second. read takes effect at the next call, when the lookups that
-// confirm those connections are over.
+// Forget discards the values of deleted dependents that no connection has turned out to need. Call it each second. The agent must
+// have seen all connections that began on this host before the boot time read. That time takes effect only at the next call, when
+// the lookups that confirm those connections are over.
 func (r *DeletedDependents) Forget(read int64) {
 	before := r.read
 	r.read = read
@@ -62,8 +62,8 @@ func (r *DeletedDependents) Forget(read int64) {
 	}
 }
 
-// replacing remembers the value of the dependent cur, if e is a tombstone that is about to replace it. No program of this host
-// made e.
+// replacing remembers the value of the dependent cur if e is a tombstone that is about to replace it. e comes from another member
+// or from expiry, never from a program of this host.
 func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
 	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
@@ -77,13 +77,13 @@ func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound
 	r.elements[slot] = removal{value: bytes.Clone(cur.Value)}
 }
 
-// has reports whether the element in a slot is remembered.
+// has reports whether the value of a deleted dependent is still remembered for the slot, so that it can be restored.
 func (r *DeletedDependents) has(slot crdt.Slot) bool {
 	_, has := r.elements[slot]
 	return has
 }
 
-// drop forgets a remembered element, because its key has a new value.
+// drop forgets the value of a deleted dependent, because its key has a new value.
 func (r *DeletedDependents) drop(slot crdt.Slot) { delete(r.elements, slot) }
 
 // deleted notes that the agent has deleted an element at the given boot time.
@@ -123,7 +123,8 @@ func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 	}
 	m.keys.advance(usedHere, slot, now)
 	m.keys.advance(parentUsedAt, slot, now)
-	cs.ImpliedExpiry.strand(slot, now) // The connection may have ended already.
+	// The connection may have ended already. The dependent is therefore deleted again unless a parent refers to it.
+	cs.ImpliedExpiry.strand(slot, now)
 	m.keys.wait(slot, absence)
 	m.Backlog.write(slot)
 }

@@ -7,20 +7,24 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Implied expiry follows from Options.IdleTimeout. It deletes four kinds of entries, which no program will delete:
+// Implied expiry is the cleanup that Options.IdleTimeout turns on, without Options.Expire. It deletes four kinds of entries,
+// which no program will delete:
 //
-//   - Abandoned: the owner is absent, see conn_owners.go.
-//   - Released: the agent's timer has deleted a parent of the entry, where the program's own callback would have deleted both.
-//     What a program's callback leaves behind is never released, so a wrong link cannot harm a host that has taken over no
-//     connection. An entry is also released if another member's entry has replaced its parent on this host.
+//   - Abandoned: the owner is absent, and no other host has used the entry for Options.IdleTimeout. See conn_owners.go.
+//   - Released: a dependent whose parent was deleted by a bpf_timer that the agent had started. Such a timer runs the agent's
+//     callback, which deletes one element, where the program's own callback would have deleted both. What a program's callback
+//     leaves behind is never released, so a wrongly configured link cannot harm a host that has taken over no connection. A
+//     dependent is also released if another member's entry has replaced its parent on this host.
 //   - Stranded: the owner's program has deleted a dependent, the agent has restored it, and it has no parent. See
-//     ImpliedExpiry.received. While a link leads to no element, nothing is stranded.
-//   - Discarded: the connection pre-existed on a standby, and the program there has removed it. The active host withholds such
-//     a stale connection, so its cleanup would never see it. If that host does have the element, it refuses the delete.
+//     ImpliedExpiry.received. While a link leads to no element, and so may be configured wrongly, nothing is deleted as stranded.
+//   - Discarded: a standby had the connection before its agent ran, and the program there has since removed it. The active host
+//     keeps such a stale connection out of its kernel map, so its program would never delete it. If the active host does have the
+//     element, it refuses the delete.
 //
-// Several connections can share a dependent, and an idle connection causes no call of Keep. So a dependent is deleted only
-// after a mark phase, as of a garbage collector, has shown that no other entry refers to it. The caller runs one when
-// WantsMarkPhase says so: it passes the dependents of each IsRoot entry to Mark, and then calls Marked.
+// Several connections can share a dependent, and the agent follows a parent's links only when the parent is used, which an idle
+// connection is not. So a dependent is deleted only after a mark phase, as of a garbage collector, has shown that no other entry
+// refers to it. The caller runs one when WantsMarkPhase says so: for each entry that IsRoot accepts, it passes the dependents to
+// Mark. Then it calls Marked.
 //
 // HAZARD: the agent restarts before a stranded entry is deleted, or packets can change the entry's map (Options.Refresh). The
 // entry then stays until a program deletes it or the owner is absent.
@@ -37,19 +41,20 @@ type ImpliedExpiry struct {
 	out         *Ready
 	array       bool
 
-	adopts bool  // an element of this kernel map has had the agent's timer
+	adopts bool  // the agent has started a bpf_timer with its own callback in this kernel map
 	wanted bool  // an entry waits for a mark phase
 	marked int64 // boot time: when the latest complete mark phase began
 }
 
-// end reports whether implied expiry deletes the live entry e now, and returns the version of the tombstone. wall is now as
-// wall time.
+// end reports whether the entry e must be deleted now because no program will delete it, and returns the version of the
+// tombstone. The present is now in boot time, and wall in wall time.
 func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Version, ends bool) {
 	if !r.options.impliesExpiry() || r.array {
 		return v, false
 	}
 	timeout := r.options.IdleTimeout
-	// While a handover lasts, a stranded entry gets its full time: its parent may still be on its way.
+	// While this host takes over the traffic of another, a restored dependent without a parent is not deleted early: the parent's
+	// entry may still be on its way.
 	waits := r.owners.standby.incoming && r.keys.last(strandedAt, slot) != 0
 	if at := r.released(slot); at != 0 && !waits {
 		switch {
@@ -66,12 +71,14 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 		return r.stamps.afterPreexisting(e.Version), true
 	}
 	if at := r.keys.last(strandedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
-		due := max(at, r.keys.last(parentUsedAt, slot)) + int64(timeout/2) // Any parent has arrived by then.
+		// If the dependent has a parent on another host, that entry has arrived after half the timeout.
+		due := max(at, r.keys.last(parentUsedAt, slot)) + int64(timeout/2)
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
 	since := r.owners.abandoned(slot, e, wall)
 	absent := time.Duration(now - since)
-	// The mark phase is requested early, so that all elements of a connection are deleted together.
+	// The search for parents (the mark phase) is requested after half the timeout already. Its result is then ready in time to
+	// delete the dependents together with their parents.
 	if since == 0 || absent < timeout/2 || !r.isUnreferred(slot, since) {
 		return v, false
 	}
@@ -92,12 +99,13 @@ func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) boo
 	return time.Duration(now-r.keys.last(discardedAt, slot)) >= r.options.IdleTimeout
 }
 
-// mayBeStatic reports whether only a parent can show that an element of this map is part of a connection, and not a static
-// entry such as a port forward. With Options.Refresh it is false, because a program's write can go unnoticed.
+// mayBeStatic reports whether an element of this map may be static, such as a port forward, unless a parent shows that it belongs
+// to a connection. That holds in maps of dependents. With Options.Refresh it is false: a program's write may then count as a mere
+// use, so the agent could miss that an element is wanted again.
 func (r *ImpliedExpiry) mayBeStatic() bool { return r.options.Kept > 0 && r.options.Refresh == 0 }
 
-// isUnreferred reports whether a mark phase that began later than the boot time after has found no parent of an entry. If not,
-// it requests another mark phase.
+// isUnreferred reports whether an entry is known to have no parent. That needs a complete mark phase (a pass over all links) that
+// began after the given boot time, and found none. If isUnreferred returns false, it requests another mark phase.
 func (r *ImpliedExpiry) isUnreferred(slot crdt.Slot, after int64) bool {
 	if r.options.Kept == 0 || r.marked > max(after, r.keys.last(parentUsedAt, slot)) {
 		return true
@@ -106,8 +114,8 @@ func (r *ImpliedExpiry) isUnreferred(slot crdt.Slot, after int64) bool {
 	return false
 }
 
-// released returns the boot time at which an entry was released. It returns 0 if the entry was not released, or if it or a
-// parent has been used since.
+// released returns the boot time at which a dependent lost a parent in a way that makes the agent responsible for deleting it. It
+// returns 0 if that has not happened, or if the dependent or a parent has been used since.
 func (r *ImpliedExpiry) released(slot crdt.Slot) int64 {
 	if at := r.keys.last(releasedAt, slot); at >= max(r.keys.last(parentUsedAt, slot), r.keys.last(usedHere, slot)) {
 		return at
@@ -115,12 +123,13 @@ func (r *ImpliedExpiry) released(slot crdt.Slot) int64 {
 	return 0
 }
 
-// received strands an entry in this member's name that has arrived from another member's store, if it may restore what this
-// host's program has deleted. There are two such cases:
+// received handles an entry that this member once wrote, and that another member has sent back. Writing it may restore an element
+// that this host's program has deleted, and will not delete again. If so, the entry is marked to stay only while a parent refers
+// to it. The arguments name the two cases:
 //
-//   - missing: an earlier run has written the entry since this host booted, and has left no state. The kernel map has other
-//     elements, but not this one.
-//   - released: the outgoing host of a handover has removed the element.
+//   - missing: the agent published the entry since this host booted, and then restarted without saved state. The kernel map has
+//     other elements, but not this one.
+//   - released: the host that is handing its traffic over has removed the element, and has passed the entry on to this member.
 func (r *ImpliedExpiry) received(slot crdt.Slot, missing, released bool, at int64) {
 	if missing {
 		r.strand(slot, at)
@@ -129,23 +138,25 @@ func (r *ImpliedExpiry) received(slot crdt.Slot, missing, released bool, at int6
 	}
 }
 
-// strandIfDependent is strand for an entry that has had a parent. Any other entry, such as a port forward, stays.
+// strandIfDependent marks an entry to be deleted once no parent refers to it, provided that it has ever had a parent. Any other
+// entry, such as a static port forward, stays.
 func (r *ImpliedExpiry) strandIfDependent(slot crdt.Slot, at int64) {
 	if r.keys.last(parentUsedAt, slot) != 0 {
 		r.strand(slot, at)
 	}
 }
 
-// releaseIfDependent releases a dependent that the incoming host of a handover restores. Its parent may stay deleted, because
-// the outgoing host passes on the entries of each map separately.
+// releaseIfDependent marks a dependent to be deleted if no parent refers to it. The agent has just restored the dependent while
+// this host takes over the traffic of another. The parent may not be restored with it, because the other host hands over the
+// entries of each map separately.
 func (r *ImpliedExpiry) releaseIfDependent(slot crdt.Slot, at int64) {
 	if r.mayBeStatic() && r.options.impliesExpiry() && r.keys.last(parentUsedAt, slot) != 0 {
 		r.keys.advance(releasedAt, slot, at)
 	}
 }
 
-// recallDependents marks the dependents of all restored entries, for strandIfDependent. A mark phase would come too late, after
-// the first exchange with other members.
+// recallDependents notes which entries of the saved state have a parent, so that strandIfDependent can tell them from static
+// entries. A regular mark phase would find that out too late, after the first entries of other members have arrived.
 func (r *ImpliedExpiry) recallDependents(l Links) {
 	for e := range r.store.All() {
 		if e.Deleted {
@@ -166,7 +177,8 @@ func (r *ImpliedExpiry) strand(slot crdt.Slot, at int64) {
 	}
 }
 
-// adopt notes that the agent has given an element the agent's timer, in place of the program's.
+// adopt notes that the element's bpf_timer runs with the agent's callback, in place of the program's. That callback deletes only
+// the element, so the agent must delete the element's dependents.
 func (r *ImpliedExpiry) adopt(slot crdt.Slot) {
 	if r.options.adoptsTimers() && r.options.impliesExpiry() {
 		r.keys.advance(adoptedAt, slot, 1)
@@ -174,10 +186,11 @@ func (r *ImpliedExpiry) adopt(slot crdt.Slot) {
 	}
 }
 
-// Adopts reports whether an element of this kernel map has had the agent's timer.
+// Adopts reports whether the agent has ever started a bpf_timer with its own callback in this kernel map.
 func (r *ImpliedExpiry) Adopts() bool { return r.adopts }
 
-// RecallAdopts notes that Adopts was true in the agent's earlier run. Any restored element may then have the agent's timer.
+// RecallAdopts is called at the agent's start if its earlier run had started timers with the agent's callback in this kernel map.
+// The saved state does not say for which elements, so all of them count as having such a timer.
 func (r *ImpliedExpiry) RecallAdopts() {
 	for slot := range r.store.Slots() {
 		if e, known := r.store.At(slot); known && !e.Deleted {
@@ -186,8 +199,8 @@ func (r *ImpliedExpiry) RecallAdopts() {
 	}
 }
 
-// deleting notes a program's delete that counts, before it is merged. It returns the version of the tombstone: v, or that of a
-// delete by proxy if the owner is absent.
+// deleting notes a program's delete that will be replicated, before it is merged. It returns the version of the tombstone. That
+// is v, unless the owner is absent: the tombstone then gets the version that the owner would have given it (a delete by proxy).
 func (r *ImpliedExpiry) deleting(key []byte, v crdt.Version) crdt.Version {
 	if !r.options.OneHost || !r.options.owned() {
 		return v
@@ -204,23 +217,25 @@ func (r *ImpliedExpiry) deleting(key []byte, v crdt.Version) crdt.Version {
 	return v
 }
 
-// timingOut adds the entry in a slot to Ready.TimedOut if its element is gone and had the agent's timer. No program deletes the
-// dependents of such an element.
+// timingOut is called when the element in a slot is gone. If its timer had the agent's callback, no program deletes its
+// dependents. timingOut then adds the entry to Ready.TimedOut, so that the caller passes the dependents to Release.
 func (r *ImpliedExpiry) timingOut(slot crdt.Slot) {
 	if e, _ := r.store.At(slot); !e.Deleted && r.keys.last(adoptedAt, slot) != 0 {
 		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(e.Key), Value: bytes.Clone(e.Value), Version: e.Version})
 	}
 }
 
-// replacing adds cur to Ready.TimedOut if e is about to replace it with another value. The element of cur pre-existed on this
-// host, belongs to it or is being taken over. No program will delete the dependents that only this element referred to.
+// replacing adds cur to Ready.TimedOut if the incoming entry e is about to replace it with another value, so that the caller
+// passes the dependents of cur to Release. No program will delete the dependents that only the old value referred to. It is
+// called for elements that this host started with, owns, or is taking over.
 func (r *ImpliedExpiry) replacing(cur, e crdt.Entry, values *Values) {
 	if r.options.impliesExpiry() && e.Compare(cur) > 0 && !values.Same(contentOf(cur), contentOf(e)) {
 		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(cur.Key), Value: bytes.Clone(cur.Value), Version: cur.Version})
 	}
 }
 
-// ended forgets the times of a deleted entry, because the key's next element belongs to another connection.
+// ended forgets the cleanup state of a deleted entry, such as whose timer it had and when it lost its parent, because the key's
+// next element belongs to another connection.
 func (r *ImpliedExpiry) ended(slot crdt.Slot) {
 	if r.options.IdleTimeout > 0 {
 		r.keys.reset(adoptedAt, slot)
@@ -230,8 +245,9 @@ func (r *ImpliedExpiry) ended(slot crdt.Slot) {
 	}
 }
 
-// Release notes that key is a dependent of an entry in Ready.TimedOut, or of a released entry. It returns the key's entry and
-// true if the caller must release that entry's dependents, too.
+// Release notes that the dependent key has lost a parent, and that no program will delete it. The agent deletes it if a mark
+// phase finds no other parent. Call Release for the dependents of each entry in Ready.TimedOut. If it returns true, call it for
+// the dependents of the returned entry, too.
 func (r *ImpliedExpiry) Release(key []byte, now int64) (crdt.Entry, bool) {
 	slot, known := r.store.Find(key)
 	if !known || !r.options.impliesExpiry() || r.released(slot) != 0 {
@@ -242,29 +258,33 @@ func (r *ImpliedExpiry) Release(key []byte, now int64) (crdt.Entry, bool) {
 		return crdt.Entry{}, false
 	}
 	r.keys.advance(releasedAt, slot, now)
-	if r.preexisting.startedWith(slot, e) { // another host's connection may refer to the same key for a while
+	if r.preexisting.startedWith(slot, e) {
+		// This host had the dependent before its agent ran, and another host's connection may refer to the same key for a while.
+		// Marking it as stranded gets it deleted after that connection, too.
 		r.keys.advance(strandedAt, slot, now)
 	}
 	r.wanted = true
 	return e, true
 }
 
-// WantsMarkPhase reports whether an entry has asked for a mark phase since the last call.
+// WantsMarkPhase reports whether the caller must run a mark phase: a pass over all links that finds the dependents which still
+// have a parent. It clears the request.
 func (r *ImpliedExpiry) WantsMarkPhase() bool {
 	wanted := r.wanted
 	r.wanted = false
 	return wanted
 }
 
-// IsRoot returns the entry in a slot, and whether it is a root of the mark phase: an entry that stays even without a parent.
-// wall and now are the present.
+// IsRoot returns the entry in a slot, and whether it is a root of the mark phase: an entry that stays even without a parent. The
+// present is now in boot time, and wall in wall time.
 func (r *ImpliedExpiry) IsRoot(slot crdt.Slot, wall, now int64) (crdt.Entry, bool) {
 	e, known := r.store.At(slot)
 	if !known || e.Deleted || r.released(slot) != 0 {
 		return e, false
 	}
 	since := r.owners.abandoned(slot, e, wall)
-	return e, since == 0 || time.Duration(now-since) < r.options.IdleTimeout/2 // the owner's agent may only be restarting
+	// An absent owner's entry remains a root for half the timeout, because the owner's agent may only be restarting.
+	return e, since == 0 || time.Duration(now-since) < r.options.IdleTimeout/2
 }
 
 // Mark notes that key is a dependent of an entry that stays, in the mark phase that began at the boot time began. It returns

@@ -6,22 +6,24 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The packets of a connection can move to this host at any time, and the old owner's cleanup may end the connection before a scan
-// has seen them here. So with Options.IdleTimeout, the agent looks an element up just before it applies another member's delete.
-// If a program has used the element, the element gets a new version instead.
+// The packets of a connection can move to this host at any time. The old owner's program then finds the connection idle, and may
+// delete it before a scan here has seen the packets. So with Options.IdleTimeout, the agent makes a "last lookup" of an element
+// just before it applies another member's delete. If a program has used the element, the element gets a new version instead.
 //
-// A dependent shows no use itself, so it waits until the uses of its parents are known. Usually a parent is deleted at the same
-// time, and its lookup settles that. Otherwise the dependent waits for a scan of all parents.
+// Packets do not change a dependent, so its delete waits until the uses of its parents are known. Usually a parent is deleted at
+// the same time, and the parent's last lookup gives the answer. Otherwise the dependent waits for a scan of all parents.
 //
 // HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones are then deleted early, and a
 // connection in use lacks its dependent until DeletedDependents has restored it.
 
-// maxLastLookups bounds the memory of LastLookups. Each waiting element also counts against maxDeletedDependents.
+// maxLastLookups is how many elements may wait for the lookup before their delete. DeletedDependents also remembers the value of
+// each waiting element, so this limit stays below its own.
 const maxLastLookups = maxDeletedDependents / 2
 
-// LastLookups holds the elements whose entries other members have deleted, until the lookup that precedes their delete.
+// LastLookups delays other members' deletes until a last lookup has shown that no program of this host uses the element.
 //
-// Their keys are parked in Unsettled. Any other event for such a key schedules an ordinary lookup, which then decides.
+// The waiting keys are "parked": they are in Unsettled, but no lookup is scheduled for them there. Any other event for such a key
+// schedules an ordinary lookup, which then decides.
 type LastLookups struct {
 	options   *Options
 	store     *crdt.Store
@@ -33,13 +35,16 @@ type LastLookups struct {
 	uses      *Uses
 	links     *Links
 
-	all      lastLookupQueue
-	released lastLookupQueue // A parent of these elements was deleted unused, so they need not wait for a scan. They are in all, too.
-	budget   int             // The next Ready takes at most this many elements that are due.
-	hurried  bool            // No element waits for its parents, see Hurry.
+	all lastLookupQueue
+	// released holds the elements of which a parent was deleted without having been used. They need not wait for a scan of all
+	// parents. They are in the queue all, too.
+	released lastLookupQueue
+	budget   int  // The next Ready may look up this many of the elements that are due.
+	hurried  bool // No element waits for its parents, see Hurry.
 }
 
-// lastLookupQueue holds keys in the order of their arrival. Some of them may no longer be parked.
+// lastLookupQueue holds keys that wait for the lookup before their delete, oldest first. It may still hold keys that have stopped
+// waiting because another event has decided them.
 type lastLookupQueue struct {
 	keys  []lastLookupKey
 	until int64 // boot time: the keys that arrived before this time are due
@@ -53,7 +58,7 @@ type lastLookupKey struct {
 
 func (q *lastLookupQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < q.until }
 
-// popTo removes the oldest key, and appends it to keys if it is still parked.
+// popTo removes the oldest key from the queue, and appends it to keys if it still waits for its lookup.
 func (q *lastLookupQueue) popTo(keys []string) []string {
 	k := q.keys[0]
 	if q.keys[0], q.keys = (lastLookupKey{}), q.keys[1:]; k.u.parked {
@@ -67,10 +72,12 @@ func (e *LastLookups) clear() {
 	e.all, e.released, e.budget, e.hurried = lastLookupQueue{}, lastLookupQueue{}, 0, false
 }
 
-// add queues a settled key whose entry has just been deleted. held is the result of classifyDelete.
+// add queues a key whose entry has just been deleted, and that has no other lookup pending. The argument held is the fingerprint
+// that the element has as long as no program uses it.
 func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
 	k := lastLookupKey{string(key), &unsettledKey{held: held}, now}
-	e.keys.unset(slot, flagWrite) // Both flags were about the deleted entry.
+	// A queued or failed write was that of the deleted entry, and is obsolete.
+	e.keys.unset(slot, flagWrite)
 	e.keys.unset(slot, flagFailed)
 	e.unsettled.park(k.key, k.u)
 	e.all.keys = append(e.all.keys, k)
@@ -80,8 +87,8 @@ func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int6
 	return k.u
 }
 
-// replacing notes that a tombstone is about to be merged over cur. If this host's cleanup has deleted the element already, no
-// lookup will read it, so its dependents are released now.
+// replacing notes that a tombstone is about to be merged over cur. Normally the dependents of cur wait until a lookup has shown
+// cur unused. If this host's program has deleted the element already, no lookup will read it, so they stop waiting now.
 func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
 	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
@@ -99,7 +106,8 @@ func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	}
 }
 
-// parentDeleted is releaseDependents for one dependent. The dependent's own tombstone may still be on its way.
+// parentDeleted notes that a parent of the dependent key was deleted without having been used, so the dependent's own delete need
+// not wait for a scan. If the dependent's tombstone has not arrived yet, the time is remembered for when it does.
 func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	if u := e.unsettled.find(key); u != nil && u.parked && len(e.released.keys) < maxLastLookups {
 		e.released.keys = append(e.released.keys, lastLookupKey{string(key), u, now})
@@ -108,20 +116,22 @@ func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	}
 }
 
-// ParentsKnown notes that no parent is about to be revived at now, and that scans have shown all uses before scanned. Both are
-// boot times.
+// ParentsKnown lets the deletes of waiting dependents proceed. Call it when no deleted parent is about to be published again (see
+// Unsettled.Reviving). Scans must have shown all uses of parents before the boot time scanned.
 func (e *LastLookups) ParentsKnown(scanned, now int64) {
 	e.all.until, e.released.until = scanned-parentDelay, now // A parent's tombstone can come a little after that of its dependent.
 }
 
-// Hurry makes all last lookups due, because the agent is about to give up the map. No program would delete a dependent whose
-// parent is gone.
+// Hurry stops all dependents from waiting for their parents before they are deleted, because the agent is about to stop
+// replicating the map. A dependent that it left behind would stay indefinitely, since no program deletes one whose parent is
+// gone.
 func (e *LastLookups) Hurry() { e.hurried = true }
 
-// Due reports whether a dependent has waited long enough for its last lookup.
+// Due reports whether a dependent has waited long enough for the lookup that precedes its delete.
 func (e *LastLookups) Due() bool { return e.released.due() || e.all.due() }
 
-// Admit lets the next Ready have at most limit of the elements that are Due, so that a burst does not stall the event loop.
+// Admit lets the next Map.Ready look up at most limit of the elements that have waited long enough, so that a burst of deletes
+// does not stall the event loop.
 func (e *LastLookups) Admit(limit int) { e.budget = limit }
 
 // mayWait reports whether this many dependents can stay in the kernel map for now. They may take at most half of its free
@@ -130,7 +140,7 @@ func (e *LastLookups) mayWait(elements int) bool {
 	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
 }
 
-// take returns at most limit keys to look up now. A key can occur twice.
+// take returns at most limit keys that must be looked up now and deleted if unused. A key can occur twice.
 func (e *LastLookups) take(limit int) (keys []string) {
 	for len(keys) < limit {
 		switch {
@@ -147,13 +157,15 @@ func (e *LastLookups) take(limit int) (keys []string) {
 	return keys
 }
 
-// LookedUp takes what the kernel holds at a key of Ready.LastLookup: one content, one for each CPU if these differ, or none if the
-// lookup has failed. It queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
+// LookedUp takes the result of the lookup of a key in Ready.LastLookup. The slice kernel normally has one content. It has one for
+// each CPU if those differ, and none if the lookup has failed. LookedUp queues the delete of an unused element, and leaves all
+// other cases to an ordinary lookup.
 func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	u := e.unsettled.keys[key]
 	slot, _ := e.store.Find([]byte(key))
 	switch {
-	case u == nil || !u.parked: // The key has occurred before, or TimerRuns has spared the element.
+	case u == nil || !u.parked:
+		// The key was in Ready.LastLookup twice and is decided already, or its running timer has shown a use (Conns.TimerRuns).
 	case len(kernel) != 1 || kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
 		e.unsettled.schedule(key, u, now)
 	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
@@ -176,13 +188,14 @@ type endCause uint8
 const (
 	endDeleted   endCause = iota // a program deleted the key, or there was no live entry
 	endExpired                   // no member used the element: the tombstone has the version of the entry
-	endByProxy                   // a member deleted the entry for its owner, and may not know of a use here
+	endByProxy                   // a member deleted the entry in its owner's name, and may not know of a use here
 	endElsewhere                 // another host has deleted the connection, but its packets may just have moved here
 	endUnclear                   // a program of this host may be using the element, and gets time to show that
 )
 
-// classifyDelete returns why the tombstone e deletes the entry cur, if e is newer. If the delete needs a last lookup, held is
-// the heldFingerprint that the element has as long as no program uses it. Otherwise held is 0.
+// classifyDelete returns why the tombstone e deletes the entry cur, assuming that e is newer. If the element must be looked up
+// before it is deleted, held is the fingerprint (Values.heldFingerprint) that the element has as long as no program uses it.
+// Otherwise held is 0.
 func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (how endCause, held fingerprint) {
 	m := cs.m
 	switch u := m.Unsettled.find(e.Key); {
@@ -191,39 +204,44 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 	case cur.Deleted:
 		return endDeleted, 0
 	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) || isPreexisting(cur.Version) && m.options.Expire > 0) &&
-		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // The element pre-existed on this host.
+		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()):
+		// The element is from before the agents ran, so its version does not say when it was last used.
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Preexisting.watched) < int64(m.options.Refresh):
-		// The value may be newer than its version: a clock was behind, this host was suspended, or the agent has just read the
-		// element.
+		// The entry has expired by its version, but this host got or read it only a moment ago. The element may then be in use in
+		// spite of the old version: a clock was behind, this host was suspended, or the agent has just started.
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)): // The deleting member did not know of the use here.
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)):
+		// This host owns the connection or may be using it, and the deleting member did not know of that use.
 		how = endUnclear
 	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
 	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
 		how = endElsewhere
-	case m.Standby.incoming && m.options.connects(): // Prune on the outgoing host does not know of a use here.
+	case m.Standby.incoming && m.options.connects():
+		// This host is taking over the traffic, and the old host deletes entries without knowing which are in use here.
 		how = endByProxy
 	default:
 		return endDeleted, 0
 	}
-	// If cur waits for TakeOver, the kernel has something older, which proves no use.
+	// A standby may hold cur back until it takes over. Its kernel map then has an older value, whose difference from cur would be
+	// mistaken for a use. Such an element is deleted without a lookup.
 	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
 		if held = m.keys.moved(slot); held == 0 {
 			held = m.Values.heldFingerprint(contentOf(cur))
 		}
-		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) { // The kernel has an earlier entry. That difference shows no packet.
+		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) {
+			// cur is not written yet, so an unused element still has the value of an earlier entry. Compare with that value.
 			held = m.keys.prior(slot)
 		}
 	}
 	return how, held
 }
 
-// deleteUnused schedules the last lookup of a key whose entry is deleted. The element is then deleted unless a program uses it.
-// held and how are the results of classifyDelete.
+// deleteUnused schedules a lookup of a key whose entry is deleted. The element is then deleted unless a program uses it. The
+// argument held is the fingerprint of the element if it is unused, and how is the cause of the delete.
 func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how endCause, now int64) *unsettledKey {
 	m := cs.m
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
@@ -245,11 +263,11 @@ func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how 
 	return u
 }
 
-// spared is the value of unsettledKey.held for an element that has turned out to be in use, and must stay. No value has it as
-// its fingerprint.
+// spared is the value of unsettledKey.held for an element whose entry is deleted, but that has turned out to be in use and must
+// stay. That field normally holds a value's fingerprint, which never equals spared.
 const spared = absence
 
-// park makes a settled key unsettled without scheduling a lookup. LastLookups decides when the key is looked up.
+// park adds a key to the keys that need a lookup, but schedules none. LastLookups decides when the key is looked up.
 func (s *Unsettled) park(key string, u *unsettledKey) {
 	s.keys[key], u.parked = u, true
 	s.parked++
@@ -258,12 +276,14 @@ func (s *Unsettled) park(key string, u *unsettledKey) {
 // spare notes that an element is in use although its entry is deleted. It schedules a lookup, which publishes the element
 // again.
 func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
-	u.held, u.scheduled = spared, false // The queue has the key for a later time, so it is queued again.
+	// The lookup may already be scheduled for a later time. Clearing the flag lets it be scheduled for now.
+	u.held, u.scheduled = spared, false
 	s.schedule(string(key), u, now)
 	s.spared = append(s.spared, string(key))
 }
 
-// Reviving reports whether a deleted entry is about to be published again. Its dependents are unknown until then.
+// Reviving reports whether an element whose entry is deleted has turned out to be in use, and is not published again yet. Until
+// it is, the agent does not know which dependents it needs.
 func (s *Unsettled) Reviving() bool {
 	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
 	return len(s.spared) > 0

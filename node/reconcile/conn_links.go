@@ -8,34 +8,35 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A connection is often several elements, in one map or in several, and its packets change only one of them, the parent.
-// Nothing in the others, its dependents, shows that they are in use. A link (a line of the option keeps) leads from a parent to
-// a dependent. The caller follows the links of each parent that is used on any host, and passes the dependents to Keep:
+// A connection is often several elements, in one map or in several, and its packets change only one of them, the parent. Nothing
+// in the others, its dependents, shows that they are in use. A link, configured by a line of the option "keeps", leads from a
+// parent to a dependent. The caller follows the links of each parent that is used on any host, and passes the dependents to Keep:
 //
 //   - They get the owner of their parent. So the connection has one owner, and FateOwn undoes the deletes of all other hosts.
 //   - They do not expire here, and this member refuses their expiry on another member.
 //   - They get a new version now and then, because other members may not know the links. Without Options.Expire, only their
 //     owner gives them one.
-//   - A dependent whose entry has expired stays in the kernel map until Uses.SetWatermark says that all uses since then are
-//     known. So an agent that has stalled first sees what is in use, and Keep revives the entry.
+//   - A dependent whose entry has expired stays in the kernel map until the agent has seen all uses of parents up to that time
+//     (Uses.SetWatermark). So an agent that has stalled first sees what is in use, and Keep revives the entry.
 //
-// A new version costs as much as a change. But a dependent that has a recent version and the right owner gets none, so most
-// calls only read the store.
+// A new version must be sent and saved like any change. But a dependent that has a recent version and the right owner gets none,
+// so most calls of Keep only read the store.
 //
-// Another member may have written the dependent since, and that write may still be on its way. The new version must not win
-// over it. So the version is either two logical steps after the entry's, or has the time up to which this member has all writes
-// of the others.
+// Another member may have changed the dependent's value, and that write may still be on its way here. A version from Keep carries
+// the old value, and must not win over that write. So it never gets the present time. It is either just after the entry's version
+// (two logical steps), or has the time up to which this member has received all writes of the others.
 
 const (
-	// The member that uses a dependent renews it this often within Options.Expire. The other members renew it half as often, in
-	// case that member does not know the link.
+	// renewalsPerExpire is how often within Options.Expire a dependent gets a new version from the member that uses its parent.
+	// The other members renew it half as often, in case that member's configuration lacks the link.
 	renewalsPerExpire = 8
-	// parentDelay is how long a last lookup waits before it checks again whether the uses of all parents are known.
+	// parentDelay is how long the delete of a dependent waits before it checks again whether all uses of parents are known.
 	parentDelay = int64(time.Second)
 )
 
-// Keep notes that a parent in use refers to the dependent key. by is the version that the parent got for that use, and wall is
-// now as wall time. Keep returns the slot of the dependent's entry, or false if it has no live entry.
+// Keep keeps the dependent key alive, because a parent that refers to it is in use. The argument by is the version that the
+// parent got for that use. The present is now in boot time, and wall in wall time. Keep returns the slot of the dependent's
+// entry, or false if the store has no entry or a tombstone.
 func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
 	m := cs.m
 	slot, known := m.Store.Find(key)
@@ -44,14 +45,19 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		// Another host's pre-existing version shows no use. Sparing the element would make this member its owner.
+		// The dependent's entry is deleted, and recent says whether the parent's use revives it. A parent that another host
+		// merely had before its agent ran proves no use. Reviving the dependent for it would make this member the owner.
 		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isPreexisting(by))
-		if m.options.Expire == 0 { // A returning owner publishes the element itself, and so stays its owner.
-			// Another host's use does not validate a value that merely pre-existed on this host.
+		if m.options.Expire == 0 {
+			// If the tombstone is in the name of the parent's owner, as after an absence, that owner revives the dependent
+			// itself, and so stays its owner.
+			//
+			// Nor does another host's use revive a value from before this host's agent ran, which may differ from that host's.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
 		}
 		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
-			recent = false // The host with the packets spares the element. If this host spared it, too, this host would become its owner.
+			// The host with the packets revives the dependent. If this host did so, too, it would become the owner.
+			recent = false
 		}
 		if recent && by.Member == m.member && !isPreexisting(by) {
 			cs.DeletedDependents.want(slot, key, now)
@@ -59,11 +65,13 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
 		case m.options.impliesExpiry() && isPreexisting(by) && u.older != nil && u.older.Present:
-			// A stamp would say that this host carries traffic.
+			// The parent is from before the agent ran, so the dependent is revived with a version of that kind, too. An ordinary
+			// version would tell the other members that this host carries traffic.
 			cs.Preexisting.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterPreexisting(e.Version), now)
 			m.Unsettled.again(key, now)
 		default:
-			m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0)) // Otherwise the entry would come back as an orphan, which never expires.
+			// Record the parent's use. Otherwise the revived entry would count as never having had a parent, and never expire.
+			m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0))
 			m.Unsettled.spare(key, u, now)
 		}
 		return 0, false
@@ -75,7 +83,8 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
-	// A pre-existing version shows no use. And the other member's pre-existing element may have another value than this host's.
+	// A parent from before the agents ran proves no use, and renews nothing. Nor is a dependent from before the agents ran renewed
+	// for a third member's use, because that member's own element may have another value.
 	if isPreexisting(by) || isPreexisting(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
@@ -88,12 +97,15 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, isPreexisting(e.Version)
 	if !here && m.options.Expire == 0 {
-		old = false // Nothing expires by age, and a version that the owner does not know would win over the owner's delete.
+		// Without expiry by age, a renewal is needless. It would also harm: the owner's delete is dated just after the version
+		// that the owner knows, and would lose to a renewal that is still on its way.
+		old = false
 	}
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.policy(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
-	// One step would tie with the delete of a host that does not know of this use, see Stamps.ofBackdatedDelete.
+	// A host that does not know of this use dates its delete one logical step after the entry (Stamps.ofBackdatedDelete). The new
+	// version takes two steps, so that it wins over that delete.
 	next := crdt.Version{Time: e.Version.Time.Next().Next(), Member: by.Member}
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written, e.Version.Time.Wall+1)}
@@ -102,8 +114,9 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	return slot, true
 }
 
-// refuses reports whether the tombstone e, which the member from has sent, must not delete cur on this host. That can hold for
-// a delete by proxy, and for an expiry on another member. refuses then publishes cur again.
+// refuses reports whether the tombstone e, sent by the member from, must not delete the entry cur on this host. If so, it
+// publishes cur again with a newer version. It can refuse two kinds of tombstones: one that another member made in the name of an
+// owner that seemed absent (a delete by proxy), and one for an expiry by age.
 func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := cs.m
 	if cs.Preexisting.isCopy(slot) {
@@ -112,15 +125,21 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 	if from != "" && cs.Owners.endsByProxy(cur, e, from, cs.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
 		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
-		if m.options.Expire > 0 && isPreexisting(cur.Version) { // Without the packet's time, the new version could expire at once.
+		if m.options.Expire > 0 && isPreexisting(cur.Version) {
+			// A version from before the agents ran has no real time. The new one gets the time of the last packet, or it could
+			// expire at once.
 			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
-		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
+		if m.Standby.incoming && cur.Version.Member != m.member {
+			// This host is taking over, but the owner may still get the packets. The new version is only just newer than the
+			// tombstone, so that the owner's writes win over it.
 			v.Time = e.Version.Time.Next()
 			cs.ImpliedExpiry.strandIfDependent(slot, now)
 		}
-		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) { // The timer must be started, as in prolong, or expiry would wait for a stopped timer.
+		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) {
+			// This member becomes the owner, so it must start the element's timer. Only the timer can end the element, and it is
+			// stopped on hosts that do not own it.
 			m.out.used(slot, true)
 		}
 		return m.renew(slot, cur, v, now)
@@ -132,17 +151,19 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 		return false
 	}
 	cs.Activity.held = cs.Uses.hidden()
-	// The other members may have collected the tombstone. They accept no version below this member's watermark.
+	// The other members may have discarded the tombstone already. They would then reject a version that is only just newer, so
+	// prolong picks one after the time up to which this member has announced all its writes.
 	cs.prolong(slot, cur, cur.Version.Time, now)
 	return true
 }
 
-// prolong gives an entry a new version so that it does not expire, although no use of it is known. The version is later than
-// after, and later than this member's watermark.
+// prolong gives an entry a new version so that it does not expire, although no use of it is known. The version is later than the
+// timestamp after. It is also later than this member's watermark, the time up to which it has announced all its writes.
 func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	m := cs.m
 	if cs.endsHere(slot, e) {
-		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair) // The element may have no timer, or a stopped one.
+		// This host must end the element, so the caller checks its timer: it may never have been started, or be stopped.
+		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair)
 		e.Version.Member = m.member
 		if cs.Uses.isOrphan(slot) {
 			cs.Activity.orphaned = now
@@ -151,8 +172,9 @@ func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now
 	m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(0, after), Member: e.Version.Member}, now)
 }
 
-// endsHere reports whether only this host's program may delete an element, because the agent cannot know whether it is in use.
-// Its packets may change nothing but its timer, or it may have a parent that the configuration does not link to it.
+// endsHere reports whether an element must not expire by age, and only this host's program may delete it, because the agent
+// cannot know whether it is in use. Packets may change nothing but the element's timer, or the element may have a parent that the
+// configuration does not link to it.
 func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	m := cs.m
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
@@ -161,8 +183,8 @@ func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	return cs.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
 }
 
-// hasActiveParent reports whether a dependent's parent is in use, or the dependent was written here a moment ago. If such a new
-// element has expired on another member, this host's clock is behind.
+// hasActiveParent reports whether a dependent must survive its expiry on another member: either a parent is in use, or this host
+// wrote the dependent recently. A recently written element can look expired to others only if this host's clock is behind.
 func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	m := cs.m
 	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
@@ -170,14 +192,18 @@ func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool
 	}
 	within := func(at int64, d time.Duration) bool { return at != 0 && now-at < int64(cmp.Or(d, m.options.Kept)) }
 	if cur.Version.Member == m.member && m.options.Refresh == 0 && within(m.keys.recent(slot).since, m.options.Expire) {
-		return true // With Refresh, the version can rightly be older: it has the time of the last packet.
+		// Options.Refresh is excluded, because a recent write can then rightly have an old version: that of the last packet.
+		return true
 	}
-	// Versions lag behind uses, so other members always expire an entry a little early. A refusal would add a whole Expire, and
-	// another one for each link. So in the last third of Expire, the element only waits for its time, see deleteUnused.
+	// A version is older than the last use, so other members always expire an entry a little early. Refusing that expiry renews
+	// the entry for a whole Options.Expire, and the delay adds up along a chain of links. So an expiry is refused only in the
+	// first two thirds of Expire after the parent's use. In the last third, deleteUnused merely delays the element's delete until
+	// its time is up.
 	return within(m.keys.last(parentUsedAt, slot), m.options.Expire/3*2)
 }
 
-// endsLater reports whether entries expire by age, but e has a time in the future, as a ban does.
+// endsLater reports whether Options.Expire is set, but e must not expire yet because its value has a time in the future, such as
+// the end of a ban.
 func (cs *Conns) endsLater(e crdt.Entry, now int64) bool {
 	m := cs.m
 	return m.options.Expire > 0 && cs.booted != 0 && m.Values.latest(e.Value) > cs.booted+now

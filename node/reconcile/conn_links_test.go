@@ -29,8 +29,8 @@ func TestKeepLosesNoWrite(t *testing.T) {
 	}
 }
 
-// TestKeepAfterCut lets another host change a dependent during a partition, while this host goes on using it for a long time.
-// The change must win when it arrives, and the dependent must not expire here before that.
+// TestKeepAfterCut lets another host change a dependent during a partition, while this host goes on using the dependent's parent
+// for a long time. The change must win when it arrives, and the dependent must not expire here before that.
 func TestKeepAfterCut(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	if _, won, err := m.Receive(remoteEntry(1, agingStart), "other", false, agingStart); !won || err != nil {
@@ -110,8 +110,8 @@ func TestExpiredInOwnName(t *testing.T) {
 	}
 }
 
-// TestDeletedElsewhereWhileKept lets two hosts use parents of one dependent, and one host does not know of the other's use.
-// That host deletes the dependent when its own use is over.
+// TestDeletedElsewhereWhileKept lets two hosts each use a parent of the same dependent. The other host does not know of this
+// host's use, and deletes the dependent when its own use is over.
 func TestDeletedElsewhereWhileKept(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
