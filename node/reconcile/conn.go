@@ -65,8 +65,8 @@ func (cs *Conns) optionsChanging(o *Options) {
 }
 
 // ownersPolicy applies the policy FateOwn, "only the owner's changes count", to a change by a program of this host. It returns
-// FateSpread (replicate the change) if this member owns the entry, or if the owner has left the cluster for good. Otherwise it
-// returns FateUndo (revert the change). The argument known says whether the store has the key.
+// FateSpread (replicate the change) if this member owns the entry, or if the owner has left, was removed or is forgotten.
+// Otherwise it returns FateUndo (revert the change). The argument known says whether the store has the key.
 func (cs *Conns) ownersPolicy(slot crdt.Slot, known bool) Fate {
 	m := cs.m
 	e, _ := m.Store.At(slot)
@@ -193,8 +193,8 @@ func (cs *Conns) deleting(key []byte, v crdt.Version) crdt.Version {
 }
 
 // overwriting notes that a lookup has read a new value for a key that the store already has. Unseen between two scans, a timer
-// that the agent started may have deleted the old element, and the same client may have opened a new connection. The dependents
-// of the old element must then be cleaned up.
+// with the agent's callback may have deleted the old element, and the same client may have opened a new connection. The
+// dependents of the old element must then be cleaned up.
 func (cs *Conns) overwriting(slot crdt.Slot) { cs.ImpliedExpiry.timingOut(slot) }
 
 // stamped notes that a program's write of the content c, made at the given boot time, has got a version and is now the entry in
@@ -300,7 +300,7 @@ func (cs *Conns) isExpiry(how endCause, from string) bool {
 }
 
 // ownerChanged notes that e makes another member the owner of an element that this member owned. e has the same value, so it is
-// still the same connection. If e was delayed, as by a partition, packets may have come here since, and this member claims the
+// still the same connection. If e was delayed, as by a partition, packets may have come here since, so this member may claim the
 // element again.
 func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 	if !cs.Preexisting.isCopy(slot) {
@@ -408,8 +408,8 @@ func (cs *Conns) dueLookups(limit int) []string { return cs.LastLookups.take(lim
 // writing sets Op.IfAbsent in those writes of the next Ready that must not replace a new connection.
 func (cs *Conns) writing() { cs.Deadlines.protect() }
 
-// adopt notes that the element's bpf_timer runs with the agent's callback from now on, not with the program's, because the agent
-// has written the element or taken it over. It does nothing in a map without timers.
+// adopt notes that the element's bpf_timer has the agent's callback from now on, not the program's, because the agent has written
+// the element or taken it over. It does nothing in a map without timers.
 func (cs *Conns) adopt(slot crdt.Slot) { cs.ImpliedExpiry.adopt(slot) }
 
 // deleted notes that the agent has deleted an element from the kernel map at the given boot time.
@@ -509,7 +509,7 @@ func (cs *Conns) rebound() {
 // keys.
 func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
-// Blocklists, and edits by a human operator, in list.go and operator.go.
+// Blocklists and similar maps, and edits by an operator or a script, in list.go and operator.go.
 
 // hasImported reports whether the first scan has found elements from before the agent ran. It acts in all maps.
 func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }

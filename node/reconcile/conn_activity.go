@@ -78,8 +78,8 @@ func (s *Activity) WasUnused() bool { return s.unused }
 // them. Its entries then expire right from the agent's start, unless Options.Connections is set.
 func (s *Activity) SetUnlinked(is bool) { s.unlinked = is }
 
-// waits reports whether expiry is suspended after the agent's start. The agent does not know what happened in the neighbouring
-// maps before then, and so assumes that they were in use.
+// waits reports whether the agent assumes that the neighbouring maps were in use until its start, because it does not know what
+// happened in them before. That can suspend expiry for Options.Expire.
 func (s *Activity) waits() bool { return !s.unlinked || s.options.Connections }
 
 // ExpireWaits reports whether expiry is holding back old entries because the agent started less than Options.Expire ago. It
@@ -113,7 +113,7 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 		s.changed = now
 	}
 	if s.options.Expire == 0 && !s.options.adoptsTimers() {
-		return // Nothing in this map expires, and the neighbouring maps need only s.changed.
+		return // Nothing in this map expires by age, and the neighbouring maps need only s.changed.
 	}
 	if cur.Version.Time.Wall == 0 {
 		return // cur is from before the agents ran, perhaps on another host, so its times can differ without a packet.

@@ -73,8 +73,8 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 		if !same {
 			return
 		}
-		// A standby has no traffic. If an entry from another host or from before the standby looks used here, the cause is the
-		// last packets before the traffic moved away. They must not make this host the owner.
+		// On standby, if an entry from another host or from before the standby looks used here, the cause is the last packets
+		// before the traffic moved away. They must not make this host the owner.
 		if m.options.Refresh > 0 && cs.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
 			// A recent version does not imply a recent value, because agents also renew versions without reading the element (as
 			// Keep does). If the packet time in the entry lags behind, other hosts' programs would take the connection for idle,

@@ -45,7 +45,7 @@ type deferral struct {
 
 // of returns the deadline (wall time) of an entry, or 0 if it has none. Until some entry has had a deadline in the future, it
 // returns math.MaxInt64 for every deadline. The field that is configured as a deadline may really hold the time of the last
-// packet, and every connection would then count as expired.
+// packet, and every idle connection would then count as expired.
 func (d *Deadlines) of(e crdt.Entry) int64 {
 	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
 		return 0
@@ -211,8 +211,8 @@ func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	}
 }
 
-// noteWrite records the boot time at if a program has then given a dependent another value, which means that a new connection has
-// taken the dependent. The Restorer then does not restore the old connection. The store has not merged the change yet.
+// noteWrite records the boot time at if a program has then given a dependent another value, as for a new connection. The Restorer
+// then does not restore another member's older connection that refers to the dependent. The store has not merged the change yet.
 func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
 		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
@@ -263,13 +263,13 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
 		if e, _ := d.m.Store.At(slot); e.Version.Member == d.m.member && d.hasSpace() {
-			// The map has space again, so stop reporting this eviction. The entry is this member's own, and a failover to this
-			// host needs only the entries of other hosts.
+			// The map has space again, so the evicted entry stops counting as missing: no takeover needs an evicted entry that
+			// this member owns.
 			d.m.keys.unset(slot, flagMissed)
 		}
 		switch {
 		case !d.hasPassed(slot), d.m.Standby.now:
-			// A standby sweeps for a rehearsal (a dry run of a failover), which must not change what a real takeover writes.
+			// A sweep on standby, as for a rehearsal (a dry run of a failover), must not change what a takeover writes.
 		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
 		default:

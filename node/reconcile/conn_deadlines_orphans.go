@@ -93,9 +93,9 @@ func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
 	return at != 0 && time.Duration(d.swept-at) < d.m.options.Kept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// endOrphans deletes the entries of this member's evicted dependents that the latest sweep has found in no connection. It deletes
-// nothing from the kernel map, where a new connection may have the key by now. Each tombstone is only just newer than its entry,
-// so any later write wins over it.
+// endOrphans deletes the entries of this member's evicted orphans (dependents whose connection was deleted) if the latest sweep
+// has found them in no other connection. It deletes nothing from the kernel map, where a new connection may have the key by now.
+// Each tombstone is only just newer than its entry, so any later write wins over it.
 func (d *Deadlines) endOrphans(now int64) {
 	m, ended := d.m, 0
 	for slot := range m.keys.all() {

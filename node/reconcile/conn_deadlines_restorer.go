@@ -159,9 +159,9 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 }
 
 // isTaken reports whether a program of this host has reused the dependent p for a new connection, so that the old connection must
-// not be restored. The argument root is the version of the old connection's entry with the deadline. Only another member's
-// connection can lose a dependent in this way. kernel is what the dependent's element holds, and booted is the wall time of the
-// host's boot.
+// not be restored. The argument root is the version of the old connection's entry with the deadline, and only a reuse since then
+// counts. Only another member's connection can lose a dependent in this way. kernel is what the dependent's element holds, and
+// booted is the wall time of the host's boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {

@@ -11,7 +11,7 @@ import (
 // which no program will delete:
 //
 //   - Abandoned: the owner is absent, and no other host has used the entry for Options.IdleTimeout. See conn_owners.go.
-//   - Released: a dependent whose parent was deleted by a bpf_timer that the agent had started. Such a timer runs the agent's
+//   - Released: a dependent whose parent was deleted by a bpf_timer that the agent had set up. Such a timer runs the agent's
 //     callback, which deletes one element, where the program's own callback would have deleted both. What a program's callback
 //     leaves behind is never released, so a wrongly configured link cannot harm a host that has taken over no connection. A
 //     dependent is also released if another member's entry has replaced its parent on this host.
@@ -21,10 +21,10 @@ import (
 //     keeps such a stale connection out of its kernel map, so its program would never delete it. If the active host does have the
 //     element, it refuses the delete.
 //
-// Several connections can share a dependent, and the agent follows a parent's links only when the parent is used, which an idle
-// connection is not. So a dependent is deleted only after a mark phase, as of a garbage collector, has shown that no other entry
-// refers to it. The caller runs one when WantsMarkPhase says so: for each entry that IsRoot accepts, it passes the dependents to
-// Mark. Then it calls Marked.
+// Several connections can share a dependent, and Conns.Keep is called only for a parent in use, not for an idle one. So a
+// dependent is deleted only after a mark phase, as of a garbage collector, has shown that no other entry refers to it. The caller
+// runs one when WantsMarkPhase says so: for each entry that IsRoot accepts, it passes the dependents to Mark. Then it calls
+// Marked.
 //
 // HAZARD: the agent restarts before a stranded entry is deleted, or packets can change the entry's map (Options.Refresh). The
 // entry then stays until a program deletes it or the owner is absent.
@@ -41,7 +41,7 @@ type ImpliedExpiry struct {
 	out         *Ready
 	array       bool
 
-	adopts bool  // the agent has started a bpf_timer with its own callback in this kernel map
+	adopts bool  // a bpf_timer in this kernel map has had the agent's callback
 	wanted bool  // an entry waits for a mark phase
 	marked int64 // boot time: when the latest complete mark phase began
 }
@@ -100,12 +100,13 @@ func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) boo
 }
 
 // mayBeStatic reports whether an element of this map may be static, such as a port forward, unless a parent shows that it belongs
-// to a connection. That holds in maps of dependents. With Options.Refresh it is false: a program's write may then count as a mere
-// use, so the agent could miss that an element is wanted again.
+// to a connection. That holds in maps of dependents. With Options.Refresh it is false, because a program's write may then count
+// as a mere use, and go unnoticed.
 func (r *ImpliedExpiry) mayBeStatic() bool { return r.options.Kept > 0 && r.options.Refresh == 0 }
 
-// isUnreferred reports whether an entry is known to have no parent. That needs a complete mark phase (a pass over all links) that
-// began after the given boot time, and found none. If isUnreferred returns false, it requests another mark phase.
+// isUnreferred reports whether an entry is known to have no parent. In a map of dependents, that needs a complete mark phase (a
+// pass over all links) that began after the given boot time, and found none. If isUnreferred returns false, it requests another
+// mark phase.
 func (r *ImpliedExpiry) isUnreferred(slot crdt.Slot, after int64) bool {
 	if r.options.Kept == 0 || r.marked > max(after, r.keys.last(parentUsedAt, slot)) {
 		return true
@@ -123,9 +124,9 @@ func (r *ImpliedExpiry) released(slot crdt.Slot) int64 {
 	return 0
 }
 
-// received handles an entry that this member once wrote, and that another member has sent back. Writing it may restore an element
-// that this host's program has deleted, and will not delete again. If so, the entry is marked to stay only while a parent refers
-// to it. The arguments name the two cases:
+// received handles an entry in this member's name that another member has sent. Writing it may restore an element that this
+// host's program has deleted, and will not delete again. If so, the entry is marked to stay only while a parent refers to it. The
+// arguments name the two cases:
 //
 //   - missing: the agent published the entry since this host booted, and then restarted without saved state. The kernel map has
 //     other elements, but not this one.
@@ -177,8 +178,8 @@ func (r *ImpliedExpiry) strand(slot crdt.Slot, at int64) {
 	}
 }
 
-// adopt notes that the element's bpf_timer runs with the agent's callback, in place of the program's. That callback deletes only
-// the element, so the agent must delete the element's dependents.
+// adopt notes that the element's bpf_timer has the agent's callback, in place of the program's. That callback deletes only the
+// element, so the agent must delete the element's dependents.
 func (r *ImpliedExpiry) adopt(slot crdt.Slot) {
 	if r.options.adoptsTimers() && r.options.impliesExpiry() {
 		r.keys.advance(adoptedAt, slot, 1)
@@ -186,11 +187,11 @@ func (r *ImpliedExpiry) adopt(slot crdt.Slot) {
 	}
 }
 
-// Adopts reports whether the agent has ever started a bpf_timer with its own callback in this kernel map.
+// Adopts reports whether any bpf_timer in this kernel map has had the agent's callback in place of the program's.
 func (r *ImpliedExpiry) Adopts() bool { return r.adopts }
 
-// RecallAdopts is called at the agent's start if its earlier run had started timers with the agent's callback in this kernel map.
-// The saved state does not say for which elements, so all of them count as having such a timer.
+// RecallAdopts is called at the agent's start if its earlier run had given timers in this kernel map the agent's callback. The
+// saved state does not say for which elements, so all of them count as having such a timer.
 func (r *ImpliedExpiry) RecallAdopts() {
 	for slot := range r.store.Slots() {
 		if e, known := r.store.At(slot); known && !e.Deleted {

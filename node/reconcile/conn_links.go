@@ -52,7 +52,8 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 			// If the tombstone is in the name of the parent's owner, as after an absence, that owner revives the dependent
 			// itself, and so stays its owner.
 			//
-			// Nor does another host's use revive a value from before this host's agent ran, which may differ from that host's.
+			// Another host's use does not show that a value from before this host's agent ran is right, and so does not revive
+			// it.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
 		}
 		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
@@ -97,8 +98,8 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, isPreexisting(e.Version)
 	if !here && m.options.Expire == 0 {
-		// Without expiry by age, a renewal is needless. It would also harm: the owner's delete is dated just after the version
-		// that the owner knows, and would lose to a renewal that is still on its way.
+		// Without expiry by age, another host's use needs no renewal here. A renewal would also harm: the owner's delete is dated
+		// just after the version that the owner knows, and would lose to a renewal that is still on its way.
 		old = false
 	}
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.policy(contentOf(e), slot, true) != FateSpread {
