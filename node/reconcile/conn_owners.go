@@ -6,20 +6,20 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The owner of an entry is the member of its version. While the owner is a member, only its deletes count (FateOwn).
-// Without the owner, another member deletes the entry by proxy: it makes the tombstone that the owner would have made,
-// one step after the entry and in the owner's name. It does so in three cases:
+// The owner of an entry is the member that its version names: the one whose host last wrote or used the element. While the owner
+// is in the cluster, only its deletes are replicated (FateOwn). Without the owner, another member deletes the entry by proxy: it
+// makes the tombstone that the owner would have made, with the next version and in the owner's name. It does so in three cases:
 //
-//   - A program deletes the element, and the owner is gone.
+//   - A program deletes the element, and the owner has left the cluster, was removed or is forgotten.
 //   - The owner has been absent for Options.IdleTimeout, and no other host has used the element.
-//   - A member offers an entry whose tombstone is collected, see Stamps.TombstoneFor.
+//   - A member that has missed a delete sends the entry again after its tombstone was collected, see Stamps.TombstoneFor.
 //
-// All members make the same tombstone, and any later use wins over it. The owner's program may still be forwarding, so
-// the owner refuses a tombstone in its name for an element that its kernel map has, and publishes the element again. It
-// needs no saved state for that. If the connection has ended after all, the owner's own cleanup deletes the entry.
+// All members make the same tombstone, and any later use wins over it. The owner's program may still be forwarding while its
+// agent is down. So the owner refuses a tombstone in its name for an element that its kernel map has, and publishes the element
+// again. It needs no saved state for that. If the connection has ended after all, the owner's own cleanup deletes the entry.
 //
-// HAZARD: an owner of an earlier release takes the tombstone for a delete, and keeps the element only if it sees a use. So such a
-// member is not absent while it is expected back.
+// HAZARD: an owner that runs an earlier release applies such a tombstone, and keeps the element only if it sees a use. So a
+// member of such a release does not count as absent while it is expected back.
 
 // Presence is what this member knows about whether another member is alive. The zero value means that it is alive, or may be.
 type Presence struct {
@@ -28,7 +28,8 @@ type Presence struct {
 	Unmet       bool  // this agent has just started, and does not know yet whether the member is alive
 }
 
-// Owners knows which owners are absent, and recognises deletes by proxy.
+// Owners knows which owners of entries are absent. It also recognises a delete by proxy: a tombstone that another member has
+// made in an absent owner's name.
 type Owners struct {
 	options     *Options
 	store       *crdt.Store
@@ -71,8 +72,8 @@ func (o *Owners) Owns(key []byte) bool {
 	return known && e.Version.Member == o.member
 }
 
-// owns reports whether this host has written or used an element last. A pre-existing element does not count, because any host
-// can have written it.
+// owns reports whether this host has written or used an element last. An element that was in the kernel map before the agent
+// started (a pre-existing one) does not count, because any host can have written it.
 func (o *Owners) owns(e crdt.Entry) bool {
 	return e.Version.Member == o.member && !isPreexisting(e.Version)
 }
@@ -81,8 +82,9 @@ func (o *Owners) isAbsent(member string) bool {
 	return o.options.owned() && o.Presence(member).AbsentSince != 0
 }
 
-// byProxy returns the version of the tombstone that deletes an entry with the version v in its owner's name. For a pre-existing
-// entry that is a pre-existing version, so that each host on which the key pre-existed refuses the tombstone.
+// byProxy returns the version of the tombstone with which another member deletes an entry in its owner's name. v is the entry's
+// version. If v marks an element from before the agents ran, so does the result, and each host that had the key then refuses the
+// tombstone.
 func byProxy(v crdt.Version) crdt.Version {
 	if isPreexisting(v) && v.Time.Wall != 0 {
 		v.Time.Logical += preexistingStep - 1
@@ -90,41 +92,46 @@ func byProxy(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
 }
 
-// endsByProxy reports whether e, which the member from has sent, is a tombstone that was made without this member, although the
-// element of cur belongs to this host. wall and now are the present.
+// endsByProxy reports whether the tombstone e would delete an element that belongs to this host, although this member had no
+// part in the delete. For example, another member took this one for dead, and deleted in its name. cur is the stored entry, and
+// from is the sender of e. wall and now are the present as wall time and as boot time.
 func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bool {
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
-		// The entry expires here, too, unless the pre-existing element shows a packet that the earlier run could not publish.
-		// A future time, as of a ban, is no packet: it does not count against another member's delete.
+		// The tombstone is old enough to be an expiry, which applies here, too. The exception is an element that the agent found
+		// at its start and that had a recent packet, which no agent was running to publish. A time in the future, such as the
+		// end of a ban, proves no packet, and does not count against another member's delete.
 		idle := time.Duration(wall - o.lastPacket(cur))
 		return cur.Version.Member == o.member && isPreexisting(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
 	}
 	switch {
-	case !o.options.owned(): // The other member may have other options, with which entries have owners.
+	// Entries have no owners here, but the sender may be configured differently, and delete in this member's name.
+	case !o.options.owned():
 		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
 	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
 		return true
 	case e.Version.Member != o.member && cur.Version.Member == o.member && isPreexisting(cur.Version) && o.options.connects():
-		p := o.Presence(e.Version.Member) // That member may be this host under an earlier name.
+		p := o.Presence(e.Version.Member) // The member that the tombstone names may be this host under an earlier name.
 		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
 		fromOwner := e.Version.Member == cur.Version.Member && !o.hasInherited(cur, wall, now)
 		absent := from != e.Version.Member && o.isAbsent(e.Version.Member) // The sender is alive, whatever its cached Presence says.
 		return o.options.impliesExpiry() && absent || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
-	case e.Version.Member != o.member: // No later owner made the tombstone, so it is the answer (TombstoneFor) of an earlier release.
+	// A new owner would have used the element first, and its tombstone would be later. One that directly follows this member's
+	// version is how an earlier release answers an entry whose tombstone it has collected.
+	case e.Version.Member != o.member:
 		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
-	case e.Version == cur.Version: // the other member may have Options.Expire
+	case e.Version == cur.Version: // A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
 	return true
 }
 
-// hasEndedHere reports whether a program of the incoming host of a handover has deleted another member's element, and no packet
-// has come since. The agent restores that element, but must not defend it, because its port may be in use again. u is the
-// unsettled key, or nil.
+// hasEndedHere reports whether a program has deleted another member's element while this host was receiving the traffic in a
+// handover, and no packet has used the element since. The agent restores such an element. But it must not refuse the owner's
+// later delete, because a new connection may have the port by then. u is the state of the key's pending lookup, or nil.
 func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) bool {
 	if cur.Version.Member == o.member || o.options.Refresh == 0 { // without Refresh, a packet would not show
 		return false
@@ -133,22 +140,24 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 	return missing || o.keys.last(undoneAt, slot) > o.keys.last(usedHere, slot)
 }
 
-// isLaterConnection reports whether a pre-existing element is a newer connection than the one that the tombstone e deleted: it
-// is still alive at wall, and had a packet long after e.
+// isLaterConnection reports whether an element that the agent found at its start is a newer connection than the one that the
+// tombstone e deleted. That is so if its last packet came more than Options.IdleTimeout after e, and less than that before the
+// wall time wall.
 func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	packet, timeout := o.values.latest(found.Value), o.options.IdleTimeout
 	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
 }
 
-// outlivesTombstone reports whether an element of a newly bound kernel map stays although its entry e is a tombstone in this
-// member's name. The tombstone may have come by proxy while no map was bound. Or it belongs to the earlier kernel map, and the
-// element is a new connection.
+// outlivesTombstone reports whether an element stays in a kernel map that the agent has just opened, although its entry e is a
+// tombstone in this member's name. Another member may have made the tombstone in that name while the agent had no kernel map. Or
+// the tombstone belongs to the earlier kernel map, and the element is a new connection.
 func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
 	return e.Deleted && e.Version.Member == o.member && o.options.connects() && o.options.Updates == FateSpread && !o.options.Copies
 }
 
-// abandoned returns the boot time since which a live entry's owner is absent, so that only implied expiry can delete the entry,
-// or 0. An entry with a time later than wall, such as a ban, is not abandoned.
+// abandoned returns the boot time since which the owner of the live entry e is absent, if no program is left to delete the entry
+// and the agent must do so. Otherwise it returns 0. An entry whose value has a time after wall, such as the end of a ban, is not
+// abandoned.
 func (o *Owners) abandoned(slot crdt.Slot, e crdt.Entry, wall int64) int64 {
 	if !o.options.impliesExpiry() {
 		return 0

@@ -81,8 +81,8 @@ func TestOwnExpiry(t *testing.T) {
 	}
 }
 
-// TestDropEvictedConnection lets an LRU map evict so many connections of this host that the member drops the earliest one.
-// Another host has used that connection since, without this agent's knowledge, so it must stay.
+// TestDropEvictedConnection lets an LRU map evict a connection of this host, and the member then remove the entry from the store
+// to save memory (LRU.Drop). Another host has used the connection meanwhile, and that use must win when it arrives.
 func TestDropEvictedConnection(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	for _, kind := range []mapwatch.Kind{mapwatch.Updated, mapwatch.Evicted} {
@@ -104,8 +104,9 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 }
 
-// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The records arrive in the
-// reverse order. The element must stay deleted, although a connection's tombstone is backdated to the entry before.
+// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The kernel's reports of the
+// two changes arrive in reverse order. The element must stay deleted, although the tombstone of a connection gets a time just
+// after the stored entry's, which is earlier than the change.
 func TestLateRecordOfUse(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)

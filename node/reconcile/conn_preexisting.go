@@ -8,55 +8,62 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A pre-existing element was in the kernel map before the first agent ran, and has no known age. It gets a pre-existing
-// version, which loses to every write and every use. Among such versions, that of the earlier agent start is greater, but that
-// order decides nothing:
+// A pre-existing element was in the kernel map before the first agent ran, and has no known age. It gets a pre-existing version,
+// which loses to every write and every use. Of two such versions, that of the agent that started first is greater. But the order
+// of the starts must not decide which host loses its element, so two rules apply:
 //
-//   - A member does not merge a pre-existing entry over another value that its host holds. It opens a dispute, observes its
-//     map, and compares the evidence (see weigh). If its element wins, it publishes the element with the next pre-existing
-//     version, and the other member has the dispute. Only versions decide in the stores, so members of earlier releases
-//     converge, too.
-//   - With FateOwn, the delete of a pre-existing element makes a tombstone with a pre-existing version. A member on whose host
-//     the same key pre-existed refuses that tombstone, and publishes the element again. So the element is deleted once each of
-//     those hosts has deleted it.
+//   - A member does not merge a pre-existing entry at once if its own host holds another value. It opens a dispute: it observes
+//     its map for a while, and then compares the evidence for the two values (see weigh). If its element wins, it publishes the
+//     element with the next pre-existing version, and the other member opens a dispute in turn. The stores still compare only
+//     versions, so members of earlier releases converge, too.
+//   - Where only the owner's deletes are replicated (FateOwn), the delete of a pre-existing element makes a tombstone with a
+//     pre-existing version. A member on whose host the same key pre-existed defends its element: it refuses that tombstone, and
+//     publishes the element again. So the element is deleted once each of those hosts has deleted it.
 //
 // Disputes occur in every kind of map, not only among connections.
 //
 // HAZARD: a member of an earlier release neither disputes nor refuses. Its host loses a pre-existing element to a greater
 // version.
 
-// observation is how long a member observes a kernel map before it gives up a pre-existing element. A host that carries traffic
-// shows a change in that time.
+// observation is how long a member watches its kernel map before another host's value may replace an element from before the
+// agent's start. If this host carries traffic, its programs change the map in that time.
 const observation = int64(3 * time.Second)
 
-// Most pre-existing versions have the wall time 0. But a tombstone needs a wall time, or it would be collected at once, and so
-// does the version that answers it. Those pre-existing versions are marked by their logical time: a multiple of
-// preexistingStep, from preexistingFrom up to twice that. Timestamp.Next turns such a version into an ordinary one.
+// The version of an element from before the agents ran (a pre-existing version) usually has the wall time 0. But the tombstone
+// of such an element needs a wall time, or it would be collected at once. So does the version with which a host refuses that
+// tombstone. These versions are marked as pre-existing by their logical time instead: it is a multiple of preexistingStep, from
+// preexistingFrom up to twice that. Timestamp.Next turns such a version into an ordinary one.
 const preexistingFrom, preexistingStep = 1 << 28, 1 << 8
 
-// isPreexisting reports whether v is a pre-existing version: no write and no use has shown which host owns the element.
+// isPreexisting reports whether v is the version of an element from before the agents ran, for which no write and no use has yet
+// shown which host owns it.
 func isPreexisting(v crdt.Version) bool {
 	return v.Time.Wall == 0 || v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0
 }
 
-// ShowsUse reports whether a version stems from a write or a use, and not from a pre-existing element.
+// ShowsUse reports whether a program's write or a packet has caused the version v. It is false for the version of an element
+// that an agent has merely found in the kernel map at its start.
 func ShowsUse(v crdt.Version) bool { return !isPreexisting(v) }
 
 // Preexisting decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
 type Preexisting struct {
-	m           *Map
-	watched     int64 // boot time: when the first scan read its last element
-	imported    bool  // the first scan has found a pre-existing element
-	disputes    map[crdt.Slot]dispute
-	tied        int // how many disputes were tied after the latest Resolve
-	changes     Overrides
-	copies      bool                // an element with a stopped timer has turned out to be the copy of another member's write
-	othersWrite bool                // another member has written or used an element
-	recalled    map[string]recalled // the entries from before a change of the fields, by key, until the first scan is over
+	m        *Map
+	watched  int64 // boot time: when the first scan read its last element
+	imported bool  // the first scan has found a pre-existing element
+	disputes map[crdt.Slot]dispute
+	tied     int // how many disputes were tied after the latest Resolve
+	changes  Overrides
+	// A timer that was stopped at the first scan has turned out to mark an element replicated from another host.
+	copies      bool
+	othersWrite bool // another member has written or used an element
+	// recalled has the times of the entries from before the map's fields were reconfigured, by key, until the first scan is
+	// over.
+	recalled map[string]recalled
 }
 
-// dispute holds another member's pre-existing entry that has a greater version than this host's, until Resolve decides. It is
-// not saved, because anti-entropy offers the entry again.
+// A dispute arises if this host and another one had different elements under one key before their agents ran. It holds the other
+// host's entry, the rival, which has the greater version, until Resolve decides whether to merge it. A dispute is not saved,
+// because anti-entropy sends the rival again.
 type dispute struct {
 	rival  crdt.Entry
 	from   string // the member that sent the rival
@@ -68,17 +75,19 @@ type dispute struct {
 type phase uint8
 
 const (
-	watching phase = iota // Resolve has not weighed the dispute yet
+	watching phase = iota // Resolve has not compared the two elements yet
 	tied                  // no evidence tells the two connections apart yet
-	lost                  // Resolve is merging the rival
+	lost                  // the other host's entry has won, and Resolve is merging it
 )
 
 // Overrides count how the agent has changed the contents that a loader or a program gave the kernel map.
 type Overrides struct {
 	Preexisting Override // changes at the first start
 	Replaced    Override // changes in a kernel map that took the place of another one
-	Guessed     int      // of Preexisting.Overwritten: those that only the names of the members decided
-	Shared      int      // elements that were deleted here and added again, because they pre-existed on another host, too
+	// Guessed counts those of Preexisting.Overwritten for which no evidence favoured either host, so that the order of the
+	// members' names decided.
+	Guessed int
+	Shared  int // elements that were deleted here and added again, because they pre-existed on another host, too
 }
 
 // Override counts elements by what the agent does to them.
@@ -99,14 +108,14 @@ func (f *Preexisting) Overrides() Overrides { return f.changes }
 // Reported sets the Overrides to zero.
 func (f *Preexisting) Reported() { f.changes = Overrides{} }
 
-// Disputes returns how many entries wait for Resolve.
+// Disputes returns for how many keys it is still open whether this host's pre-existing element or another host's wins.
 func (f *Preexisting) Disputes() int { return len(f.disputes) }
 
-// Watching returns how many disputes Resolve has not weighed yet.
+// Watching returns for how many keys Resolve has yet to compare this host's pre-existing element with another host's.
 func (f *Preexisting) Watching() int { return len(f.disputes) - f.tied }
 
-// holdsAgainst reports whether a key's element pre-existed or was written on this host, and its entry does not belong to
-// member.
+// holdsAgainst reports whether this host has an element of its own under key, so that a connection of the given member must not
+// use it as a dependent. The element pre-existed or was written here, and its entry does not name that member.
 func (f *Preexisting) holdsAgainst(key []byte, member string) bool {
 	slot, known := f.m.Store.Find(key)
 	e, _ := f.m.Store.At(slot)
@@ -119,12 +128,14 @@ func (f *Preexisting) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	return isPreexisting(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) && m.options.Updates == FateSpread
 }
 
-// defends reports whether an element pre-existed on this host, is still in its kernel map, and is not a mere copy.
+// defends reports whether this host insists on its element when another host sends a different value or a delete. It does if the
+// element pre-existed here and is still in the kernel map, unless a stopped timer shows that it was replicated from elsewhere.
 func (f *Preexisting) defends(slot crdt.Slot, cur crdt.Entry) bool {
 	return f.startedWith(slot, cur) && f.m.keys.prior(slot) != absence && !f.isCopy(slot)
 }
 
-// changed clears a key's alsoPreexisting bit if its new entry is a tombstone, or stems from a write or a use.
+// changed handles a new entry in a slot. If the entry is a tombstone, or stems from a write or a use, it stops mattering that
+// the key pre-existed on this host as well as on another one, and changed forgets that.
 func (f *Preexisting) changed(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		e, _ := f.m.Store.At(slot)
@@ -132,7 +143,8 @@ func (f *Preexisting) changed(slot crdt.Slot) {
 	}
 }
 
-// deleted notes that a program has deleted an element whose entry stays. The host no longer defends that element.
+// deleted notes that a program has deleted an element whose entry stays, because the key pre-existed on another host, too. From
+// then on, this host accepts the other host's delete.
 func (f *Preexisting) deleted(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		f.m.keys.setAlsoPreexisting(slot, false)
@@ -147,14 +159,16 @@ func (f *Preexisting) predates(e crdt.Entry) bool {
 	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down to a second.
 }
 
-// adding counts an entry with a new key in Overrides, if predates is true of it and the kernel map had other elements.
+// adding counts in Overrides that a new key is added to a kernel map that had elements at the first start. Only an entry from
+// before that start counts: later ones are ordinary replication.
 func (f *Preexisting) adding(e crdt.Entry) {
 	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
 		f.changes.Preexisting.Added++
 	}
 }
 
-// restoring counts in Overrides that the entry in a slot is written over what the first scan of a replaced kernel map has read.
+// restoring counts in Overrides that the entry in a slot changes a kernel map that has taken the place of another one. kernel is
+// what the first scan has read under the entry's key.
 func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
 	switch e, _ := m.Store.At(slot); {
@@ -166,8 +180,9 @@ func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	}
 }
 
-// contests reports whether e must not be merged over cur, the entry in slot, at least not yet, because one of the two is
-// pre-existing. It may open a dispute, or publish cur again. The other arguments are those of Map.Receive.
+// contests reports whether the received entry e must not be merged over cur, the entry in slot, at least not yet. That happens
+// only if one of the two is from before the agents ran, so that its version says nothing about its age. contests may postpone
+// the decision until Resolve, or publish cur with a greater version. The other arguments are those of Map.Receive.
 func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
 	if !isPreexisting(cur.Version) && !isPreexisting(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
@@ -179,7 +194,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	}
 	switch {
-	case !isPreexisting(cur.Version): // The member that made e did not know that a use has decided the matter.
+	// e is pre-existing, but a write or a use has since decided for cur, unknown to the member that made e.
+	case !isPreexisting(cur.Version):
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
 		if owner {
 			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
@@ -200,7 +216,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
-		if taken { // The standby may have flushed its map, see ImpliedExpiry.
+		// The delete may stem from a flush of the standby's map, so the active host keeps the entry while a parent refers to it.
+		if taken {
 			m.Conns.ImpliedExpiry.strand(slot, now)
 		}
 		return taken && f.refuseDelete(slot, cur, e, from, now)
@@ -209,19 +226,24 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
 		f.claimDependents(cur, now)
-		f.publish(cur, f.next(e.Version), now) // This host insists only once: e may be a copy with a stopped timer, which then yields.
+		// The values are equal, and only the host that wins keeps its timer. This host outbids e once: if the other host's timer
+		// is stopped anyway, that host then yields.
+		f.publish(cur, f.next(e.Version), now)
 		return true
-	case m.Numbers.isRepublished(cur, e): // The other host has a table row for a number that has none here.
+	// e is cur again, with the meaning of a host-specific number that this host could not look up.
+	case m.Numbers.isRepublished(cur, e):
 		m.keys.setAlsoPreexisting(slot, false)
 		return false
-	case !here && (!f.Changing() || m.keys.waits(slot)): // This host has only a copy, on which no traffic can depend.
+	// This host has only a replicated element, and no traffic here can depend on it.
+	case !here && (!f.Changing() || m.keys.waits(slot)):
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // The value is all zeros, as in most elements of an array, so nothing is lost.
 		if m.keys.setAlsoPreexisting(slot, false); here {
 			f.count(cur, e)
 		}
 		return false
-	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0: // The rival is a blank of cur, and no observation can change that.
+	// e has zeros where cur has data, and no data that cur lacks. So cur wins, whatever the traffic shows.
+	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0:
 		f.publish(cur, f.next(e.Version), now)
 		return true
 	}
@@ -240,9 +262,9 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	return true
 }
 
-// mayBeOutdated reports whether e, a write or a use, may be older than an element that pre-existed on this host. That happens
-// if the agent restarts without state while connections come and go, or if its fields change. For tombstones, see Conns.refuses
-// and Conns.classifyDelete.
+// mayBeOutdated reports whether e may be older than the element that this agent found at its start, although e stems from a
+// write or a use. For example, programs have replaced the connection while the agent was down, and the agent has lost its state.
+// A reconfiguration of the map's fields has the same effect. Conns.refuses and Conns.classifyDelete decide for tombstones.
 func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
 	return !e.Deleted && (f.m.options.OneHost && f.predates(e) || isRecalled(e.Version))
 }
@@ -276,16 +298,18 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 	return true
 }
 
-// showsPacket reports whether e only answers this member's offer of cur, and the element had a packet within Options.Expire. An
-// agent without state is on standby until it gets its role, also on the active host. A future time, as of a ban, is no packet.
+// showsPacket reports whether a recent packet saves cur, an element that the agent found at its start, from the tombstone e. e
+// must be a mere reply to this member's sending of cur, and the packet must lie within Options.Expire. The role cannot decide
+// this: an agent without state is on standby until it gets its role, even on the active host. A time in the future, such as the
+// end of a ban, proves no packet.
 func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
 	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
 	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
 }
 
-// next returns this member's version just after v. If v is pre-existing, so is the result, which then loses to the writes since
-// v.
+// next returns a version of this member that just wins over v. If v marks a pre-existing element, so does the result, which
+// therefore still loses to any write since v.
 func (f *Preexisting) next(v crdt.Version) crdt.Version {
 	switch {
 	case !isPreexisting(v):
@@ -300,23 +324,28 @@ func (f *Preexisting) next(v crdt.Version) crdt.Version {
 func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
-	if slot, won, _ := m.mergeChange(cur, now); won { // The store had cur, so there is no error about its size.
-		if m.changed(slot, ""); adopted && m.options.movesTimers() { // The element was a copy, whose timer is stopped.
+	if slot, won, _ := m.mergeChange(cur, now); won { // The only error is a wrong size, and cur comes from the store.
+		// The element was replicated from another host, so its timer is stopped. As the new owner, this host must start it.
+		if m.changed(slot, ""); adopted && m.options.movesTimers() {
 			m.out.used(slot, true)
 		}
 	}
 }
 
-// Observed reports whether the observation period is over for a scan that begins at the boot time at.
+// Observed reports whether a scan that begins at the boot time at is late enough after the first scan to show whether this host
+// carries traffic.
 func (f *Preexisting) Observed(at int64) bool { return at-f.watched >= observation }
 
-// Undecided reports whether disputes or withheld entries wait for a scan after the observation period.
+// Undecided reports whether a decision waits for a scan that shows whether this host carries traffic: which host's pre-existing
+// element wins, or whether entries that may be ended connections are written to the kernel map.
 func (f *Preexisting) Undecided() bool { return f.Watching() > 0 || f.m.Conns.Stale.Undecided() }
 
-// Resolve decides the disputes that were open at the boot time began, when a scan started for which Observed was true. Call it
-// when that scan is over, and the changes that it found have their versions. busy means that Changing is true for any map.
-// anywhere has the Writers of the maps that all members have. Resolve calls won for each entry of another member that it
-// merges.
+// Resolve decides the disputes: the keys for which this host and another one had different elements before the agents ran. Call
+// it after a scan for which Observed was true, once the changes that the scan found have their versions.
+//
+// began is the boot time at which that scan began, and later disputes stay open. busy says whether programs have changed any map
+// of this host since the agent started. anywhere has the members whose programs have changed any of the maps that all members
+// replicate. Resolve calls won for each entry of another member that it merges.
 func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
 	m, writers := f.m, Writers{}
 	writers.Add(m.Store)
@@ -330,10 +359,13 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 		case cur.Deleted || !isPreexisting(cur.Version):
 			f.merge(slot, d, now, won)
 		case d.rival.Version.Member == m.member && (busy || m.options.IdleTimeout > 0) && fuller(cur.Value, d.rival.Value, false) >= 0:
-			// A program has written the element since this member's last run: the host still carries traffic, or the map holds
-			// connections, which no loader writes, and which may all be idle while the agent watches.
+			// The competing entry is from this member's own earlier run, so the element has been written since. A program wrote
+			// it, and no loader: the host still carries traffic, or the map holds connections, which no loader writes.
+			// Connections need no sign of traffic, because they may all be idle while the agent watches.
 			f.publish(cur, f.next(d.rival.Version), now)
-		case m.isTransferred(d.rival.Version) && !m.Standby.Idle(): // a program has written the element since the handover
+		// The competing entry got its version in a handover, and this host has the traffic: a program has written the element
+		// since.
+		case m.isTransferred(d.rival.Version) && !m.Standby.Idle():
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isRecalled(d.rival.Version) && writers[m.member] && !writers[d.rival.Version.Member]:
 			f.publish(cur, f.next(d.rival.Version), now)
@@ -364,8 +396,9 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 	}
 }
 
-// breakTie decides a dispute in a pair by the roles of the hosts. The result is positive if cur wins, negative if it loses, and
-// 0 if the roles say nothing. An active member insists only once, because the other one may be active, too.
+// breakTie chooses between the pre-existing elements of an active host and its standby by their roles. The result is positive if
+// this host's cur wins, negative if it loses, and 0 if the roles say nothing. An active member wins only once for a key: if both
+// hosts are active, they would otherwise outbid each other indefinitely.
 func (f *Preexisting) breakTie(cur crdt.Entry) int {
 	switch m := f.m; {
 	case !m.options.Pair || m.options.IdleTimeout == 0:
@@ -377,28 +410,33 @@ func (f *Preexisting) breakTie(cur crdt.Entry) int {
 	return 0
 }
 
-// awaitsTraffic reports whether a dispute between two connections stays open, because its evidence may be chance or a wrong field.
-// Each of the two connections gets a packet or times out within Options.IdleTimeout.
+// awaitsTraffic reports whether the choice between two hosts' pre-existing connections is postponed, and returns the dispute's
+// next phase. It is postponed if the evidence is weak: it may be chance, or stem from a field that is wrongly taken for a time.
+// Waiting helps, because each of the two connections gets a packet or times out within Options.IdleTimeout.
 func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
 	m, timeout := f.m, f.m.options.IdleTimeout
 	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
 	switch {
 	case by == byContent && writers[m.member] && !writers[d.rival.Version.Member] && fuller(cur.Value, d.rival.Value, false) < 0:
-		// A live connection can have a word of zeros.
+		// This host's element lacks data that the other one has, but only this host shows traffic. A live connection can have a
+		// word of zeros, so wait.
 	case by <= byTraffic, by == byTime && time.Duration(m.Conns.booted+now-packet).Abs() <= timeout:
 		return watching, false
-	case m.Values.holds(contentOf(cur), contentOf(d.rival)): // only a timer is at stake, and only new connections show traffic
+	// The values are equal, so the only question is whose timer runs. Wait briefly for a new connection to show which host has
+	// the traffic.
+	case m.Values.holds(contentOf(cur), contentOf(d.rival)):
 		return watching, now-f.watched < 2*observation
 	}
 	return tied, time.Duration(now-d.opened) < timeout
 }
 
-// decide ends a dispute between two pre-existing entries. order and by are the results of weigh.
+// decide ends a dispute between two pre-existing entries: it publishes this host's cur again, or merges the other host's entry.
+// order is positive if cur has the better evidence, and by is the kind of that evidence.
 func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
 	m := f.m
 	here := f.defends(slot, cur)
 	if by > byTraffic && f.costsTimer(cur, d.rival) && m.Values.holds(contentOf(cur), contentOf(d.rival)) {
-		order = -1 // One of the two timers must stop, and deciding by names would only cost another round.
+		order = -1 // One of the two timers must stop. Yield, because insisting on weak evidence would only cost another exchange.
 	}
 	if order > 0 && (here || by <= byTraffic) {
 		f.claimDependents(cur, now)
@@ -408,7 +446,8 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	if here && f.count(cur, d.rival) && by == byName {
 		f.changes.Guessed++
 	}
-	// If a use has decided for another value, this host has no connection left to defend.
+	// Note whether this host will still refuse the other host's delete of the key. It will not if traffic has decided for
+	// another value, because this host's connection is then gone.
 	m.keys.setAlsoPreexisting(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 	if f.costsTimer(cur, d.rival) {
 		f.setLapse(slot, by, now)
@@ -416,8 +455,8 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	f.merge(slot, d, now, won)
 }
 
-// claimDependents publishes those dependents of e that have another member's version although they pre-existed here, too. A
-// connection must have one owner.
+// claimDependents gives this member's version to those dependents of e that pre-existed on this host, too, but have another
+// member's version. All elements of a connection must have the same owner.
 func (f *Preexisting) claimDependents(e crdt.Entry, now int64) {
 	for to, key := range f.m.Conns.links.dependents(e) {
 		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.alsoPreexisting(slot) {
@@ -456,8 +495,8 @@ func (f *Preexisting) version() crdt.Version {
 	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
 }
 
-// reconsider schedules a lookup of each waiting entry whose element this run has imported as pre-existing. A difference then
-// counts as a program's change.
+// reconsider schedules a lookup of each element that the first scan found, and whose entry waits to be written back because a
+// program has removed or changed the element on standby. The difference then counts as a program's change, and is replicated.
 func (f *Preexisting) reconsider(now int64) {
 	m := f.m
 	found := f.version()

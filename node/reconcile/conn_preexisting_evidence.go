@@ -27,13 +27,15 @@ const (
 	byContent evidence = iota // one element is a blank: it has zeros where the other one has data, see fuller
 	byWrites                  // programs change this map on one of the two hosts only
 	byTraffic                 // programs change any map on one of the two hosts only
-	byBytes                   // as byContent, for fields that are smaller than a word
-	byTime                    // one element has a later time; that is weak, because a loader may stamp its blanks
-	byName                    // there is no evidence, and the member whose name sorts first wins
+	byBytes                   // as byContent, but comparing single bytes in place of words of 4 bytes
+	// One value has the later time. That is weak, because a loader may write the present time into unused elements.
+	byTime
+	byName // there is no evidence, and the member whose name sorts first wins
 )
 
-// weigh compares the value a of one member with the value b of another one. The order is positive if a wins. Both members
-// must get the same result, or they would outbid each other indefinitely: so weigh reads only what their stores hold.
+// weigh decides between the values a and b, which memberA and memberB had under one key before their agents ran. order is
+// positive if a wins. writers has the members whose programs change this map, and anywhere those whose programs change any map.
+// weigh reads only replicated data, because two members with different results would outbid each other indefinitely.
 func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhere Writers) (order int, by evidence) {
 	orders := [...]int{
 		byContent: fuller(a, b, false),
@@ -51,11 +53,12 @@ func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhe
 	return 0, byName
 }
 
-// fuller returns 1 if b is a blank of a: a has set all words of 4 bytes that b has set, and more. Words that both have set may
-// differ, as an ID or the time of loading does. It returns -1 if a is a blank of b, and else 0.
+// fuller returns 1 if b looks like a blank of a, a value that a loader has prepared and no program has filled in. That is so if
+// a is nonzero in each word of 4 bytes in which b is, and in at least one more. Nonzero words may differ, as an ID or the time
+// of loading does. fuller returns -1 if a is a blank of b, and else 0.
 //
-// With inWords, a word also counts as unset if it is the other word with some bytes zeroed. Two numbers can look like that by
-// chance.
+// With inWords, a word also counts as zero if it is the other value's word with some bytes zeroed. Two numbers can look like
+// that by chance.
 func fuller(a, b []byte, inWords bool) int {
 	var moreA, moreB bool
 	for at := 0; at < min(len(a), len(b)); at += 4 {

@@ -3,14 +3,15 @@ package reconcile
 import "github.com/mapgossip/mapgossip/crdt"
 
 // If the configuration changes a map's fields, the map gets a new store, because the old entries no longer fit. The first scan
-// then takes all elements for pre-existing, and the old copies on other hosts would rank with their originals. So the writes
-// and deletes of this host retain their times from the old store. Such a recalled version shows no traffic. It wins over a
-// pre-existing element, unless only that element's host carries traffic.
+// then takes all elements for pre-existing, so an outdated replica on another host would be as good as the original. To prevent
+// that, the writes and deletes of this host retain their times from the old store. Such a version is called recalled. It is no
+// sign of present traffic. It wins over a pre-existing element, unless only that element's host carries traffic.
 //
-// HAZARD: the change also gives keys another form, or a tombstone is collected before the last host has changed. The rules of
-// conn_preexisting.go then decide.
+// HAZARD: the change may also give the keys another form, or a tombstone may be collected before the last host is reconfigured.
+// The key then counts as pre-existing, and the rules of conn_preexisting.go decide.
 
-// recalledBit marks a recalled version in its logical time.
+// recalledBit is set in the logical time of a version whose time was carried over from before the map's fields were
+// reconfigured.
 const recalledBit = 1 << 24
 
 func isRecalled(v crdt.Version) bool { return v.Time.Logical&recalledBit != 0 && !isPreexisting(v) }
@@ -21,15 +22,17 @@ type recalled struct {
 	own, deleted bool
 }
 
-// Recall takes an entry that the same kernel map had before its fields changed. Call it before the first scan. It does not
-// retain the memory of e.
+// Recall remembers the time of an entry from before the map's fields were reconfigured, so that the element keeps its age in the
+// new store. The kernel map must be the same. Call Recall before the first scan. It does not retain the memory of e.
 func (f *Preexisting) Recall(e crdt.Entry) {
 	o, own := &f.m.options, e.Version.Member == f.m.member
 	switch {
 	case isPreexisting(e.Version):
-	case !own && (!e.Deleted || Dropped(e) || o.SendOnly): // Another member's applied tombstone is recalled: an element under it is this host's write.
+	// Of other members' entries, only the tombstones that were applied here are remembered: if the kernel map has such a key
+	// again, this host has written it.
+	case !own && (!e.Deleted || Dropped(e) || o.SendOnly):
 	case o.Expire > 0: // An old time could expire an element whose use the old fields did not show.
-	case !e.Deleted && o.movesTimers(): // the timers show the owner
+	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
 	default:
 		if f.recalled == nil {
 			f.recalled = make(map[string]recalled)
@@ -38,9 +41,9 @@ func (f *Preexisting) Recall(e crdt.Entry) {
 	}
 }
 
-// versionOf returns the version of an element for which the store has no entry. A program may have changed the element since
-// its recalled entry, so the version is two logical steps later, as in Conns.Keep. A standby recalls no live entry, because its
-// connections have moved.
+// versionOf returns the version of an element for which the store has no entry: a pre-existing version, or one based on the time
+// that Recall has remembered. That time is advanced by two logical steps, because a program may have changed the element since.
+// A standby uses no remembered time of a live entry, because its connections have moved to the other host.
 func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	if r, known := f.recalled[string(key)]; known && (r.deleted || !f.m.Standby.Idle()) {
 		t := r.time.Next().Next()
@@ -50,8 +53,9 @@ func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	return f.m.Stamps.imported()
 }
 
-// endRecall restores this member's recalled tombstones for the keys that the first scan has not read. The active host of a pair
-// restores those of all members: it has deleted in the name of a standby that changed its fields first.
+// endRecall puts this member's tombstones from before the reconfiguration of the fields into the new store, unless the first
+// scan has found their keys. The active host of a pair does so for the tombstones of all members: if the standby was
+// reconfigured first, the active host has meanwhile deleted entries in the standby's name.
 func (f *Preexisting) endRecall() {
 	m := f.m
 	active := m.options.Pair && m.Standby.alone()

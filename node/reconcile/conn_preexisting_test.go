@@ -41,8 +41,8 @@ func TestKeepOfPreexisting(t *testing.T) {
 	}
 }
 
-// TestPartnerOfPreexistingIsPreexisting checks that Map.Reveal gives no stamp for a pre-existing version that has a wall time.
-// Such a version still shows no use.
+// TestPartnerOfPreexistingIsPreexisting covers an element that is replicated only once an entry refers to it. If that entry is
+// pre-existing, the element must count as pre-existing, too, even if the entry's version has a wall time.
 func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, found := range map[crdt.Timestamp]bool{
@@ -61,7 +61,8 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 }
 
 // TestPreexistingParentSparesNothing lets another member refuse the delete of a connection that pre-existed on its host, and
-// the parent arrives before its dependent. That must not make this member the owner of the dependent.
+// publish it again. The parent arrives here first. That is no use of the connection, so it must not save the deleted dependent
+// and make this member its owner.
 func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
@@ -98,8 +99,9 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 	}
 }
 
-// TestPartnerOfRecalledIsPreexisting checks that Map.Reveal gives no stamp for a recalled version. With a stamp, an old element
-// would win over what other hosts have written since.
+// TestPartnerOfRecalledIsPreexisting covers an element that is replicated only once an entry refers to it. If that entry is from
+// before a reconfiguration of the fields, the element must count as pre-existing. With a fresh version, an old element would win
+// over what other hosts have written since.
 func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	m := newMap(Options{})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))

@@ -7,12 +7,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Where timers follow the owner, the timer of a pre-existing element is evidence, too. The agent stops the timer of each copy
-// that it writes. So an element with a stopped timer is a copy that an earlier run without state has written, and no packet has
-// come here since. The host defends neither that element nor its dependents.
+// Where an element's bpf_timer runs only on the owner's host, the timer of a pre-existing element tells where the element came
+// from. The agent stops the timer of each element that it replicates from another host. So an element with a stopped timer is
+// such a copy: an earlier run of the agent wrote it, that run's state is lost, and no packet has come here since. The host lets
+// other members overwrite or delete that element and its dependents.
 //
-// A program can stop a timer, too. So implied expiry deletes such elements only if one of them has turned out to be another
-// member's write, or if only other hosts carry traffic.
+// A program can stop a timer, too. So the agent deletes such elements for being idle only if one of them has turned out to be
+// another member's write, or if only other hosts carry traffic.
 
 // NoteStopped notes that the first scan has found an element's timer stopped. It returns false if that does not matter, because
 // the element is not pre-existing.
@@ -37,12 +38,14 @@ func (f *Preexisting) isCopy(slot crdt.Slot) bool {
 	return f.m.keys.last(stoppedCopyAt, slot) != 0 && f.m.keys.last(usedHere, slot) == 0
 }
 
-// isOwnCopy reports whether isCopy is true of a live entry that still has this member's pre-existing version.
+// isOwnCopy reports whether a live entry names this member only because the first scan found its element here, although the
+// stopped timer shows that the element was replicated from another host.
 func (f *Preexisting) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
 	return f.isCopy(slot) && !e.Deleted && isPreexisting(e.Version) && e.Version.Member == f.m.member
 }
 
-// yieldCopy notes that e is about to replace cur, which is only a copy. The dependents of cur then count as copies, too.
+// yieldCopy notes that e is about to replace cur, whose stopped timer shows that it was replicated from another host. The
+// dependents of cur have no timer to show that, so yieldCopy marks them as replicated, too.
 func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 	f.copies = f.copies || !isPreexisting(e.Version) && e.Version.Member != f.m.member
 	for to, key := range f.m.Conns.links.dependents(cur) {
@@ -50,22 +53,24 @@ func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 	}
 }
 
-// copyTimedOut reports whether implied expiry deletes a pre-existing element that is only a copy, because it has been idle for
-// Options.IdleTimeout.
+// copyTimedOut reports whether the agent may delete a pre-existing element that was replicated from another host, and whose
+// timer is therefore stopped. The element must have been idle for Options.IdleTimeout.
 func (f *Preexisting) copyTimedOut(slot crdt.Slot, now int64) bool {
 	m := f.m
 	return (f.copies || f.othersWrite && m.Conns.Uses.Latest() == 0) && time.Duration(now-m.keys.last(stoppedCopyAt, slot)) >= m.options.IdleTimeout
 }
 
-// costsTimer reports whether the pre-existing entry e would make the agent replace the timer that a program has given to cur's
-// element. The program's callback would then never run, so even an equal value is disputed.
+// costsTimer reports whether merging e, another host's pre-existing entry, would make the agent replace the timer that a program
+// has given to cur's element. The program's callback would then never run, so e is not merged at once even if its value is
+// equal.
 func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 	m := f.m
 	return m.options.movesTimers() && m.options.impliesExpiry() && isPreexisting(e.Version) && cur.Version.Member == m.member && e.Version.Member != m.member
 }
 
-// setLapse notes until when this host defends an element whose timer the agent is about to stop. That is as long as the
-// program's timer could still have run, or not at all if only the other host shows traffic.
+// setLapse notes until when this host refuses other hosts' deletes of a pre-existing element whose timer the agent is about to
+// stop. It refuses them for as long as the program's timer could still have run, or not at all if the evidence against the
+// element is strong, as when only the other host shows traffic.
 func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 	if by > byTraffic {
 		now += int64(f.m.options.Timer)
@@ -73,8 +78,8 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 	f.m.keys.advance(lapsesAt, slot, now)
 }
 
-// lapsed reports whether this host has stopped defending an element, see setLapse. After a restart, the time counts from the
-// first scan.
+// lapsed reports whether this host accepts other hosts' deletes of a pre-existing element, because the timer that the agent has
+// stopped would have fired by now. After a restart, Options.Timer counts from the first scan.
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
 	o, keys := &f.m.options, &f.m.keys
 	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))

@@ -9,21 +9,23 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A stale connection is one that has ended on the host that carries the traffic, or that never was there. It harms that host:
-// the program has given its port to another client, a client can come back to half a connection, and the cleanup of a stale
-// connection deletes parts of a live one. So the agent withholds two kinds of entries from the kernel map, until it has
-// observed which host carries traffic.
+// A stale connection is one that has ended on the host that carries the traffic, or that never was there. Writing it to that
+// host's kernel map does harm: the program may have given its port to another client, a client can come back to half a
+// connection, and the cleanup of a stale connection deletes parts of a live one. So the agent withholds two kinds of entries
+// from the kernel map, until it has observed which host carries traffic.
 //
-// Foreign: the pre-existing entries of a member that shows no traffic. That host carried the traffic earlier, or its agent has
-// restarted without state. A busy host withholds them all. A quiet host withholds those whose dependent is an element of its
-// own. The stores still converge. A use of the entry, or any write of that member, ends the wait.
+// Foreign entries are the pre-existing entries of another member that shows no traffic. That host carried the traffic earlier,
+// or its agent has restarted without state. A host with traffic withholds them all. A host without traffic withholds those whose
+// dependent would be an element of its own. The stores still converge. A use of the entry, or any write of that member, ends the
+// wait.
 //
-// Own: entries that were in this very kernel map, and that a program removed while the agent had no state or no role. On a busy
-// host, these removals count as deletes. If the host is quiet or another one has carried traffic, they may be a flush, and the
-// host gets the entries back. All maps decide alike, or half of a connection would come back.
+// Own entries were in this very kernel map, and a program removed them while the agent had no saved state or had not been given
+// its role. On a host with traffic, these removals count as deletes. If the host has no traffic or another one has carried some,
+// the program may have flushed the map, and the host gets the entries back. All maps decide alike, or half of a connection would
+// come back.
 //
 // HAZARD: a host whose programs change nothing while the agent observes it cannot be told from a standby. A host that has only
-// idle connections from before the first start looks like a standby, and a busy host withholds these connections.
+// idle connections from before the first start looks like a standby, and a host with traffic withholds these connections.
 
 // Stale decides which entries stay out of the kernel map because their connections may have ended.
 type Stale struct {
@@ -33,7 +35,7 @@ type Stale struct {
 	traffic   traffic
 	writers   Writers // members that have shown traffic
 	undecided bool    // an entry was withheld since the last Decide
-	decided   int64   // boot time: Decide has handled the own entries that were noted until this time
+	decided   int64   // boot time: Decide has handled this member's missing entries that were noted until then
 	moved     bool    // the traffic has moved before: the latest takeover was not the first one
 	resumed   bool    // the saved state has elements of this member in this very kernel map
 	earlier   earlierRun
@@ -55,11 +57,12 @@ const (
 	busy
 )
 
-// Evidence collects what all maps of a host show about stale connections, so that they decide alike.
+// Evidence collects from all maps of a host whether the host carries traffic, and why elements may be missing. The maps then
+// agree on whether connections that may have ended are written to the kernel.
 type Evidence struct {
 	traffic      traffic
-	inconclusive bool // an own entry may be missing for another reason than a delete
-	early        bool // a map that withholds entries has had no scan since the observation period
+	inconclusive bool // an element of this host may be missing although no program has deleted it
+	early        bool // a map that holds entries back has not been watched long enough to show traffic
 	observed     []*Map
 }
 
@@ -76,34 +79,39 @@ func (e *Evidence) Add(m *Map, scanned, now int64) {
 	case m.Conns.Uses.Latest() != 0:
 		seen = busy
 	case m.Conns.Uses.onlyTimers() && m.Conns.Preexisting.imported && time.Duration(now-m.Conns.Preexisting.watched) < m.options.IdleTimeout:
-		seen = unknown // Only packets keep a pre-existing element from timing out, so one timeout will show whether there are any.
+		// Packets change only timers, so no use shows. After one idle timeout, only the elements that get packets will be left.
+		seen = unknown
 	}
 	e.traffic = max(e.traffic, seen)
 	e.inconclusive = e.inconclusive || l.Applies() && (l.hasOtherCause() || l.earlier.missing && !l.earlier.matching)
 }
 
-// Withholds reports whether one of the maps that Decide will handle has withheld entries.
+// Withholds reports whether any map that Decide will handle keeps entries out of its kernel map because their connections may
+// have ended.
 func (e *Evidence) Withholds() bool {
 	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Conns.Stale.Withheld() > 0 })
 }
 
-// hasOtherCause reports whether something other than the end of a connection may have removed an own entry from the kernel map.
+// hasOtherCause reports whether an element of this host may be missing from the kernel map although its connection has not
+// ended: the traffic has been on another host, the kernel map is newer than the element, or the kernel has evicted it.
 func (l *Stale) hasOtherCause() bool {
 	capacity := &l.m.Capacity
-	evicted := capacity.evicts() && (l.earlier.missing || !capacity.evictsNothing(capacity.mostElements())) // Nothing says how full the map was before this run.
+	// If an element of the earlier run is missing, it may have been evicted: nothing says how full the map was then.
+	evicted := capacity.evicts() && (l.earlier.missing || !capacity.evictsNothing(capacity.mostElements()))
 	return l.moved || l.earlier.younger || l.m.Conns.Preexisting.othersWrite || evicted
 }
 
 // SetPinned says since which boot time the kernel map has certainly been pinned at its path. 0 means unknown.
 func (l *Stale) SetPinned(at int64) { l.pinned = at }
 
-// Applies reports whether the map holds connections.
+// Applies reports whether the map holds connections, so that entries may have to stay out of it because they have ended.
 func (l *Stale) Applies() bool {
 	o := &l.m.options
 	return o.IdleTimeout > 0 && o.Updates == FateSpread && !o.Copies && !l.m.array
 }
 
-// had notes at the boot time at that this kernel map has had an element, although no saved state says so.
+// had notes that this kernel map has held the element in a slot, although no saved state says so. at is the boot time at which
+// the agent learned that.
 func (l *Stale) had(slot crdt.Slot, at int64) {
 	if l.Applies() && !l.hasOtherCause() {
 		l.m.keys.advance(hadAt, slot, at)
@@ -113,16 +121,16 @@ func (l *Stale) had(slot crdt.Slot, at int64) {
 // noteMissing notes an entry of this member's earlier run that only other members still knew, and that the kernel map lacks.
 func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
-	// Only a time in the future, such as one with a wrong unit, lets an entry of this age outlast implied expiry. Its absence suggests no
-	// flush.
+	// An entry this old would have expired, but for a time in the future in its value, for example one read with a wrong unit.
+	// That the kernel map lacks such an entry is no sign of a flush.
 	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
 	l.earlier.younger = l.earlier.younger || !m.Conns.Preexisting.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
 	l.had(slot, now)
 }
 
-// compare notes whether e, which another member offers, is an entry of this member's earlier run that matches the pre-existing
-// cur. That shows that the kernel map was not flushed.
+// compare notes whether the kernel map still has an element of this member's earlier run, which shows that the map was not
+// flushed. e is an entry that another member has sent, and cur is what the first scan found under its key.
 func (l *Stale) compare(cur, e crdt.Entry) {
 	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Conns.Preexisting.version() {
 		l.earlier.matching = e.Version != cur.Version && m.Values.Same(contentOf(cur), contentOf(e))
@@ -140,15 +148,19 @@ func (l *Stale) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case !isPreexisting(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	case !m.Conns.Preexisting.imported && m.Conns.ImpliedExpiry.mayBeStatic() && !m.options.Keeps: // A host that began with an empty map accepts entries that may be port forwards.
-	case !m.Conns.Preexisting.imported && !l.resumed: // Such a host also accepts the other entries, unless it carries traffic.
+	// A host that began with an empty map accepts entries that may be static, such as port forwards.
+	case !m.Conns.Preexisting.imported && m.Conns.ImpliedExpiry.mayBeStatic() && !m.options.Keeps:
+	// A host that began with an empty map also accepts all other entries, unless it carries traffic.
+	case !m.Conns.Preexisting.imported && !l.resumed:
 		if l.traffic == busy && m.keys.is(slot, flagFresh) {
 			return true
 		}
 	case l.traffic != quiet && !(l.traffic == unknown && m.Conns.Owners.isAbsent(e.Version.Member)):
 		return true
 	}
-	if l.moved { // As a standby, this host has reported that it is fit to take over these entries.
+	// The host has taken over from another one. As a standby it reported that it was ready with these entries, so it must write
+	// them.
+	if l.moved {
 		return false
 	}
 	for to, key := range m.Conns.links.dependents(e) {
@@ -175,14 +187,15 @@ func (l *Stale) withhold(slot crdt.Slot) bool {
 	return true
 }
 
-// Withheld returns how many entries are withheld.
+// Withheld returns how many entries are kept out of the kernel map because their connections may have ended.
 func (l *Stale) Withheld() int { return l.m.keys.withheld }
 
-// Undecided reports whether withheld entries wait for Decide.
+// Undecided reports whether Decide has yet to judge entries that are kept out of the kernel map as possibly ended connections.
 func (l *Stale) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 
-// Decide decides about the withheld entries of all maps at once, because a packet must not meet half of a connection. writers
-// are those of all maps, and matter only if entries are withheld.
+// Decide decides which of the entries that were held back as possibly ended connections are written to the kernel, and which are
+// deleted. It handles all maps at once, because a packet must not meet half of a connection. writers has the members whose
+// programs have changed any map, and matters only if Withholds is true.
 func (e *Evidence) Decide(writers Writers, now int64) {
 	for _, m := range e.observed {
 		if !e.early {
@@ -195,7 +208,7 @@ func (e *Evidence) Decide(writers Writers, now int64) {
 // connections.
 func (l *Stale) decide(evidence *Evidence, writers Writers, now int64) {
 	m := l.m
-	// Packets can reach a standby before its takeover, which must then write all entries.
+	// A standby counts as having no traffic even if packets reach it early, because its takeover must write all entries.
 	if l.traffic = evidence.traffic; m.Standby.Idle() {
 		l.traffic = quiet
 	}
@@ -203,7 +216,7 @@ func (l *Stale) decide(evidence *Evidence, writers Writers, now int64) {
 		l.writers = Writers{}
 	}
 	maps.Copy(l.writers, writers)
-	trusts := m.Standby.TrustsRemovals() // Until that is true, a lookup would attribute a removal to the standby.
+	trusts := m.Standby.TrustsRemovals() // Until a takeover is complete, a lookup would not count a missing element as a delete.
 	waits := !evidence.inconclusive && (!trusts || l.traffic == unknown)
 	l.undecided = false
 	for slot := range l.withheld() {

@@ -14,9 +14,10 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// A connection has two or three elements: a session, whose last byte is the time of its last packet, an answer and a binding
-// that no packet changes. Two hosts have all. The packets come to one host, and move to the other. Each host has an agent, and
-// a cleanup daemon or timers that delete what looks idle there. Any of these may stall, and the hosts may be cut off from each
+// These tests simulate one connection of a NAT on two hosts. The connection has two or three elements, each in its own map. The
+// first is the session, whose last byte is the time of its last packet. No packet changes the other two, called the answer and
+// the binding. Both hosts have all elements. The packets come to one host, and move to the other. Each host has an agent, and a
+// cleanup daemon or timers that delete what looks idle there. Any of these may stall, and the hosts may be cut off from each
 // other for any time, but packets always arrive. The host without packets may die and come back empty.
 //
 // The law: on the host that gets the packets, all elements stay. Once the packets have ended, no host has any element.
@@ -36,7 +37,7 @@ type natKind struct {
 	timers bool // a timer in the session ends a connection, and no daemon
 	still  bool // packets change nothing but that timer
 	apart  bool // nothing says that the tables belong together, and no program ends a connection
-	gone   bool // each member takes the other one for gone, and has IdleTimeout in place of Expire
+	gone   bool // each member believes that the other has left, and has IdleTimeout in place of Expire
 }
 
 var natKinds = []natKind{{name: "two tables", tables: 2}, {name: "three tables", tables: 3}, {name: "timers", tables: 2, timers: true},
@@ -56,7 +57,7 @@ const (
 // endpoint is one of the two hosts.
 type endpoint struct {
 	name    string
-	maps    []*Map    // the maps of the session, the answer and the binding
+	maps    []*Map    // one Map for each element of the connection, the session's first
 	kernel  []Content // what each kernel map holds for the connection
 	records [][]mapwatch.Change
 	used    int64 // when the daemon last saw a packet, or first saw the session
@@ -94,7 +95,7 @@ func (c *connection) boot(name string) *endpoint {
 		if since := c.now; c.gone {
 			m.Conns.Owners.Update(func(string) Presence { return Presence{AbsentSince: since, Gone: true} })
 		}
-		if i == 0 || c.apart { // both tables have one type of value, and the time in the second stands still
+		if i == 0 || c.apart { // Without links, both maps have a time in their values, but packets advance only that of the first.
 			m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
 				laterBy(0, connectionUnit))
 		}
@@ -104,7 +105,8 @@ func (c *connection) boot(name string) *endpoint {
 }
 
 func newConnection(kind natKind) *connection {
-	c := &connection{natKind: kind, now: 200 * connectionUnit} // The start is a multiple of the unit, so that the first step of time is a whole one.
+	// The clock starts at a multiple of connectionUnit, so that its first step is a whole interval.
+	c := &connection{natKind: kind, now: 200 * connectionUnit}
 	c.hosts = [2]*endpoint{c.boot("a"), c.boot("b")}
 	a := c.hosts[0]
 	for i := range a.maps {
@@ -141,7 +143,7 @@ func (c *connection) packet() {
 	}
 }
 
-// askTimer checks the session's timer as the caller does in a scan, and before a lookup.
+// askTimer tells the session's Map if the timer is running, as the event loop does in a scan and before a lookup.
 func (c *connection) askTimer(h *endpoint) {
 	if h.kernel[0].Present && h.maps[0].Conns.AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
@@ -153,7 +155,7 @@ func (h *endpoint) isWhole() bool {
 	return !slices.ContainsFunc(h.kernel, func(c Content) bool { return !c.Present })
 }
 
-// carryOut carries out each Ready of a host's maps, as the event loop does.
+// carryOut does the writes and other work that a host's Maps ask for in their Ready, as the event loop does.
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
@@ -199,7 +201,7 @@ func (c *connection) carryOut(h *endpoint) {
 	}
 }
 
-// keep passes the session's dependents to Conns.Keep, for each version that shows a use.
+// keep tells the maps of the session's dependents that the session was used, once for each of the given versions.
 func (c *connection) keep(h *endpoint, used ...crdt.Version) {
 	for _, by := range used {
 		for _, m := range h.maps[1:] { // Each element has a link to the next one.
@@ -300,7 +302,8 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
-		// Without links, nothing revives an element that has expired here and is about to be deleted.
+		// Packets may not move to a host on which the second element has expired and is about to be deleted: without links,
+		// nothing would revive it.
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}
@@ -310,7 +313,9 @@ var connectionSteps = []struct {
 	{"the other dies", func(c *connection) bool {
 		c.hosts[1-c.carrier] = c.boot(c.hosts[1-c.carrier].name)
 		c.died = !c.died
-		return c.died && !c.gone // see the HAZARD in conn_implied_expiry.go
+		// Where each member believes that the other has left, a restart can leave an entry behind: see the HAZARD in
+		// conn_implied_expiry.go.
+		return c.died && !c.gone
 	}},
 	{"clean a", func(c *connection) bool { return c.clean(0) }},
 	{"clean b", func(c *connection) bool { return c.clean(1) }},
@@ -416,7 +421,8 @@ func TestMovedConnection(t *testing.T) {
 		"packet, move, packet, scan b, scan a, b tells a, a tells b, scan b, clean a, turn a, a tells b",
 		"packet, move, packet, scan a, scan b, b tells a, a tells b, clean a, turn a, a tells b",
 		"packet, move, packet, scan a, a tells b, scan b, clean a, turn a, a tells b",
-		"move, packet, clean a, turn a, a tells b, packet, scan b", // b has stood still, and learns of the end before it sees the packets
+		// b's agent has stalled, and learns of a's delete before it sees the packets.
+		"move, packet, clean a, turn a, a tells b, packet, scan b",
 	} {
 		holdLaw(t, natKinds[0], story)
 	}
@@ -432,7 +438,8 @@ func TestConnectionWithoutOwner(t *testing.T) {
 	}
 }
 
-// holdLaw replays the named steps, ends the packets, and fails if the law at the top of this file is broken.
+// holdLaw replays the named steps, and then ends the packets. It fails if the host with the packets loses an element, or if an
+// element remains in the end.
 func holdLaw(t *testing.T, kind natKind, story string) {
 	t.Helper()
 	var steps []byte
@@ -454,7 +461,8 @@ func holdLaw(t *testing.T, kind natKind, story string) {
 	}
 }
 
-// TestExploreConnection checks the law of a connection for all orders of the steps.
+// TestExploreConnection checks, for all orders of the steps, that the host with the packets keeps all elements of a connection,
+// and that no element remains once the packets have ended.
 func TestExploreConnection(t *testing.T) {
 	need.Long(t)
 	for _, kind := range natKinds {

@@ -6,25 +6,27 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// With Options.Timer, the timer of an element runs only on the host that owns it. The caller stops it with
-// each write of Ready.Write. A program starts it again with the next packet, so a timer that runs on another host
-// shows a use, also where packets change nothing else.
+// With Options.Timer, the bpf_timer of an element runs only on the host that owns the element. When the caller writes another
+// host's entry (Ready.Write), it stops the element's timer. A program starts the timer again with the next packet. So a running
+// timer on a host other than the owner shows a use, even where packets change nothing else.
 //
 // With Options.Pair, the active host runs all timers. Two hosts can be active after a partition, or if an agent was down when
-// its host lost the address. So the role alone does not make a host the owner: see Owners.hasInherited.
+// its host lost the pair's shared IP address. So the role alone does not make a host the owner: the traffic must have moved,
+// too, see Owners.hasInherited.
 //
-// HAZARD: without Options.IdleTimeout, the first packet on another host comes less than one scan before the timer of the owner
-// fires. The connection is then deleted.
+// HAZARD: without Options.IdleTimeout, a connection is deleted if its first packet on another host comes less than one scan
+// before the owner's timer fires.
 
 // The caller scans the map at least TimerScans times in each Options.Timer.
 const TimerScans = 8
 
-// onlyTimers reports whether packets may change nothing but an element's timer. No scan then shows the owner a use.
+// onlyTimers reports whether packets may change nothing but an element's timer, as far as this map has shown. The owner's scans
+// then cannot tell an element in use from an idle one.
 func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.activity.last == 0 }
 
 // losesTimer reports whether e gives an element of this member to another owner. The element's timer must then stop, so e is
-// written even if the kernel map has the same value. The exception is a pre-existing element that may be a mere copy of a late
-// e: the next scan checks whether its timer runs, in place of takeBack.
+// written even if the kernel map has the same value. The exception is a pre-existing element that equals an e which arrives
+// late. An earlier run may have replicated that element from e, so the next scan checks whether its timer runs at all.
 func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
 	m := cs.m
 	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
@@ -36,9 +38,10 @@ func (o *Options) isLate(e crdt.Entry, wall int64) bool {
 	return e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > o.Timer/TimerScans
 }
 
-// InUseUntilTimer reports whether an element counts as in use until its timer deletes it, because nothing else in this map has
-// shown a use. At each scan, the caller then passes the element's dependents to Keep, with the version by. If the timer may be
-// running on a host without the packets, by is a pre-existing version, which makes no owner. wall is the present.
+// InUseUntilTimer reports whether an element counts as in use for as long as it exists, because packets change only its timer,
+// which deletes it once it is idle. If so, the caller passes the element's dependents to Keep at each scan, together with the
+// returned version. If this host may not be the one with the packets, that is a pre-existing version, so that the host does not
+// become the dependents' owner. wall is the present.
 func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
 	m := cs.m
 	if !cs.Uses.onlyTimers() {
@@ -52,13 +55,15 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
 }
 
-// takeBack claims an element again that e has just given to another owner, if e arrived late because of a partition or a
-// restart. Packets may have come here since, and the other host's timer would delete the element too early. The timer here
-// starts anew, so it outlasts the last packet of both hosts.
+// takeBack makes this member the owner of an element again after e has given it to another host, if e arrived late because of a
+// partition or a restart. Packets may have come here since e was made, and the other host's timer would delete the element too
+// early. The timer here starts anew, so it outlasts the last packet of both hosts.
 func (cs *Conns) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := cs.m
 	wall := cs.booted + now
-	if cs.Uses.onlyTimers() { // e may merely prolong the entry, so the other host's delete must check this timer first.
+	// e is no proof that the packets have moved. Count the element as used here, so that this host checks its timer before it
+	// applies the other host's delete.
+	if cs.Uses.onlyTimers() {
 		m.keys.advance(usedHere, slot, now)
 	}
 	if cs.Uses.onlyTimers() && m.options.isLate(e, wall) && cs.claim(slot, wall, now) {
@@ -91,15 +96,17 @@ func (cs *Conns) TimerRuns(key []byte, wall, now int64) {
 	switch e, _ := m.Store.At(slot); {
 	case e.Deleted:
 		m.Unsettled.spare(key, m.Unsettled.find(key), now)
-	case m.restored != nil: // The packet may be long ago, so the version must not win over a later write, see Keep.
+	// During the first scan, the packet that started the timer may be long ago. So the version only just wins over the entry,
+	// and loses to any later write.
+	case m.restored != nil:
 		m.renew(slot, e, crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}, now)
 	default:
 		cs.claim(slot, wall, now)
 	}
 }
 
-// claim makes this member the owner of an entry. The version is one logical step after a stamp, so that Activity does not take
-// it for a change.
+// claim makes this member the owner of an entry. The version's logical time is not 0, which marks it as the work of an agent.
+// Otherwise Activity would conclude that packets change the map's values.
 func (cs *Conns) claim(slot crdt.Slot, wall, now int64) bool {
 	m := cs.m
 	e, _ := m.Store.At(slot)
@@ -136,19 +143,21 @@ func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
 	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
 }
 
-// trustsOwnTimer reports whether only this host's timer may delete cur, although the other host of a pair has made the
-// tombstone e. Packets leave no trace but in that timer, and during a handover the timers of both hosts run.
+// trustsOwnTimer reports whether this host refuses the tombstone e from the other host of a pair, and leaves the delete of cur
+// to its own timer. During a handover the timers of both hosts run, so the one on the host without packets fires although the
+// connection is alive. Packets may leave no other trace than in the timer.
 func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
 		return false
 	}
-	// An agent without state is on standby until it gets its role. The tombstone of an element that a program has written is
-	// one logical step after a stamp.
+	// A standby accepts the delete. But an agent without state is on standby until it gets its role, even on the active host. So
+	// for a pre-existing element, it still refuses an ordinary tombstone unless that follows a program's write. The tombstone
+	// after a program's write has a logical time of at most 1.
 	return !o.standby.Idle() || isPreexisting(cur.Version) && !isPreexisting(e.Version) && e.Version.Time.Logical > 1
 }
 
-// lastPacket returns the wall time of the last packet that a pre-existing element proves. In a pair, the agent stops no timer,
-// so an element without packets would have timed out before the agent started.
+// lastPacket returns a wall time at or after which an element from before the agent's start has had a packet. In a pair, the
+// agent stops no timer. So an element that still existed at the start had a packet within Options.Timer before it.
 func (o *Owners) lastPacket(found crdt.Entry) int64 {
 	packet := o.values.latest(found.Value)
 	if o.options.Pair && o.options.adoptsTimers() {

@@ -6,15 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The cleanups of two hosts race, so the agent undoes one or two deletes of many elements. It reports that only once it has
-// undone undoneDeletes deletes of the same element.
+// undoneDeletes is how often the agent must have restored the same element after a local delete before it reports that. One or
+// two such deletes are normal: this host's cleanup is often just ahead of the owner's.
 const undoneDeletes = 3
 
 const (
-	// Undone counts the deletes of at most undoneElements elements. It starts over with others once it has watched these for
-	// long enough.
+	// undoneElements limits for how many elements Undone counts deletes. When the limit is reached, Undone starts over with
+	// other elements once it has watched these for long enough.
 	undoneElements = 4096
-	// The undoing is reported for undoingLasts after the latest delete, because some cleanups run only every few minutes.
+	// undoingLasts is how long after the latest undone delete the problem is still reported. Some cleanups run only every few
+	// minutes.
 	undoingLasts = 10 * time.Minute
 )
 
@@ -48,7 +49,8 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	}
 	c.count++
 	u.deletes[slot] = c
-	// This host's times are up to two refreshes behind those of a living owner, so its cleanup is early by that much.
+	// The last-packet times that were replicated to this host lag up to two refreshes behind the owner's. So this host's cleanup
+	// may delete an element that much earlier than a living owner does, which is no problem to report.
 	early := 2 * max(u.options.Refresh, u.options.Kept/2)
 	if c.count >= undoneDeletes && (u.owners.isAbsent(u.owners.store.VersionAt(slot).Member) || time.Duration(now-c.since) > early) {
 		u.latest.slot, u.latest.at = slot, now
@@ -72,7 +74,7 @@ func (u *Undone) Owner(now int64) string {
 	}
 	member := u.owners.store.VersionAt(u.latest.slot).Member
 	if member == u.owners.member || u.owners.Presence(member).Gone {
-		return "" // The next delete will count, so the undoing is over.
+		return "" // The owner is this member or has left, so the next delete will be replicated, not undone.
 	}
 	return member
 }

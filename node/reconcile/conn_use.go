@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A program deletes an element only after it has been idle for at least four times Options.Refresh. So if this member knows of
-// all uses until lateRefreshes refreshes ago, an idle element that another member deletes is not in use here.
+// lateRefreshes is how many periods of Options.Refresh this member's knowledge of its host's uses may lag behind. A program
+// deletes an element only after at least four such periods without a packet. So if another member deletes an element that showed
+// no use here until lateRefreshes periods ago, the element is not in use here.
 const lateRefreshes = 3
 
 // Uses knows which elements the programs of this host use, and which dependents have a parent in use. It only answers
@@ -25,8 +26,9 @@ type Uses struct {
 	keys     *keyTable
 	activity *Activity
 
-	firstWatermark, watermark int64 // boot time: Conns.Keep was called for all uses between these two times; 0: not yet
-	misled                    bool  // a link may be wrong, see SetMisled
+	// Between these two boot times, every use of a parent was reported to its dependents (Conns.Keep). 0 means not yet.
+	firstWatermark, watermark int64
+	misled                    bool  // a link may lead to wrong keys, so that any dependent may be in use unnoticed
 	written                   int64 // boot time: when a program last wrote an element
 	changed                   int64 // boot time: when a scan last saw a use
 }
@@ -45,22 +47,22 @@ type useTime uint8
 const (
 	usedHere        useTime = iota // when a program of this host last used the element or a parent of it
 	parentUsedAt                   // when a program of any host last used a parent of the element
-	sameSince                      // with Values.untimed: since when the element's snapshots have been equal
-	rankedAt                       // the wall time, not boot time, by which the entry is ranked, see Cache.recency
-	adoptedAt                      // not 0: the element has the agent's timer, see ImpliedExpiry
+	sameSince                      // in a map without time fields: since when scans have found the element unchanged
+	rankedAt                       // the wall time, not boot time, that decides which entries an LRU map should hold
+	adoptedAt                      // not 0: the agent, not a program, has set up the element's timer
 	strandedAt                     // when the agent restored the element after its owner's program had deleted it, see ImpliedExpiry
-	releasedAt                     // when a parent with the agent's timer was deleted, see ImpliedExpiry
+	releasedAt                     // when a parent was deleted by the agent's timer, which leaves dependents behind
 	rewrittenAt                    // when a program gave the element another value during a handover, see standby_reuse.go
 	hadAt                          // when the agent learned that this kernel map has had the element, see Stale
-	stoppedCopyAt                  // when the element turned out to be an earlier run's copy, see conn_preexisting_timers.go
-	lapsesAt                       // when this host stops defending the pre-existing element, see conn_preexisting_timers.go
+	stoppedCopyAt                  // when a stopped timer showed that an earlier run replicated the element to this host
+	lapsesAt                       // from when this host accepts other hosts' deletes of the pre-existing element
 	discardedAt                    // when the kernel map of a standby first lacked the element, see ImpliedExpiry
-	undoneAt                       // when the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
+	undoneAt                       // when the agent undid a program's delete while this host took over in a handover
 	parentDeletedAt                // when the agent deleted an unused parent of the element, see LastLookups
 	neededAt                       // when a connection whose deadline had not passed last referred to the entry, see Deadlines
-	expiredAt                      // when a sweep found the entry in a connection whose deadline had passed
+	expiredAt                      // when a pass over the store found the entry in a connection whose deadline had passed
 	graceAt                        // as expiredAt, but the owner may still publish a later deadline
-	orphanedAt                     // when the entry lost its connection, see conn_deadlines_orphans.go
+	orphanedAt                     // when the connection that the dependent belonged to was deleted
 	takenAt                        // when a program gave the dependent another value, see Restorer
 	useTimes
 )
@@ -75,8 +77,9 @@ func (u *Uses) shows(kernel Content) snapshot {
 	return snapshotOf(u.values.heldFingerprint(kernel))
 }
 
-// saw stores the snapshot is, which was taken at the boot time at, and reports whether the element has a use that no version
-// has published. If there is no earlier snapshot to compare with, it compares with unused.
+// saw stores a new snapshot of an element, taken at the boot time at. It reports whether the element has a use that no version
+// has published yet. A use is a difference from the previous snapshot or, if there is none, from the argument unused: the
+// snapshot that the element would have if no program had touched it.
 func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	was := u.keys.seen(slot)
 	if u.values.untimed() && was&^snapshotUnpublished != is {
@@ -107,8 +110,8 @@ func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 // started. A delete is not a use.
 func (u *Uses) Latest() int64 { return max(u.written, u.changed) }
 
-// isOrphan reports whether a program of this host has written a dependent that no parent has ever referred to, and whose own
-// use cannot show.
+// isOrphan reports whether a program of this host has written a dependent that no parent has ever referred to. It is true only
+// in a map without Options.Refresh, where scans cannot see that the dependent itself is used.
 func (u *Uses) isOrphan(slot crdt.Slot) bool {
 	return u.options.Kept > 0 && u.options.Refresh == 0 && u.keys.last(usedHere, slot) != 0 && u.keys.last(parentUsedAt, slot) == 0
 }
@@ -116,9 +119,11 @@ func (u *Uses) isOrphan(slot crdt.Slot) bool {
 // published notes that an element's version includes all its known uses.
 func (u *Uses) published(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^snapshotUnpublished) }
 
-// wrote stores the snapshot of an element that the agent has just written, and that now holds kernel.
+// wrote stores the snapshot of an element that the agent has just written. The argument kernel is the element's new content.
 func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
-	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present { // No snapshot is needed, or the element has local fields that the agent has not read.
+	// The snapshot stays unknown. Either none is needed, or it would have to cover fields that are not replicated, which the
+	// agent has not read.
+	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present {
 		u.keys.see(slot, 0)
 	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
 		u.keys.see(slot, u.shows(kernel))
@@ -127,8 +132,9 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
-// reread corrects the snapshot of an unchanged element whose translation has changed from the content was to the content is.
-// Otherwise the next scan would take the difference for a use.
+// reread corrects an element's snapshot after a host-specific number in it, such as an interface index, has got another meaning.
+// The element's bytes are the same, but they translate to another content: the arguments are the old and the new one. Without
+// the correction, the next scan would take that difference for a use.
 func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	if seen := u.keys.seen(slot); seen&^snapshotUnpublished == u.shows(was) {
 		u.keys.see(slot, u.shows(is)|seen&snapshotUnpublished)
@@ -142,8 +148,9 @@ func (u *Uses) Altered(slot crdt.Slot) {
 	}
 }
 
-// used reports whether a program of this host has used an element since its entry e was made. kernel is the element, which
-// Values.Same cannot tell from e. It was read at the boot time at, which is wall as wall time.
+// used reports whether a program of this host has used an element since its entry e was made. kernel is the element's content,
+// which differs from e at most in the fields that a mere use changes. at and wall are the time of the read, as boot time and as
+// wall time.
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
 	is := u.shows(kernel)
 	if u.values.untimed() {
@@ -166,8 +173,9 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 }
 
 // mayBeInUse reports whether programs of this host have lately used an element or a parent of it. It is also true if that is
-// unknown: the agent has stalled, has just started, or has not scanned since the boot time tookOver. found means that the map
-// had pre-existing elements: only the second scan shows which of them have a parent in use.
+// unknown, because the agent has stalled, has just started, or has not scanned since the last takeover. tookOver is the boot
+// time of that takeover. Set found if the map had elements before the agent started: only the second scan shows which of them
+// have a parent in use.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
 	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
 		return true
@@ -184,8 +192,9 @@ func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	return time.Duration(at - u.keys.last(sameSince, slot))
 }
 
-// revives reports whether a program uses an element whose entry is deleted, so that the element must stay. held is the result
-// of Conns.classifyDelete. kernel was read at the boot time at.
+// revives reports whether a program uses an element whose entry is deleted, so that the element must stay. held is the
+// fingerprint that the element has as long as no program uses it, or spared if a use is known already. kernel is the element's
+// content, read at the boot time at.
 func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
 	switch seen := u.keys.seen(slot); {
 	case held == spared:
@@ -201,8 +210,8 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	}
 }
 
-// SetWatermark notes that Conns.Keep has been called for all uses before the boot time at, as far as this host can know of
-// them.
+// SetWatermark notes that each use of a parent before the boot time at has been reported to its dependents (Conns.Keep), as far
+// as this host can know of it.
 func (u *Uses) SetWatermark(at int64) {
 	if u.firstWatermark == 0 {
 		u.firstWatermark = max(at, 1) // 0 means none, but the boot time can be 0 just after a boot.
@@ -210,7 +219,8 @@ func (u *Uses) SetWatermark(at int64) {
 	u.watermark = at
 }
 
-// SetMisled says whether a link may be wrong, so that Conns.Keep gets wrong keys. Any element may then be in use.
+// SetMisled says whether a link may compute wrong keys for dependents. The true dependents then do not learn that their parents
+// are used, so any element may be in use.
 func (u *Uses) SetMisled(misled bool) { u.misled = misled }
 
 // mayExpire reports whether an element that is old enough may expire: no parent, and nothing that may be a parent, has been in

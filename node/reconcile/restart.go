@@ -9,8 +9,11 @@ import (
 // Standing is saved with an entry, and tells the agent's next run what the kernel holds in its place. The zero value means that
 // the kernel has the entry, or is about to get it.
 type Standing struct {
-	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds older content after concurrent writes, or the element of a drop, or see keyTable.alsoPreexisting
+	Waiting bool // the kernel refused the entry, or the agent is configured never to write to the kernel map
+	// Outlived has one of three meanings. With Older, the kernel holds older content after concurrent writes. For an entry that
+	// was removed from the store only to save memory (see Dropped), the kernel still has the element. Otherwise, the entry is
+	// another host's pre-existing element, and the key pre-existed on this host, too.
+	Outlived bool
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -20,7 +23,9 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 		return Standing{Waiting: true}
 	}
 	if b.keys.is(slot, flagRetained) {
-		return Standing{Outlived: true} // With Waiting or Older, an earlier release would delete the element.
+		// The entry was removed from the store only, and its element must stay. Waiting or Older would make an earlier release
+		// delete the element.
+		return Standing{Outlived: true}
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
@@ -35,18 +40,24 @@ type restored struct {
 	values *Values
 	member string // this member's ID
 
-	floor int64                  // the floor of the earlier run: tombstones up to this wall time are collected
+	floor int64                  // the earlier run had collected the tombstones up to this wall time
 	same  bool                   // the kernel map is still that of the earlier run; otherwise the age of its contents is unknown
 	keys  map[crdt.Slot]Standing // entries that the kernel may not hold
 
-	moved []func(dst, value []byte) []byte // one function for each clock change whose outdated times may still be in the kernel map, see BeginRestore
+	// moved has one function for each clock change whose outdated times may still be in the kernel map. Given an entry's value,
+	// it returns what a scan reads from an element that was written before that change.
+	moved []func(dst, value []byte) []byte
 
-	staleValues, staleDeletes bool // differences of these kinds are older than their entries, see restart_reload.go
+	// staleValues and staleDeletes say that a differing value, or a missing element, is no new change of a program, so that the
+	// entry wins. For example, the options before a reload kept such changes local.
+	staleValues, staleDeletes bool
 
-	behind *Behind // behind is nil if the state is complete.
+	behind *Behind // nil unless the disk had stalled, so that the saved state lacks recent changes
 
-	began   int64                       // boot time: when this run began, see restart_replay.go
-	written map[crdt.Slot][]fingerprint // the unsettledKey.written of each replayed key; nil: there is no replay
+	began int64 // boot time: when this run began; earlier records were captured before it
+	// written has, for each key whose records are replayed, the contents that the earlier run may have left in the kernel map.
+	// It is nil if no records are replayed.
+	written map[crdt.Slot][]fingerprint
 }
 
 // stayed reports whether the kernel map is still the one of the earlier run.
@@ -55,8 +66,9 @@ func (r *restored) stayed() bool { return r != nil && r.same }
 // replaced reports whether the kernel map is another one than that of the earlier run.
 func (r *restored) replaced() bool { return r != nil && !r.same }
 
-// obsolete reports whether e is a tombstone that the store would collect at once. The journal of a busy
-// map has more of these than the store ever held, and the store would keep their memory.
+// obsolete reports whether e is a saved tombstone that need not be restored, because the store would collect it at once. The
+// on-disk journal of a busy map has more such tombstones than the store ever held at one time, and the store would not release
+// the memory that they took.
 func (r *restored) obsolete(e crdt.Entry, s Standing) bool {
 	applied := r.same && !s.Waiting && len(s.Older) == 0
 	return applied && e.Deleted && !Dropped(e) && r.floor > 0 && e.Version.Time.Wall <= r.floor
@@ -108,9 +120,10 @@ func (r *restored) holdsMoved(kernel, c Content) bool {
 	return false
 }
 
-// BeginRestore announces that Restore is about to get the entries of an earlier run. same means that the kernel map is still
-// that of the earlier run. floor is the floor of that run's Progress. moved has the argument reread of each call of ClocksMoved
-// whose entries may still wait for WriteMoved, the latest last.
+// BeginRestore announces that Restore is about to get the entries of an earlier run. same says whether the kernel map is still
+// that of the earlier run. floor is the wall time up to which that run had collected tombstones. moved has one function for each
+// clock change after which the kernel map may still hold outdated times, the latest last. These are the functions that were
+// passed to ClocksMoved.
 func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []byte) []byte) {
 	m.restored = &restored{
 		store: m.Store, values: &m.Values, member: m.member,
@@ -139,11 +152,13 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	}
 	m.LRU.restored(slot, &e)
 	if Dropped(e) {
-		s.Waiting = s.Waiting || s.Outlived // Whatever the element of a drop holds, it is no change.
+		// The entry was removed from the store only, and its element stayed. Whatever that element holds is no new change.
+		s.Waiting = s.Waiting || s.Outlived
 	}
-	// An entry that this member stamped came from the kernel map, unless an older write overtook it. There are two more
-	// exceptions. A tombstone at or below the floor may have come from other members, even if it has a version of this member.
-	// And of several copies, only one had the entry.
+	// An entry with this member's version came from the kernel map, so the kernel has had it. There are three exceptions. A
+	// concurrent older write may have replaced it in the kernel. A tombstone that is old enough to be collected may have come
+	// from another member, even in this member's name. And if the kernel map has several copies of a key, only one of them had
+	// the entry.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
 	m.Conns.restored(slot, &e, ours, s.Outlived)
@@ -173,7 +188,8 @@ func (m *Map) Imported() {
 // Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.
 func (m *Map) Unbind() { m.unbound = true }
 
-// Rebind switches to another kernel map, whose contents are unknown until its first scan. t is as for Stamps.SetImportTime.
+// Rebind switches to another kernel map, whose contents are unknown until its first scan. That scan gives the time t to the
+// elements for which the store has no entry.
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
 	m.Conns.rebound()
@@ -186,9 +202,9 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 	m.assumeEmpty()
 }
 
-// assumeEmpty makes every live entry wait, as if the kernel map were empty. The first scan corrects that. While there is no
-// kernel map, it assumes instead that the next one holds the present values. So if a key is deleted before the first scan, its
-// tombstone stays until then, and the old value cannot return.
+// assumeEmpty marks every live entry as not yet written, as if the kernel map were empty. The first scan corrects that. While
+// there is no kernel map, assumeEmpty assumes instead that the next one will hold the present values. If a key is then deleted
+// before the first scan, its tombstone is kept until that scan, so the old value cannot return.
 func (m *Map) assumeEmpty() {
 	prior := absence
 	for slot := range m.Store.Slots() {
@@ -208,7 +224,8 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 		return
 	}
 	if !m.options.SendOnly && m.restored.hasMoved(slot, kernel) {
-		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel)) // Backlog.WriteMoved queues the entry later.
+		// Only the element's times are outdated, by a clock change. Backlog.WriteMoved rewrites such elements later.
+		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel))
 		return
 	}
 	m.keys.wait(slot, m.Values.fingerprint(kernel))

@@ -2,12 +2,13 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// A reload that leaves the kernel map in place is like a restart with state: the differences that the next scan finds are
-// changes of programs. The exception is a kind of change that the old options kept on this host, or undid. Such a change
-// can be of any age, so the entry wins.
+// A reload of the configuration that leaves the kernel map in place is like a restart with state: the differences that the next
+// scan finds are changes of programs. The exception is a kind of change that the old options did not replicate, such as deletes
+// that stayed on this host. Such a difference can be of any age, so the entry wins.
 
-// Reconfigured prepares another first scan of the same kernel map. Call it after SetOptions. was are the earlier options, and
-// imported means that the previous first scan is over.
+// Reconfigured prepares the Map to compare the same kernel map with the store anew after a reload, as the first scan after a
+// start does. Call it after SetOptions. The argument was holds the options before the reload, and imported says whether the
+// previous first scan had finished.
 func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	if imported {
 		m.BeginRestore(true, m.Store.Progress().Floor())
@@ -15,7 +16,8 @@ func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 	if r := m.restored; r.stayed() {
 		r.staleValues = r.staleValues || was.Updates.isLocal() && was.Updates != m.options.Updates
 		r.staleDeletes = r.staleDeletes || was.Deletes.isLocal() && was.Deletes != m.options.Deletes
-		if r.staleValues || r.staleDeletes { // A lookup would apply the new options to these differences.
+		// Cancel the pending lookups: under the new options, they would replicate old differences as new changes.
+		if r.staleValues || r.staleDeletes {
 			m.Unsettled.clear()
 			m.Conns.lookupsCleared()
 		}
@@ -31,8 +33,9 @@ func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 // Reopened undoes Unbind, for a kernel map that is the same as before.
 func (m *Map) Reopened() { m.unbound = false }
 
-// forgetFingerprints makes the first scan read anew which elements are older than their entries, because Options.Refresh
-// decides whether times count in a fingerprint.
+// forgetFingerprints discards the remembered hashes of elements, and makes the next scan read anew which elements are older than
+// their entries. Options.Refresh decides whether such a hash covers the time fields, so the old hashes are useless once it is
+// turned on or off.
 func (m *Map) forgetFingerprints() {
 	for slot := range m.Store.Slots() {
 		m.keys.see(slot, 0)

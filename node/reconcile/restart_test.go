@@ -32,8 +32,8 @@ func TestRestoreSkipsObsoleteTombstones(t *testing.T) {
 	}
 }
 
-// TestStandingUntilWritten checks that the saved state says so for as long as the kernel may hold older content than the entry,
-// also between the settling of the key and its write.
+// TestStandingUntilWritten checks that the saved state records that the kernel may hold older content than the entry, until the
+// entry is written. That includes the time between the lookup that calls for the write and the write itself.
 func TestStandingUntilWritten(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

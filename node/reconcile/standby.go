@@ -7,22 +7,22 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Of two hosts that share an address, one carries the traffic and the other is on standby.
-// A map on standby differs from others in this:
+// Of two hosts that share an IP address, one carries the traffic and the other is on standby. A map on standby differs from
+// others in this:
 //
 //   - Updates of other members wait in the store until TakeOver. Their deletes are applied.
-//   - A removal from the kernel map is no delete. The program there sees no packets, takes
-//     flows for idle and removes them, but the other host still carries them. The entry waits
-//     until TakeOver, too.
-//   - A difference without a record is no change: a program made it in place while it still
-//     carried the traffic, and the other host has gone on since.
+//   - A removal from the kernel map is not replicated as a delete. The program there sees no packets, takes flows for idle and
+//     removes them, but the other host still carries them. The entry waits until TakeOver, too.
+//   - A difference that only a scan finds, and that the kernel has not reported in a record, is not replicated. A program made
+//     it in place while this host still carried the traffic, and the other host has gone on since.
 //
-// What programs write with a record does count, because packets may arrive before the command. It is an entry like any other,
-// and its removal is a delete: otherwise the other members would never delete a standby's own flows.
+// A write that the kernel does report is replicated, because packets may arrive before the agent is told to take over. It is an
+// entry like any other, and its removal is a delete: otherwise the other members would never delete a standby's own flows.
 //
 // Agents start on standby, also beside a program that carries traffic. If only this host's programs have written the map since,
 // and no host has been active, the traffic has not moved. The first TakeOver then restores no pre-existing connection: what
-// programs did to those connections counts after all. If no program has written the map yet, Stale decides.
+// programs did to those connections counts after all. If no program has written the map yet, Stale decides whether the
+// connections are restored.
 
 // Standby holds the role of a map, active or on standby, and its part in a handover.
 type Standby struct {
@@ -32,29 +32,30 @@ type Standby struct {
 
 	now     bool
 	from    crdt.Timestamp // this member's entries with a later time were written on standby
-	changes []int64        // boot time: when the role changed, for the changes after the watermark of Unsettled
+	changes []int64        // boot times of the role changes; kept while records from before them may still arrive
 
 	// successor and incoming are this host's part in a handover, see standby_handover.go. At most one of them is set.
 	successor string // not empty: this host is on standby, and hands over to this member
 	incoming  bool   // this host is active, and another host hands over to it
 
 	linkCount    linkCount
-	outgoingFrom int64 // boot time: when the latest Claim ran; 0: before this run
-	steady       bool  // since outgoingFrom, this host's traffic has never paused for a whole observation period
+	outgoingFrom int64 // boot time: when this host last began to hand over; 0: before this run
+	steady       bool  // since outgoingFrom, this host's traffic has never paused for a few seconds (see observation)
 
 	tookOver    int64 // boot time: when this host last became the only active one; 0: before this run
 	hadActive   bool  // this host or another one has been active, or another one has written the map
 	otherActive bool  // another member is active now
 	relieved    bool  // In this run, this host has given up the active role, or has seen another host in it.
 
-	// filledAt is the boot time at which a takeover had written every waiting entry. Until a scan that began later is over, a
-	// missing key may have been removed on standby. It is math.MaxInt64 before that, and 0 after such a scan.
+	// filledAt is the boot time at which a takeover finished writing the waiting entries. Until a scan that began later is over,
+	// a missing key may have been removed on standby, and is no delete. filledAt is math.MaxInt64 until the entries are written,
+	// and 0 after that scan.
 	filledAt int64
 }
 
 // at reports whether the map was on standby at the boot time captured.
 func (s *Standby) at(captured int64) bool {
-	if s.Outgoing() { // An outgoing host was on standby before this run began, too.
+	if s.Outgoing() { // A host that is handing over counts as a standby at any time, even for records from before this run.
 		return true
 	}
 	was := s.now
@@ -105,11 +106,13 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	}
 	first := m.Standby.Idle() && !m.Standby.hadActive
 	if m.Conns.Stale.moved = !first; first && m.Conns.Uses.written != 0 && m.Conns.Preexisting.imported && m.Conns.Stale.Applies() {
-		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
+		// Count all entries of this member as written on standby, so that their removals are deletes.
+		m.Standby.from = crdt.Timestamp{}
 		m.Conns.Preexisting.reconsider(now)
 	}
 	m.Standby.hadActive = true
-	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry() // Entries arrive in any order, so only a mark phase shows which ones have a parent.
+	// Ask for a pass over all parents: entries arrive in any order, so nothing else shows which dependents have one.
+	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry()
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // The few tombstones are included, because leaving them out would mean reading each entry.
@@ -129,8 +132,8 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	return slots
 }
 
-// Fill queues the writes of entries that Map.TakeOver has returned. The entry of an unsettled key is queued when the key is
-// settled.
+// Fill queues the writes of entries that Map.TakeOver has returned. If a key still waits for a lookup, its entry is queued after
+// that lookup.
 func (b *Backlog) Fill(slots []crdt.Slot) {
 	for _, slot := range slots {
 		if !b.keys.pending(slot) {
@@ -183,7 +186,8 @@ func (s *Standby) Filled(now int64) {
 	}
 }
 
-// scanned notes that a scan that began at the boot time began is over. used is the result of Uses.Latest.
+// scanned notes the end of a scan. began is the boot time at which the scan began, and used the one at which a program of this
+// host last wrote or used an element.
 func (s *Standby) scanned(began, used int64) {
 	s.steady = s.steady && began-max(used, s.outgoingFrom) < observation
 	if began >= s.filledAt {
@@ -198,17 +202,20 @@ func (s *Standby) outlives(key []byte) bool {
 	return !known || s.Outgoing() || s.inherited(e) // The removal of a key without an entry is no delete either.
 }
 
-// explain corrects the facts of a lookup if the live entry e may differ from the kernel map because of the standby. removed
-// means that the kernel map was known to lack the key. connections means that the map has Options.IdleTimeout.
+// explain corrects what a lookup has concluded (k) about a difference between the live entry e and the kernel map. On a standby,
+// a missing or outdated element is usually no change to replicate. removed says whether the kernel map was known to lack the key
+// before the lookup, and connections whether the map holds connections (Options.IdleTimeout).
 func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, connections bool) facts {
 	present := u.lookup.Present
 	switch {
 	case s.Outgoing() && !present:
 		k.cause = onStandby
-	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])): // The element is a new connection, even if it has the value of the old one.
+	// The key was removed and is back, so the element is a new connection, even if it has the value of the old one.
+	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])):
 		k.holds = holdsChange
-	case connections && s.hasReleased(e): // An earlier run has passed the entry to the incoming host.
-	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // On standby, only a record proves a change.
+	case connections && s.hasReleased(e): // An earlier run has passed the entry to the host that takes over, so k stays as it is.
+	// On standby, a difference counts as a change only if the kernel has reported the write.
+	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e):
 		k.cause = onStandby
 	}
 	return k

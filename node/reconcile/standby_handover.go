@@ -2,15 +2,16 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// A handover lasts from the command until the address has moved. No agent sees that moment, so either host may
-// have the packets, and ownership decides instead of the roles:
+// A handover is the planned move of the traffic from one host of a pair (outgoing) to the other (incoming). It lasts from the
+// operator's handover command until the pair's shared IP address has moved. No agent sees that moment, so either host may have
+// the packets, and ownership decides instead of the roles:
 //
-//   - The outgoing host first becomes the owner of all that its kernel map holds (Claim). It then goes on standby,
-//     but publishes the changes and uses of its own entries as an active host does.
-//   - The incoming host is active, with FateOwn for deletes. So its deletes count only for what it has used.
+//   - The outgoing host first becomes the owner of all that its kernel map holds (Claim). It then goes on standby, but publishes
+//     the changes and uses of its own entries as an active host does.
+//   - The incoming host is active, but its deletes are replicated only for the elements that it has used (FateOwn).
 //   - A removal on the outgoing host is no delete, because a NAT may remove all connections when the address leaves. The entry
 //     passes to the incoming host instead (Release), whose cleanup then deletes it. So each connection is deleted eventually,
-//     even if no command ever ends the handover. For the exception, see standby_reuse.go.
+//     even if no command ever ends the handover. The exception is a connection whose port is reused, see standby_reuse.go.
 
 // transferSlots is how many slots one Transfer.Step reads.
 const transferSlots = 16 << 10
@@ -24,11 +25,12 @@ func (s *Standby) SetHandover(successor string, incoming bool) {
 	}
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {
-		s.from = crdt.Timestamp{} // no entry of this member is inherited
+		// Count all entries of this member as written on standby, so that their changes are still replicated.
+		s.from = crdt.Timestamp{}
 	}
 }
 
-// Outgoing reports whether this host is on standby after a handover, and may still carry the traffic.
+// Outgoing reports whether this host is handing its traffic over to another one: it is on standby, but may still get packets.
 func (s *Standby) Outgoing() bool { return s.successor != "" }
 
 // Idle reports whether another host carries the traffic.
@@ -37,7 +39,8 @@ func (s *Standby) Idle() bool { return s.now && !s.Outgoing() }
 // alone reports whether no other host of a pair carries traffic.
 func (s *Standby) alone() bool { return !s.now && !s.incoming }
 
-// adjust returns the options that are in force. During a handover, both hosts use FateOwn for deletes instead of FateSpread.
+// adjust returns the options that are in force, given the configured ones. During a handover either host may have the packets,
+// so each replicates only the deletes of the entries that it owns (FateOwn), not all deletes (FateSpread).
 func (s *Standby) adjust(o Options) Options {
 	if o.Deletes == FateSpread && (s.incoming || s.Outgoing()) {
 		o.Deletes = FateOwn
@@ -45,8 +48,8 @@ func (s *Standby) adjust(o Options) Options {
 	return o
 }
 
-// deletes returns the policy for this host's deletes, given the configured one. The two differ for the late records of a
-// handover that was undone.
+// deletes returns the policy for this host's deletes, given the configured one. On standby, only the deletes of this host's own
+// entries are replicated. That matters if a handover to this host was undone, and the records of its deletes arrive late.
 func (s *Standby) deletes(configured Fate) Fate {
 	if configured == FateSpread && s.now {
 		return FateOwn
@@ -54,7 +57,8 @@ func (s *Standby) deletes(configured Fate) Fate {
 	return configured
 }
 
-// IsRelease reports whether e got its version from Release, so that the version shows no use. from is Ready.From.
+// IsRelease reports whether e changed only because the outgoing host of a handover passed it to the incoming host (Release), and
+// not because a packet used it. from is the member that sent e, or "" if this member made the change.
 func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 	if from == "" {
 		return s.Outgoing() && e.Version.Member == s.successor
@@ -62,13 +66,14 @@ func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 	return s.incoming && e.Version.Member == s.member
 }
 
-// hasReleased reports whether e got its version from Release, in this run or in an earlier one.
+// hasReleased reports whether this host has passed e to the incoming host of a handover (Release), in this run or an earlier
+// one.
 func (s *Standby) hasReleased(e crdt.Entry) bool {
 	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isPreexisting(e.Version)
 }
 
-// isTransferred reports whether a connection of a pair got its version from a Transfer. It is false in a map of dependents,
-// where Conns.Keep makes such versions, too.
+// isTransferred reports whether a connection got the version v because a handover changed its owner, and not from a program. It
+// is false in a map of dependents, where the use of a parent makes versions that look the same.
 func (m *Map) isTransferred(v crdt.Version) bool {
 	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isPreexisting(v) && !isRecalled(v)
 }
@@ -107,12 +112,13 @@ func Release(m *Map, links Links) *Transfer {
 	return t
 }
 
-// isRemoved reports whether this is the outgoing host, and its kernel map lacks an entry.
+// isRemoved reports whether this host is handing its traffic over, and its kernel map is known to lack the element of e.
 func (t *Transfer) isRemoved(slot crdt.Slot, e crdt.Entry) bool {
 	return t.m.Standby.Outgoing() && t.m.keys.prior(slot) == absence && t.m.Unsettled.find(e.Key) == nil
 }
 
-// wasOwn is isRemoved for an entry that this member owns, or that Release has passed to the incoming host.
+// wasOwn reports whether this host is handing over, and its kernel map lacks an element that the host owns, or owned until
+// Release passed it to the other host.
 func (t *Transfer) wasOwn(slot crdt.Slot, e crdt.Entry) bool {
 	return (e.Version.Member == t.m.member || t.m.Standby.hasReleased(e)) && t.isRemoved(slot, e)
 }
@@ -122,7 +128,8 @@ func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 	t.m.Conns.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
 
-// ofTransfer returns the version that a Transfer gives to e. As in Conns.Keep, any write that is still on its way wins over it.
+// ofTransfer returns the version that gives e to the member owner in a handover. It only just wins over e, so that any write
+// that is still on its way wins over it. A pre-existing entry has no time to build on, and gets the present time.
 func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version {
 	if isPreexisting(e.Version) {
 		return crdt.Version{Time: s.Stamp(wall, e.Version.Time), Member: owner}

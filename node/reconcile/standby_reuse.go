@@ -2,20 +2,21 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// During a handover, a connection that the outgoing host removes lives on, because the removal may be a flush. But if that host
-// gives the connection's port to another one, the connection has really ended, and its cleanup would delete the other one's
-// reverse element.
+// During a handover, a connection that the outgoing host removes lives on in the store, because the removal may be a flush. But
+// if that host gives the connection's port to a new connection, the old one has really ended. It must then be deleted: its
+// cleanup on the incoming host would otherwise delete the dependent for that port, which the new connection needs.
 //
-// So a removed entry is superseded if all of this holds for one of its dependents:
+// Such a removed entry is called superseded. An entry is superseded if all of this holds for one of its dependents:
 //
 //   - A program has given the dependent another value since the entry's version.
 //   - The dependent has another parent in the entry's map, and that parent is in the kernel map.
-//   - No linkCount has found two such parents at once, or a parent in another map, for this dependent or for many others.
-//     Otherwise connections share the dependent, and its value may be any state.
+//   - No count of the parents (linkCount) has found two such parents at once, or a parent in another map, for this dependent or
+//     for many others. Otherwise connections share the dependent, and a new value does not mean a new connection.
 //
 // HAZARD: a port is reused after the last count before a flush, or around a restart of the agent. Ended connections then stay.
 
-// Prune returns the Transfer that deletes the superseded entries. It does nothing unless this host is outgoing.
+// Prune returns the Transfer that deletes the connections which this host has removed, and whose ports it has given to new
+// connections. It does nothing unless this host is handing its traffic over.
 func Prune(m *Map, links Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() {
@@ -37,18 +38,19 @@ type linkCount struct {
 	parents map[*Map]*dependentMap // the counts that other maps have made of their dependents in this map
 
 	held, heldBefore *int  // how many elements the kernel map had in the latest round and in the one before; each round has its own counter
-	used             int64 // the result of Uses.Latest when heldBefore was set
+	used             int64 // boot time of the latest write or use on this host, as of when heldBefore was set
 	flushed          bool  // an earlier round has shown a flush
 }
 
-// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next. With hidesUse,
-// rounds without a write count as one: its timers empty the map once the address has moved.
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round of counting to the next. In a
+// map without links in which packets change only timers, consecutive rounds without a write count as one. The timers empty such
+// a map gradually once the traffic has moved away.
 func (c *linkCount) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
-// If more than one in rareSharing of a map's dependents are shared, any of them may be. A few only look shared,
-// because a port was reused during a scan.
+// rareSharing sets how many dependents may have several parents before no dependent of the map is trusted to have just one: more
+// than one in rareSharing. A few are tolerated, because a port that is reused during a scan looks like two parents.
 const rareSharing = 100
 
 // dependentMap holds the counts of a linkCount for one map of dependents.
@@ -77,7 +79,7 @@ func (k *dependentMap) count(slot crdt.Slot, round uint32) {
 	e.round = max(e.round, round)
 }
 
-// share notes that the element in a slot is shared. It returns false if no round has counted that element.
+// share notes that the dependent in a slot has several parents. It returns false if no round has found any parent of it.
 func (k *dependentMap) share(slot crdt.Slot) bool {
 	counted := int(slot) < len(k.elements) && k.elements[slot].round != 0
 	if counted && !k.elements[slot].shared {
@@ -102,8 +104,9 @@ func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
 }
 
-// begin starts the next round of counting m's links, and returns its pass and its number. The first round counts removed
-// entries, too, because the agent may have been down during a flush. So the first round supersedes nothing.
+// begin starts the next round of counting the parents of m's dependents. It returns the function to call with each entry, and
+// the round's number. The first round also counts the parents that the kernel map lacks, because the agent may have been down
+// during a flush. It therefore cannot show that a port was reused.
 func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	if c.round++; c.round == 1 {
 		c.kept = make(map[*Map]*dependentMap)
@@ -136,7 +139,8 @@ func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	}, round
 }
 
-// supersedes reports whether a round shows that a removed entry is superseded. booted is the wall time of the boot.
+// supersedes reports whether the given round of counting shows that a new connection has taken over a dependent of the removed
+// entry e, so that e has really ended. booted is the wall time of the boot.
 func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted int64) bool {
 	for to, key := range links(e) {
 		if slot, known := to.Store.Find(key); known && round > 1 && c.kept[to].isExclusive(slot, round) {

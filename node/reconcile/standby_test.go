@@ -11,9 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestExploreTakeover explores a key of a map on standby, also during the takeover: a removal by a program or by the kernel
-// must not count as a delete, whatever the order of records, lookups and scans. It takes some of the stories, more with
-// MAPGOSSIP_EXHAUSTIVE, and all with MAPGOSSIP_EXPLORE.
+// TestExploreTakeover tries the interleavings of records, lookups and scans for one key of a map on standby, also during the
+// takeover. In none of them may a removal by a program or by the kernel count as a delete. By default it runs a sample of the
+// scenarios, more with MAPGOSSIP_EXHAUSTIVE, and all with MAPGOSSIP_EXPLORE.
 func TestExploreTakeover(t *testing.T) {
 	need.Long(t)
 	gone := Content{}
@@ -46,8 +46,8 @@ func TestExploreTakeover(t *testing.T) {
 	t.Logf("%d states", states)
 }
 
-// TestScanDuringTakeover lets a scan read an element from before the standby, which a packet has changed since, before the
-// newer entry is written.
+// TestScanDuringTakeover covers an outdated element from before the standby. During the takeover, a packet changes that element
+// and a scan reads it, before the agent has written the newer entry.
 func TestScanDuringTakeover(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

@@ -2,35 +2,35 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// A takeover on the outgoing host undoes a handover. If the address never moved, the connections that the host removed
-// meanwhile have ended, and restoring them would create stale connections. If it did move, the removals may be a flush. They
+// A takeover on the outgoing host undoes a handover. If the pair's shared IP address never moved, the connections that the host
+// removed meanwhile have ended, and must not be restored. If it did move, the removals may be a flush of live connections. They
 // count as deletes only if all of this holds:
 //
-//   - Programs of this host have written or used an element during the handover. A map for which hidesUse is true needs no such
-//     use.
+//   - Programs of this host have written or used an element during the handover. This is not required in a map without links in
+//     which packets change only timers, because no use shows there (hidesUse).
 //   - The incoming host has written and used none. If it is absent and cannot say so, this host's traffic has never paused.
-//   - No map has lost more than half of its elements from one linkCount round to the next.
+//   - No map has lost more than half of its elements between two counts of them (linkCount).
 //
-// HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host flushes less than that. The
-// flushed connections then end, as they would without the agent. So do those that have timed out here, with hidesUse, or if
-// the incoming host is absent and this host has had other traffic all along.
+// HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host flushes at most half of a map.
+// The flushed connections are then deleted, as they would be without the agent. So are the connections that have timed out here
+// in a map that shows no use, or while the incoming host is absent and this host has had other traffic all along.
 
-// Undo decides for all maps of a host whether the removals during an undone handover count as deletes. Run Prune and Review for
-// each map, and then Delete.
+// Undo serves a handover that is called off, so that the outgoing host becomes active again. It decides for all maps at once
+// whether the elements that the host removed meanwhile count as deleted. Run Prune and Review for each map, and then Delete.
 type Undo struct {
-	Incoming bool // the takeover is a step of a handover back, so the other host may still carry the traffic
+	Incoming bool // the other host is handing the traffic back to this one, and may still carry it
 
 	used         bool // programs of this host have written or used an element during the handover
 	steady       bool // programs of this host have done so without a pause
 	absent       bool // the incoming host is absent
-	inconclusive bool // the address may have moved
+	inconclusive bool // the traffic may have been on the other host, so the removals may be a flush
 }
 
-// hidesUse reports whether packets change only timers, so that no use shows, and the map has no links. A restored element may
-// then be half of a connection, which is worse than a lost one.
+// hidesUse reports whether packets change only timers, so that no use shows, and no link leads from the map to the other
+// elements of a connection. Restoring an element of such a map may restore half of a connection, which is worse than losing it.
 func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 
-// Review returns the Transfer that collects the evidence of one map.
+// Review returns the Transfer that collects one map's signs of whether the traffic moved to the other host during the handover.
 func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
@@ -45,8 +45,9 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	return t
 }
 
-// Delete returns the Transfer that deletes the removed connections of one map, if their removals count. Otherwise the takeover
-// restores them, so they pass back to this member: the other host's cleanup must not end what packets may use here again.
+// Delete returns the Transfer that deletes the connections which this host removed from one map during the handover, if Review
+// has shown that the traffic never moved. Otherwise the takeover restores them, and the Transfer makes this member their owner
+// again: the other host's cleanup must not delete what packets may use here.
 func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
 	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0
@@ -57,7 +58,8 @@ func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 			t.end(e, now, wall)
 		case !u.Incoming && m.Standby.hasReleased(e):
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
-			m.Conns.ImpliedExpiry.strandIfDependent(slot, now) // The incoming host has stranded the entry, too.
+			// As on the incoming host, a restored dependent stays only while a parent refers to it.
+			m.Conns.ImpliedExpiry.strandIfDependent(slot, now)
 		}
 	}}
 	return t
