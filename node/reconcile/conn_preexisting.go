@@ -143,8 +143,8 @@ func (f *Preexisting) changed(slot crdt.Slot) {
 	}
 }
 
-// deleted notes that a program has deleted an element whose entry stays, because the key pre-existed on another host, too. From
-// then on, this host accepts the other host's delete.
+// deleted notes that a program has deleted an element whose entry stays. If the key pre-existed both here and on the host that
+// the entry names, this host accepts that host's delete from then on.
 func (f *Preexisting) deleted(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		f.m.keys.setAlsoPreexisting(slot, false)
@@ -216,7 +216,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
-		// The delete may stem from a flush of the standby's map, so the active host keeps the entry while a parent refers to it.
+		// The delete may stem from a flush of the standby's map, so the active host refuses it. A dependent then stays only while
+		// a parent refers to it.
 		if taken {
 			m.Conns.ImpliedExpiry.strand(slot, now)
 		}
@@ -325,7 +326,7 @@ func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // The only error is a wrong size, and cur comes from the store.
-		// The element was replicated from another host, so its timer is stopped. As the new owner, this host must start it.
+		// If the element was replicated from another host, its timer is stopped. As the new owner, this host must start it.
 		if m.changed(slot, ""); adopted && m.options.movesTimers() {
 			m.out.used(slot, true)
 		}

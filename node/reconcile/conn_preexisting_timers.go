@@ -79,7 +79,8 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 }
 
 // lapsed reports whether this host accepts other hosts' deletes of a pre-existing element, because the timer that the agent has
-// stopped would have fired by now. After a restart, Options.Timer counts from the first scan.
+// stopped would have fired by now, or the evidence against the element was strong (see setLapse). After a restart, Options.Timer
+// counts from the first scan.
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
 	o, keys := &f.m.options, &f.m.keys
 	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))

@@ -302,8 +302,8 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
-		// Packets may not move to a host on which the second element has expired and is about to be deleted: without links,
-		// nothing would revive it.
+		// The simulation moves no packets to a host on which the second element has expired and is about to be deleted: without
+		// links, nothing would revive it.
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}

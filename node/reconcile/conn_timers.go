@@ -38,10 +38,10 @@ func (o *Options) isLate(e crdt.Entry, wall int64) bool {
 	return e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > o.Timer/TimerScans
 }
 
-// InUseUntilTimer reports whether an element counts as in use for as long as it exists, because packets change only its timer,
-// which deletes it once it is idle. If so, the caller passes the element's dependents to Keep at each scan, together with the
-// returned version. If this host may not be the one with the packets, that is a pre-existing version, so that the host does not
-// become the dependents' owner. wall is the present.
+// InUseUntilTimer reports whether an element counts as in use for as long as it exists, because packets may change only its
+// timer, which deletes it once it is idle. If so, the caller passes the element's dependents to Keep at each scan, together with
+// the returned version. If this host may not be the one with the packets, that is a pre-existing version, so that the host does
+// not become the dependents' owner. wall is the present.
 func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
 	m := cs.m
 	if !cs.Uses.onlyTimers() {
@@ -143,16 +143,16 @@ func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
 	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
 }
 
-// trustsOwnTimer reports whether this host refuses the tombstone e from the other host of a pair, and leaves the delete of cur
-// to its own timer. During a handover the timers of both hosts run, so the one on the host without packets fires although the
+// trustsOwnTimer reports whether this host refuses the tombstone e from the other host of a pair, and leaves the delete of cur to
+// its own timer. During a handover the timers of both hosts run, so the one on the host without packets can fire although the
 // connection is alive. Packets may leave no other trace than in the timer.
 func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
 		return false
 	}
 	// A standby accepts the delete. But an agent without state is on standby until it gets its role, even on the active host. So
-	// for a pre-existing element, it still refuses an ordinary tombstone unless that follows a program's write. The tombstone
-	// after a program's write has a logical time of at most 1.
+	// for a pre-existing element, it still refuses an ordinary tombstone unless that follows a program's write. Such a tombstone
+	// is one logical step after the write, whose logical time is normally 0.
 	return !o.standby.Idle() || isPreexisting(cur.Version) && !isPreexisting(e.Version) && e.Version.Time.Logical > 1
 }
 

@@ -28,7 +28,7 @@ type Uses struct {
 
 	// Between these two boot times, every use of a parent was reported to its dependents (Conns.Keep). 0 means not yet.
 	firstWatermark, watermark int64
-	misled                    bool  // a link may lead to wrong keys, so that any dependent may be in use unnoticed
+	misled                    bool  // any dependent may be in use unnoticed, for example because a link leads to wrong keys
 	written                   int64 // boot time: when a program last wrote an element
 	changed                   int64 // boot time: when a scan last saw a use
 }
@@ -219,8 +219,8 @@ func (u *Uses) SetWatermark(at int64) {
 	u.watermark = at
 }
 
-// SetMisled says whether a link may compute wrong keys for dependents. The true dependents then do not learn that their parents
-// are used, so any element may be in use.
+// SetMisled says whether dependents may not learn that their parents are used: a link may compute wrong keys, or the use of a
+// parent does not show. Any element may then be in use.
 func (u *Uses) SetMisled(misled bool) { u.misled = misled }
 
 // mayExpire reports whether an element that is old enough may expire: no parent, and nothing that may be a parent, has been in

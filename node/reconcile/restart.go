@@ -54,7 +54,7 @@ type restored struct {
 
 	behind *Behind // nil unless the disk had stalled, so that the saved state lacks recent changes
 
-	began int64 // boot time: when this run began; earlier records were captured before it
+	began int64 // boot time: when this run began, see ExpectReplay
 	// written has, for each key whose records are replayed, the contents that the earlier run may have left in the kernel map.
 	// It is nil if no records are replayed.
 	written map[crdt.Slot][]fingerprint

@@ -128,8 +128,8 @@ func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 	t.m.Conns.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
 
-// ofTransfer returns the version that gives e to the member owner in a handover. It only just wins over e, so that any write
-// that is still on its way wins over it. A pre-existing entry has no time to build on, and gets the present time.
+// ofTransfer returns the version that gives e to the member owner in a handover. It only just wins over e, so that any write that
+// is still on its way wins over it. A pre-existing entry gets the present time instead.
 func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version {
 	if isPreexisting(e.Version) {
 		return crdt.Version{Time: s.Stamp(wall, e.Version.Time), Member: owner}

@@ -45,9 +45,9 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	return t
 }
 
-// Delete returns the Transfer that deletes the connections which this host removed from one map during the handover, if Review
-// has shown that the traffic never moved. Otherwise the takeover restores them, and the Transfer makes this member their owner
-// again: the other host's cleanup must not delete what packets may use here.
+// Delete returns the Transfer that deletes the connections which this host removed from one map during the handover, if the signs
+// that Review has collected say that the traffic has stayed here. Otherwise the takeover restores them, and the Transfer makes
+// this member their owner again: the other host's cleanup must not delete what packets may use here.
 func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
 	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0
