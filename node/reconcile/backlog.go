@@ -13,9 +13,10 @@ import (
 //   - It is about to be written.
 //   - The kernel has refused it. A lookup precedes the next attempt, see Retry.
 //   - The kernel has evicted it.
-//   - It waits for Map.TakeOver, or for WriteMoved after a change of the clocks.
-//   - Conns leaves it out of the kernel map: it is withheld (Stale), or deferred or lapsed (Deadlines).
-//   - It is a drop, whose element stays in the kernel map (lru_drop.go).
+//   - This host is on standby, and writes the entry at Map.TakeOver.
+//   - A clock change has outdated the times in its element, which WriteMoved corrects.
+//   - Its connection may have ended, so Conns leaves it out of the kernel map (see Stale and Deadlines).
+//   - It is a drop: a tombstone that only frees space in the store, and leaves the element in the kernel map (lru_drop.go).
 //   - This member never writes to the kernel map.
 type Backlog struct {
 	options   *Options
@@ -28,13 +29,15 @@ type Backlog struct {
 	lru       *LRU
 	out       *Ready
 
-	writes   crdt.Queue  // keys whose entry must be written
-	retries  crdt.Queue  // keys to look up before their entry is written again
-	writing  []crdt.Slot // the slots of the writes that take returned last
-	second   []crdt.Slot // a buffer that take reuses for the second kind of writes
-	restated []crdt.Slot // entries whose Standing has changed; they are saved once nothing is left to write
-	refusal  error       // the error of the latest write that the kernel refused
-	tries    int         // how many keys of retries the kernel is likely to accept now, see Retry
+	writes  crdt.Queue  // keys whose entry must be written
+	retries crdt.Queue  // keys to look up before their entry is written again
+	writing []crdt.Slot // the slots of the writes that take returned last
+	second  []crdt.Slot // a buffer in which take collects the deletes that follow the updates, or vice versa
+	// restated are entries that must be saved again, because what the kernel holds in their place (their Standing) has changed.
+	// They are saved once nothing is left to write.
+	restated []crdt.Slot
+	refusal  error // the error of the latest write that the kernel refused
+	tries    int   // how many keys of retries the kernel is likely to accept now, see Retry
 }
 
 // clear forgets all entries.
@@ -42,14 +45,16 @@ func (b *Backlog) clear() {
 	*b.keys, b.writes, b.retries = keyTable{}, crdt.Queue{}, crdt.Queue{}
 }
 
-// write queues a waiting entry for the kernel map. Every write passes through here. A drop is never queued.
+// write queues a waiting entry for the kernel map. Every write passes through here. A drop, the tombstone that only frees space
+// in the store of an LRU map, is never queued.
 func (b *Backlog) write(slot crdt.Slot) {
 	if b.capacity.lru && b.lru.skipsWrite(slot) {
 		return
 	}
 	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
-		// If another host has deleted a released or withheld entry, the tombstone is not written. The kernel map was known to
-		// lack the key, so an element with that key is a new connection.
+		// The kernel map was known to lack the key: this host is handing its connections over, or has withheld the entry as
+		// possibly stale. Any element with that key is therefore a new connection, which another host's tombstone must not
+		// delete.
 		if e, _ := b.store.At(slot); e.Deleted {
 			b.keys.synced(slot)
 			b.restated = append(b.restated, slot)
@@ -61,16 +66,16 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
-// writeUnlessTaken is write for a key that no lookup has just read. If a program may have inserted the key unnoticed, a lookup
-// comes first, and Map.Confirm can cancel the write.
+// writeUnlessTaken queues a waiting entry whose key no lookup has just read. If a program may have inserted a new connection
+// with that key unnoticed, a lookup comes first, and Map.Confirm cancels the write if the lookup finds an element.
 func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {
 	if b.write(slot); b.conns.mayBeTaken(slot) {
 		b.out.Lookup = append(b.out.Lookup, slot)
 	}
 }
 
-// inserts reports whether the kernel map was last known to lack the key of a waiting entry. It is false for a map with
-// several copies of a key, or a value for each CPU: one lookup does not tell all of these.
+// inserts reports whether the write of a waiting entry would add a new element, because the kernel map was last known to lack
+// the key. It is always false for a map with several copies of a key or a value for each CPU, which one lookup cannot check.
 func (b *Backlog) inserts(slot crdt.Slot) bool {
 	return b.keys.prior(slot) == absence && !b.options.Copies && !b.options.PerCPU
 }
@@ -84,8 +89,10 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 		op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
 		b.writing = append(b.writing, slot)
 	}
-	// A batch system call takes only updates or only deletes. Deletes go first if they free capacity, or if Conns asks for it.
-	// Otherwise they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
+	// A batch system call takes only updates or only deletes, so the writes are grouped by kind. Deletes go first if they free
+	// space in a full map, or release the ports of connections. Otherwise they go last, so that, for example, a firewall rule
+	// stays until its replacement is there. If the map could overflow before those deletes, the writes stay in the order of the
+	// queue.
 	deletesFirst := b.full() || b.conns.deletesFirst()
 	sorts := deletesFirst || b.capacity.holds(b.writes.Len())
 	for len(b.writing)+len(b.second) < limit {
@@ -111,7 +118,7 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 // next returns the slot of an entry to write now, or false if there is none.
 func (b *Backlog) next() (crdt.Slot, bool) {
 	for b.writes.Len() > 0 {
-		// The flag is gone if a local change won after the key was queued.
+		// flagWrite is clear if a local change has replaced the entry since it was queued. No write is needed then.
 		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) && !b.conns.withholds(slot) {
 			return slot, true
 		}
@@ -134,8 +141,8 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 }
 
-// refused notes that the kernel has refused the write of an entry, and queues the entry for Retry. Numbers.excuses explains
-// excused and ignorable.
+// refused notes that the kernel has refused the write of an entry, and queues the entry for Retry. excused means that the
+// failure is no fault of this host, and ignorable that no failover needs the entry: see Numbers.excuses.
 func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 	b.keys.unset(slot, flagExcused)
 	if excused {
@@ -172,12 +179,14 @@ const retryWindow = 8 << 10
 // Retry schedules lookups of keys whose write has failed or was postponed. Settling such a key queues its entry again, unless a
 // program has written the key. The keys are tried in rotation.
 //
-// A new element for a full map need not be settled, which would take several times as long as the write. Its key goes to
-// Ready.Lookup, and Map.Confirm queues the entry if the kernel map still lacks the key.
+// Settling takes several times as long as a write, so it is skipped for a new element that a full map has refused. Its key goes
+// to Ready.Lookup, and Map.Confirm queues the entry if the kernel map still lacks the key.
 //
 // The kernel sets the pace. Each element that leaves a full map allows one attempt, and each successful attempt allows two
-// more. The attempts stop when a full map refuses one. least is how many keys are tried in any case. Call Retry with 0 after
-// each event, and now and then with a few keys: nothing reports that another cause of a refusal is gone.
+// more. The attempts stop when a full map refuses one.
+//
+// The argument least is how many keys are tried regardless of that pace. Call Retry with 0 after each event. Also call it now
+// and then with a small number, because no event reports that a cause of refusal other than a full map is gone.
 func (b *Backlog) Retry(least int, now int64) {
 	b.tries = max(b.tries, least)
 	limit := min(b.tries, max(least, retryWindow-b.unsettled.Len()))
@@ -217,7 +226,7 @@ func (b *Backlog) refusedAsFull(slot crdt.Slot) bool {
 	return b.full() && b.keys.is(slot, flagFailed) && b.inserts(slot)
 }
 
-// Retrying reports whether Retry would try more keys, even with the argument 0 for least.
+// Retrying reports whether refused entries are due for another attempt, so that even Retry(0, now) has work to do.
 func (b *Backlog) Retrying() bool { return b.tries > 0 && b.keys.failed > 0 }
 
 // gainCapacity lets Retry try this many more of the refused entries, because the kernel is likely to accept them.
@@ -236,8 +245,8 @@ func (b *Backlog) evict(slot crdt.Slot) {
 	b.keys.set(slot, flagEvicted)
 }
 
-// HoldsBack reports whether the entry in a slot is kept out of the kernel map on purpose: it waits for Map.TakeOver, or Stale
-// withholds it.
+// HoldsBack reports whether the entry in a slot is kept out of the kernel map on purpose: until this standby takes over, or
+// because its connection may have ended (see Stale).
 func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
 	if !b.standby.now || !b.keys.waits(slot) {
 		return b.keys.is(slot, flagWithheld)
@@ -246,7 +255,7 @@ func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
 	return known && !e.Deleted
 }
 
-// Held returns for how many entries HoldsBack is true.
+// Held returns how many entries are kept out of the kernel map on purpose, on standby or as possibly ended connections.
 func (b *Backlog) Held() int {
 	if !b.standby.now {
 		return b.keys.withheld
@@ -260,18 +269,19 @@ func (b *Backlog) ChangedSince(slot crdt.Slot, at int64) bool {
 	return r.active() > max(at, 0)
 }
 
-// Refused returns how many entries the kernel has refused and still lacks. It does not count those of Excused.
+// Refused returns how many entries the kernel has refused and still lacks, without the failures that are no fault of this host
+// (see Excused).
 func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
-// Excused returns how many entries cannot be written because this host lacks a table row that no host is known to use. See
-// Numbers.
+// Excused returns how many entries cannot be written, through no fault of this host. Such an entry refers to a row of a
+// per-host table, for example a backend, that this host lacks and that no host is known to use. See Numbers.
 func (b *Backlog) Excused() int { return b.keys.excused }
 
 // Ignorable returns how many of the Excused entries no failover needs.
 func (b *Backlog) Ignorable() int { return b.keys.ignorable }
 
-// Evicted returns how many entries of the store the kernel has evicted. With Options.Apart it returns 0, because the fallback
-// map has them.
+// Evicted returns how many entries of the store the kernel has evicted. It returns 0 if remote entries go to a separate
+// fallback map (Options.Apart), where programs still find them.
 func (b *Backlog) Evicted() int {
 	if b.options.Apart {
 		return 0
@@ -279,8 +289,9 @@ func (b *Backlog) Evicted() int {
 	return b.keys.lost() - b.keys.lapsed
 }
 
-// Pending returns how many entries still wait to be written. It does not count those of Held, Excused and LastLookups. If the
-// kernel has refused one of the entries, reason is the latest error.
+// Pending returns how many entries still wait to be written. It leaves out entries that are evicted, held back on purpose
+// (Held) or excused (Excused), and deletes that wait for a check that their element is unused (LastLookups). If the kernel has
+// refused one of the entries, reason is the latest error.
 func (b *Backlog) Pending() (n int, reason error) {
 	if b.options.SendOnly {
 		return 0, nil

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestWritesOfOneKindTogether checks the order of updates and deletes in a batch of writes. A batch call takes only one of the
-// two kinds. A rule must not be deleted before its successor is there, and a map must not overflow.
+// TestWritesOfOneKindTogether checks that a batch groups updates and deletes, because one system call takes only one kind. An
+// element, such as a firewall rule, must not be deleted before its replacement is there, unless the map would overflow.
 func TestWritesOfOneKindTogether(t *testing.T) {
 	for want, test := range map[string]struct {
 		options  Options

@@ -7,15 +7,18 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Capacity knows how many elements the kernel map has and can hold, and so whether an LRU map can have evicted a key: the
-// kernel evicts nothing while the map has few elements. Between two scans, the store's entries give the number of elements.
-// Whether a removal without a record is a delete depends on the peak of that number since the key was last seen.
+// Capacity knows how many elements the kernel map has and can hold. Between two scans, it counts the store's entries instead of
+// the elements.
+//
+// The count decides why an element has vanished from an LRU map without a record. The kernel evicts nothing while the map has
+// few elements. So if the count has stayed low since the key was last seen, a program must have deleted the key.
 //
 // HAZARD: between two scans and without records, programs fill an LRU map and empty it again. The keys that the kernel evicted
 // in that time count as deleted.
 type Capacity struct {
-	// Private returns how many further elements the kernel map has that are not replicated, and that lookups and scans do not
-	// show. If Private is not nil, a recorded delete may be that of such an element, so its key is looked up.
+	// Private returns how many private elements the kernel map has: elements that the option "only" excludes from replication,
+	// and that lookups and scans do not show. If Private is not nil, a recorded delete may concern such an element, so its key
+	// is looked up before the delete counts.
 	Private func() int
 
 	options *Options
@@ -29,7 +32,7 @@ type Capacity struct {
 	most       [2]int // the peak number of elements since the latest scan, and between the two latest scans
 }
 
-// evicts reports whether the kernel evicts keys, and an eviction is not a delete.
+// evicts reports whether the kernel map is an LRU map whose evictions are not replicated as deletes.
 func (r *Capacity) evicts() bool { return r.lru && !r.options.EvictDeletes }
 
 // SetSize takes the size of the kernel map from its shape. Call it when another kernel map replaces the present one.
@@ -37,12 +40,12 @@ func (r *Capacity) SetSize(shape mapwatch.Shape) {
 	r.limit, r.writable, r.evictsFrom = shape.MaxEntries, shape.MaxEntries, shape.EvictsFrom
 }
 
-// SetLimits corrects SetSize for an LRU map with a list for each CPU, or with a fallback map. The map holds elements in all, of
-// which the agent can insert writable.
+// SetLimits overrides the size from SetSize for an LRU map that has a list for each CPU, or a fallback map. The first argument
+// is the total capacity, and the second is how much of it the agent's writes can fill.
 func (r *Capacity) SetLimits(elements, writable int) { r.limit, r.writable = elements, writable }
 
-// MayHaveEvicted notes that the kernel may have evicted keys without the knowledge of the agent's earlier run. The keys that
-// the first scan misses then count as evicted.
+// MayHaveEvicted notes that the kernel may have evicted keys that the agent's earlier run still knew as present. The keys that
+// the first scan misses then count as evicted, not as deleted.
 func (r *Capacity) MayHaveEvicted() { r.had(math.MaxInt) }
 
 // elements returns an upper bound of the number of elements in the kernel map, as far as the store knows.
@@ -51,7 +54,7 @@ func (r *Capacity) elements() int {
 	return entries - r.keys.lost() + r.keys.retained
 }
 
-// expects reports whether the method elements includes a key in its count.
+// expects reports whether the kernel map should have an element for a key, so that Capacity.elements counts the key.
 func (r *Capacity) expects(slot crdt.Slot, known bool) bool {
 	if !known || r.keys.is(slot, flagEvicted) {
 		return known && r.keys.is(slot, flagRetained)
@@ -87,14 +90,16 @@ func (r *Capacity) private() int {
 	return r.Private()
 }
 
-// mayHaveEvicted reports whether a missing element with a live entry counts as evicted, not as deleted. waits means that a
-// newer entry was about to be written.
+// mayHaveEvicted reports whether a missing element with a live entry counts as evicted, not as deleted. The argument waits says
+// that a newer entry was about to be written.
 //
-// In all capture modes that have records, every delete has one; mapwatch.Touched stands for updates only. Without a record, the
-// key was deleted if the map was too empty to evict. Otherwise it counts as evicted: one delete too few does less harm than one
-// too many.
+// A program's delete normally comes with a record, even in capture modes whose updates lack the value. Without a record, the
+// key counts as deleted only if the map was too empty to evict. In doubt it counts as evicted, because a missed delete does
+// less harm than a false one.
 func (r *Capacity) mayHaveEvicted(u *unsettledKey, waits bool) bool {
 	deleted := u.scan == scanDrained || u.removedBy[byProgram] && !u.removedBy[byKernel]
-	recorded := u.removedBy[byKernel] && r.Private != nil // Only scans count the private elements, so the map may be fuller than is known.
+	// Only scans count the elements that are not replicated, so the map may be fuller than is known. The record of an eviction
+	// is therefore believed.
+	recorded := u.removedBy[byKernel] && r.Private != nil
 	return !deleted && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Some programs have a map for each CPU, and look up the flows of other hosts in a fallback map.
-// For a Map these are one kernel map, in which a key can have several copies (Options.Copies).
-// An older copy must never count as a change. One rule ensures that:
+// Some programs have a map for each CPU, and look up the flows of other hosts in a further map, the fallback map. A Map treats
+// all of these as one kernel map, in which a key can have several copies (Options.Copies). An outdated copy must never count as
+// a change. One rule ensures that:
 //
 //	A program wrote a copy that differs from the entry, unless the copy is older than the entry.
 //
@@ -70,8 +70,8 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 	return slices.MaxFunc(copies, func(a, b Content) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// writeCopies queues a key's entry to be written over all its copies. before is the fingerprint of what the copies held until
-// then.
+// writeCopies queues a key's entry to be written over all its copies. The argument before is the fingerprint of what the
+// outdated copies hold.
 func (b *Backlog) writeCopies(slot crdt.Slot, before fingerprint) {
 	if !b.keys.pending(slot) {
 		b.keys.wait(slot, before)

@@ -14,9 +14,9 @@ import (
 // The values also differ if a write to all CPUs races with a program that counts packets: the program has read
 // the old value, and stored it again with a higher count. That must not bring the old value back.
 
-// recordSome handles a record of a per-CPU map without Options.AnyCPU by scheduling a lookup, and returns false if the record's
-// value can be used instead. The record may be about one CPU only: since Linux 7, a system call can write the value of a single
-// CPU (BPF_F_CPU).
+// recordSome schedules a lookup for a record of a per-CPU map whose CPUs should all have one value (no Options.AnyCPU). The
+// record alone does not show what the other CPUs hold: since Linux 7, a system call can write the value of a single CPU
+// (BPF_F_CPU). recordSome returns false, and does nothing, if the caller must use the record's own value.
 func (m *Map) recordSome(c *mapwatch.Change, now int64) bool {
 	slot, known := m.Store.Find(c.Key)
 	if c.Kind != mapwatch.Updated && !(m.array && known) {
@@ -33,27 +33,27 @@ func (m *Map) recordSome(c *mapwatch.Change, now int64) bool {
 }
 
 // newest chooses the value that counts among those that the CPUs have for a key, and reports whether the entry is newer than
-// that value. older are contents that are known to be older than the entry.
+// that value. The argument older lists contents that are known to be older than the entry.
 //
-// With Options.AnyCPU, any value that is not the entry was written after it, except
-//   - what is in older
-//   - zeros: that CPU has no element yet
-//   - what the agent's latest write replaced, or anything while the entry waits to be written and
-//     one CPU has it already. If a record says that a program has written since, these count, too
+// With Options.AnyCPU, a program writes the value of its own CPU only. A value that differs from the entry then counts as a
+// newer write, with these exceptions:
+//   - The value is listed in older.
+//   - The value is all zeros, which means that its CPU has no element yet.
+//   - No record shows a write since the entry, and the value is the one that the agent's latest write replaced.
+//   - No record shows a write since the entry, which still waits to be written and has reached some CPU already.
 //
 // If several values count, newest returns that of the CPU with the latest record, or else the first.
 //
-// Without AnyCPU, all CPUs are to have one value. So what most CPUs have counts, but for zeros in a new element of a hash map.
-// In a tie, the value that is not the entry wins, with the same exceptions. If most CPUs have the entry, somebody may be
-// writing something newer for one CPU after another. Then the others keep what they have until a second scan finds the same.
+// Without AnyCPU, all CPUs should have the same value, so the majority wins. Zeros in a new element of a hash map have no vote.
+// In a tie, a value that differs from the entry wins, with the exceptions above. If the majority has the entry, a writer may be
+// updating one CPU after another. So the minority is overwritten only once a second scan finds it unchanged.
 //
-// HAZARD: a program stands still between reading a value and storing it again, until the key was
-// written twice. With AnyCPU, or on a host of two CPUs, what it stores can count as new. With AnyCPU,
-// one write of another program is enough. So such programs should count in bytes of their own.
+// HAZARD: a program stalls between reading a value and storing it again, while the key is written twice. With AnyCPU, or on a
+// host of two CPUs, the old value that it stores can then count as new. With AnyCPU, one write by another program is enough. So
+// programs should keep their packet counts in separate bytes of the value.
 //
-// HAZARD: without AnyCPU, somebody who writes one CPU after another stands still for two scans. What
-// the first CPUs got is undone, unless half of them have it. Without hooks, one scan is enough if the
-// agent has just replaced the same value.
+// HAZARD: without AnyCPU, a writer that updates one CPU after another stalls for two scans. Its writes so far are undone,
+// unless they have reached half of the CPUs. Without hooks, one scan is enough if the agent has just replaced the same value.
 func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content, older []fingerprint) (_ Content, isOlder bool) {
 	var replaced fingerprint
 	waits, recorded := false, true
@@ -96,7 +96,7 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	}
 	if note := ^unknown; bestAge == present && unknown != 0 && replaced != note {
 		if u.scan != scanNone {
-			m.keys.replace(slot, note) // The second scan compares its result with this note.
+			m.keys.replace(slot, note) // The next scan overwrites the minority if it finds these same values.
 		}
 		return entry, false
 	}

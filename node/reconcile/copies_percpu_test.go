@@ -50,7 +50,7 @@ const cpusOfHost = 3
 
 // write stores a rule in the values of some CPUs, as a program does. The rule 0 deletes the element.
 func (h *cpuHost) write(rule byte, cpus ...int) {
-	if h.counting.overwritten && h.m.options.AnyCPU { // See the HAZARD of Map.newest.
+	if h.counting.overwritten && h.m.options.AnyCPU { // A stale store could count as a new write, see Map.newest.
 		h.endCount()
 	}
 	h.counting.overwritten = h.counting.on
@@ -194,7 +194,7 @@ func TestPerCPU(t *testing.T) {
 			if !h.recorded { // between two scans, the order of writes is not known
 				h.rest()
 			}
-			if h.m.options.AnyCPU { // See the HAZARD of Map.newest.
+			if h.m.options.AnyCPU { // A stale store could count as a new write, see Map.newest.
 				h.endCount()
 			}
 			h.now++

@@ -10,9 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Programs of all hosts add to a counter, and each host's kernel map has the sum. Several hosts
-// add at the same time, so the sum cannot be an entry that the last writer wins. But what one host
-// has added can: no other host writes that.
+// Programs of all hosts add to a counter, and each host's kernel map has the sum. The sum cannot be replicated as one entry:
+// hosts add at the same time, and the last writer would erase the additions of the others. The amount that one host has added
+// can be an entry, because no other host writes it.
 //
 // So a map with counters has a second store, in a Counts. It has an entry for each element and author: the total that this
 // author has added to the element's counters. An author is one kernel map on one host (mapwatch.Tally.Author), and its total is
@@ -28,10 +28,9 @@ import (
 // can go down: a program that writes 0 takes away what it saw. What others add at the same moment
 // stays.
 //
-// The entry of the element itself, in the Map of the other fields, says whether there is an
-// element. When it is deleted, each member deletes its counts (End), and a new element begins with
-// 0. What other hosts add while the delete is on its way is lost with the element, as on one host when
-// another CPU adds.
+// Whether the element exists is decided by its ordinary entry, in the Map that replicates the other fields. When that entry is
+// deleted, each member deletes the element's counts (End), and a new element begins with 0. What other hosts add while the
+// delete is on its way is lost with the element, as it is on one host when another CPU adds during a delete.
 //
 // HAZARD: programs on two hosts set a counter to 0 at the same moment. Each takes away what it saw,
 // so the sum is below 0. Kernel maps get 0 then, until programs have counted that much again; a counter
@@ -61,18 +60,19 @@ type Counts struct {
 	authors  map[Author]struct{} // all authors that have had entries; some may have none left
 	sums     map[string]*sum     // indexed by the element's key
 	below    bool                // a sum has been below 0
-	reported bool                // FellBelowZero has returned true
+	reported bool                // FellBelowZero has reported the negative sum, which it does once
 	counting bool                // programs have counted since the agent started, see Exchanged
-	due      []string            // the elements whose counters must be exchanged with the kernel map
+	due      []string            // the elements whose counters must be read and updated in the kernel map
 }
 
 // sum is the state of one element's counters.
 type sum struct {
 	totals []uint64 // the sum over all authors, for each counter
-	unsent []uint64 // this host's totals, held back while they may be those of a stale connection
-	live   int      // how many of the element's entries are not tombstones
-	due    bool     // the element is in Counts.due
-	read   bool     // the next exchange publishes what programs of this host have added
+	// unsent are this host's totals while they are not published, because they may belong to a connection that has ended.
+	unsent []uint64
+	live   int  // how many of the element's entries are not tombstones
+	due    bool // the element is in Counts.due
+	read   bool // the next exchange publishes what programs of this host have added
 }
 
 // NewCounts returns the Counts for a map with keys of keyBytes bytes and the given number of counters in each value. The other
@@ -89,7 +89,7 @@ func CountsShape(keyBytes, counters int) mapwatch.Shape {
 	return mapwatch.Shape{Type: "counts", KeyBytes: keyBytes + len(Author{}), ValueBytes: countBytes * counters}
 }
 
-// SetAuthor names the kernel map that this host has now, and makes all elements due for an exchange.
+// SetAuthor names the kernel map that this host has now, and queues all elements for Due, so that this map gets their sums.
 func (c *Counts) SetAuthor(a Author) {
 	c.author = a
 	for element := range c.sums {
@@ -229,14 +229,14 @@ func (c *Counts) Latest(element []byte) (latest crdt.Version) {
 	return latest
 }
 
-// Read makes an element due because programs of this host have changed its counters. Call it now
-// and then only, so that a busy counter is not sent all the time.
+// Read queues an element for Due because programs of this host have changed its counters, which are then published. Call it
+// only now and then, so that a busy counter is not sent all the time.
 func (c *Counts) Read(element []byte) {
 	c.Touch(element)
 	c.sums[string(element)].read = true
 }
 
-// Touch makes an element due because the kernel map may not have the sum.
+// Touch queues an element for Due because the kernel map may lack the present sum of its counters.
 func (c *Counts) Touch(element []byte) {
 	s := c.sums[string(element)]
 	if s == nil {
@@ -249,7 +249,8 @@ func (c *Counts) Touch(element []byte) {
 	}
 }
 
-// Due returns the operations for mapwatch.Tally.Exchange on at most limit elements that are due. Pass each result to Exchanged.
+// Due returns the operations for at most limit queued elements. The caller passes them to mapwatch.Tally.Exchange, which adds
+// the other hosts' totals to the kernel's counters and reads this host's. It then passes each result to Exchanged.
 func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	n := min(limit, len(c.due))
 	ops := make([]mapwatch.TallyOp, n)
@@ -275,18 +276,19 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	return ops
 }
 
-// NoneOwn reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its
-// counters.
+// NoneOwn reports whether programs of this host have counted nothing in an element, so that only the agent's addition of other
+// hosts' totals can have changed its counters.
 func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
 	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
 }
 
 // Exchanged takes the result of one operation of Due, and publishes this host's totals if Read has asked for that. wall is the
-// present.
+// present wall time.
 //
-// idle means that the map holds connections, and that this host has shown no traffic. The element may then be a stale
-// connection, whose counts must not be added to a live connection with the same key. So an element's first totals are held back
-// until the totals of any such element change, and Exchanged returns false.
+// The argument idle says that the map holds connections, and that this host has shown no traffic. The element may then be left
+// over from an ended connection, whose counts must not be added to a live connection with the same key on another host. So
+// Exchanged holds back an element's first totals, and returns false. That ends for all elements once any held-back total
+// changes, which proves traffic.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, idle bool, wall int64) (sent bool) {
 	s, sent := c.sums[string(op.Key)], true
 	if op.Err == nil && s.unsent != nil && !slices.Equal(s.unsent, op.Own) {
@@ -334,9 +336,9 @@ func (c *Counts) put(element []byte, own []uint64, wall int64) {
 	}
 }
 
-// End deletes the counts of an element that was deleted. Each member does that by itself, so the
-// tombstones have the versions of the entries, and are the same on all. If the element is there
-// again on some host, that host adds its total anew.
+// End deletes the counts of an element that was deleted. Each member does that by itself. A tombstone takes the version of the
+// entry that it deletes, so that all members make the same one. If the element is created again on some host, that host
+// publishes its total anew.
 func (c *Counts) End(element []byte) {
 	s := c.sums[string(element)]
 	if s != nil && s.unsent != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some programs limit a client by windows: the value has a counter and the start or end of the
-// window, and the program resets the counter with each window. Windows start at different moments
-// on each host, so no number is right on all hosts.
+// Some programs limit a client's rate by time windows: the value has a counter and the start or end of the window, and the
+// program resets the counter with each window. Windows start at different moments on each host, so no single counter value is
+// right on all hosts.
 //
 // Each host publishes the total that its own programs have counted. A Window adds the growth of
 // other hosts' totals to the counter, under one rule: a count is added only if it was provably made
@@ -23,9 +23,8 @@ import (
 // counted twice. All other counts are dropped, which lets traffic through. The loss is a few times
 // the interval between reads, so elements in which several hosts count are read often (Urgency).
 //
-// HAZARD: a member's clock is set, and an entry of that member is delayed before a probe has measured
-// the new offset. A window can then get counts that are older than the window by the smaller of the
-// step and the delay.
+// HAZARD: a member's clock is set, and an entry of that member is delayed before this member has measured the new clock offset.
+// A window can then get counts from before its start, by at most the smaller of the clock step and the delay.
 
 // A host is considered to be counting in an element for activeSpan after its latest count.
 const activeSpan = int64(3 * time.Second)
@@ -41,7 +40,7 @@ type Window struct {
 	readAt     int64 // when the element was last read; 0: never
 	countedAt  int64 // when a read last found new counts
 	reportedAt int64 // the time of the latest report
-	polledAt   int64 // when Polled was last called
+	polledAt   int64 // when the caller last chose the element to be read and published
 }
 
 // windowCPU is the window in the value of one CPU.
@@ -52,13 +51,14 @@ type windowCPU struct {
 	weight  float64   // how much programs have counted lately, relative to the other CPUs
 	arrived []float64 // counts of other hosts that arrived after the last read
 	waiting []float64 // counts of other hosts that arrived before the last read, and wait for a packet
-	due     []uint64  // counts of other hosts that a packet has followed, so that they may be added
+	// due are counts of other hosts that may be added, because a later packet has proven that the window was still running.
+	due []uint64
 }
 
 // report holds the totals that one author had counted at some moment.
 type report struct {
 	author Author
-	at     int64 // the author counted any further growth of totals after this time
+	at     int64 // whatever a later report adds to totals was counted after this time
 	totals []uint64
 }
 
@@ -120,13 +120,17 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 		c, counted := &w.cpus[cpu], false
 		same := op.Since == c.since
 		for i, count := range op.Counts {
-			by := max(count, c.counts[i]) - c.counts[i] // an addition that is not atomic can undo the agent's
+			// A program's non-atomic addition can undo the agent's, so a counter can fall within a window.
+			by := max(count, c.counts[i]) - c.counts[i]
 			switch {
 			case w.readAt == 0: // the counter may include other hosts' counts
 				by = 0
 			case !same && count < c.counts[i]:
 				by = count
-			case !same: // since may be the time of the last packet, or the earlier window had counted as much.
+			// The window's time has changed, but the counter has not fallen. Either the program stores the time of the last
+			// packet there, or a new window has already counted as much as the earlier one. Only the growth is certain, or at
+			// least one packet.
+			case !same:
 				by = max(by, min(count, 1))
 			}
 			if c.counts[i] = count; same {
@@ -163,8 +167,8 @@ func (w *Window) weigh(cpu int, by uint64) {
 	w.cpus[cpu].weight += float64(by)
 }
 
-// advance moves other hosts' counts from arrived to waiting, and from waiting to due if a packet was counted. It follows a read
-// that found the same window, and reports whether any counts are due.
+// advance is called after a read that found the same window as before. If the program has counted a packet since the previous
+// read, the other hosts' counts that had arrived by that read become due to be added. It reports whether any counts are due.
 func (c *windowCPU) advance(counted bool) (due bool) {
 	for i := range c.due {
 		if c.due[i] = 0; counted {
@@ -177,8 +181,8 @@ func (c *windowCPU) advance(counted bool) (due bool) {
 	return due
 }
 
-// Exchange updates the numbers of this host's entry: for each counter the total, and then for each counter the total
-// of about a second before. Only members of earlier releases read the second half.
+// Exchange writes this host's totals into entry, the numbers that this host publishes. The first half has the total of each
+// counter. The second half has the totals of about a second before, which only members of earlier releases read.
 func (w *Window) Exchange(entry []uint64) {
 	n := len(w.fresh)
 	if w.own == nil {

@@ -15,13 +15,15 @@ type facts struct {
 type holding uint8
 
 const (
-	holdsEntry   holding = iota // both are the same
-	holdsMoved                  // both are the same, but a write is due: the element's times are outdated, or see lru_rewrite.go
-	holdsDue                    // both are the same, but the entry is due for a new version
-	holdsKnown                  // they differ for a known reason, which needs no action
-	holdsUnknown                // only a lookup can show how they compare
-	holdsOlder                  // the kernel's content is older than the entry
-	holdsChange                 // the kernel's content results from a change on this host
+	holdsEntry holding = iota // both are the same
+	// holdsMoved means that both are the same, but a write is due: the element's times are outdated, or the write saves the
+	// element from eviction (lru_rewrite.go).
+	holdsMoved
+	holdsDue     // both are the same, but the entry is due for a new version
+	holdsKnown   // they differ for a known reason, which needs no action
+	holdsUnknown // only a lookup can show how they compare
+	holdsOlder   // the kernel's content is older than the entry
+	holdsChange  // the kernel's content results from a change on this host
 )
 
 // cause is who made a change on this host.

@@ -8,13 +8,15 @@
 // the map, kernel and store are equal, except for keys that the kernel evicts or refuses. Of
 // two writes that programs on this host make one after the other, the later one wins.
 //
-// An element is in the kernel map, and an entry is in the store. A slot is the place of a key in
-// the store. A record is the kernel's report of one change. An entry waits while the kernel map
-// lacks it. A run is one process of the agent.
+// An element is in the kernel map, and an entry is in the store. A slot is the place of a key in the store. A record is the
+// kernel's report of one change. An entry waits while the kernel map lacks it. A run is one process of the agent. To stamp a
+// change is to give it a version. An element is pre-existing if it was in the kernel map before an agent watched it, so that
+// its age is unknown.
 //
 // # The path of a plain change
 //
-// Read these files in this order. They cover a map without options, once its first scan is over.
+// Read these files in this order. They cover a map without options, once its first scan is over. A reader of this path may skip
+// the calls of Conns, LRU and Standby, which serve connections, LRU maps and standby hosts.
 //
 //	map.go      the Map and its parts; options.go has its Options
 //	record.go   Map.Record: the kernel has reported a change
@@ -35,9 +37,9 @@
 // change from before the lookup, the Map settles the key: it compares what the kernel holds with
 // the entry, and decide says what the key needs.
 //
-// The kernel may hold something older than the entry. Three kinds of content are known to be
-// older: applied, what the agent last wrote there; prior, what was there before an entry that
-// still waits to be written; and crossed, what programs wrote concurrently.
+// The kernel may hold something older than the entry. Three kinds of content are known to be older. The code calls them applied
+// (what the agent last wrote there), prior (what was there before an entry that still waits to be written) and crossed (what
+// programs wrote concurrently).
 //
 // TestExplore tries every interleaving of a few writes, entries, lookups and scans.
 //

@@ -6,22 +6,23 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// When a host is suspended or its wall clock is set, its clocks move against each other. The times in its kernel map stay as
-// they are, but then stand for other wall times. What follows depends on who wrote the entry:
+// When a host is suspended or its wall clock is set, its boot clock and its wall clock move against each other. The times in
+// its kernel map stay as they are, but then stand for other wall times. What follows depends on who wrote the entry:
 //
-//   - This member: the kernel map is right, and the entry is not. The entry gets the new times, and keeps its version: of two
-//     values with one version, the one with later times wins. If the times are earlier, the version takes the smallest step. So
-//     the entry wins over nothing that another member has written since.
-//   - Another member: the entry is right, and the kernel map is not. The entry waits for WriteMoved. A host that was suspended
+//   - This member: the kernel map is right, so the entry gets the new times. Its version must not win over anything that
+//     another member has written since. If the new times are later, the version stays, because the value with later times wins
+//     a tie. If they are earlier, the version takes the smallest step.
+//   - Another member: the entry is right, so the element is written again, but only at WriteMoved. A host that was suspended
 //     has missed what others wrote meanwhile: with their old times, elements in use would look idle to its programs.
 //
-// Fingerprints stay valid, see schema.Part.Normal.
+// Fingerprints of elements stay valid, because they hash times as ticks of this host's clock (see schema.Part.Normal).
 //
 // HAZARD: this member's clock was ahead, and is set back before the member receives a newer write of a member whose clock was
 // right. Both versions are then the smallest step after the entry, and the greater member ID wins.
 
-// ClocksMoved notes that the times in the kernel map stand for other wall times from now on. reread appends to dst how an
-// element that had the given value reads now. The caller must abandon any scan that began before.
+// ClocksMoved notes that the times in the kernel map stand for other wall times from now on. The function reread converts the
+// times of a value from their old meaning to the new one, and appends the result to dst. The caller must abandon any scan that
+// began before.
 func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 	m.movedAt = now
 	var value []byte
@@ -59,8 +60,9 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 	}
 }
 
-// WriteMoved schedules lookups of at most limit keys whose entries have waited since ClocksMoved, and returns how many.
-// Settling such a key queues its entry, unless a program has written the key. Call WriteMoved until it returns 0.
+// WriteMoved corrects elements whose times a clock change has outdated (see ClocksMoved). It schedules lookups of at most limit
+// keys, and returns how many. Settling such a key queues its entry, unless a program has written the key. Call WriteMoved until
+// it returns 0.
 func (b *Backlog) WriteMoved(limit int, now int64) (left int) {
 	for slot := range b.keys.all() {
 		if left == limit {

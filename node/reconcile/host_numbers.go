@@ -7,8 +7,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Numbers handles elements with numbers that are valid on this host only, such as an interface index or the row of a table.
-// Entries carry a name in place of each number.
+// Numbers handles elements with numbers that are valid on this host only, such as an interface index, or the number of a row in
+// a per-host table, for example a table of backends. Entries carry a name in place of each number: the name of the interface,
+// or the content of the row.
 type Numbers struct {
 	Names Names // nil: the map has no such numbers
 
@@ -17,37 +18,40 @@ type Numbers struct {
 
 // Names is what a Map must know of the names that travel in place of this host's numbers.
 type Names interface {
-	// Keep edits a value that a program wrote, so that it reuses the names of the earlier value wherever both have the same
-	// number here.
+	// Keep edits a value that a program wrote, so that it reuses the names of the earlier value wherever both names stand for
+	// the same number on this host.
 	Keep(value, before []byte)
-	// WithoutRows returns the forms in which a value would read if its numbers had no table row: each number alone, and all of
-	// them.
+	// WithoutRows returns the forms that a value would have if the table lacked the rows that its numbers select: one form for
+	// each missing row, and one with all rows missing.
 	WithoutRows(value []byte) [][]byte
-	// LacksRow reports whether err is about a missing table row, and whether an entry that was last used at the wall time
-	// usedAt shows that other hosts use that row. ignorable means that no failover needs the entry.
+	// LacksRow reports whether the write error err means that this host's table lacks a row that the entry refers to. inUse
+	// means that other hosts still use the row, judging by usedAt, the wall time of the entry's last use. ignorable means that
+	// no failover needs the entry, as when the row was removed on its owner's host, too.
 	LacksRow(err error, usedAt int64) (lacks, inUse, ignorable bool)
 }
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
 type Renumbering struct {
-	Key, Value []byte // in shared form, as the element read before the renumbering
-	Now        []byte // the value as it is read now
+	Key, Value []byte // the element with names in place of numbers, by their earlier meaning
+	Now        []byte // the same value, with the names that its numbers stand for now
 
 	IsEntry    bool // the element equals the entry, except for times and local fields
 	Row        bool // the number selects a row of a table
 	Reused     bool // the number has another meaning now
-	Unresolved bool // a name in the entry has no number now
+	Unresolved bool // a name in the entry has no number on this host any more
 	NewKey     bool // the entry belongs under another key of the kernel map now
-	AgentOnly  bool // no program writes the kernel map that has the element, see Options.Apart
+	AgentOnly  bool // the element is in the fallback map of Options.Apart, which only the agent writes
 }
 
 // Renumbered queues the entry of an element to be written again with this host's present numbers, without a new version. It
-// reports whether the caller must delete the element before the next Ready, because no write would replace it. since is the
-// wall time at which the numbers last had their earlier meaning.
+// reports whether the caller must delete the element before the next Ready, because no write would replace it. The argument
+// since is the wall time at which the numbers last had their earlier meaning.
 //
-// An element that a program of this host may have written with the present numbers stays as it is, and the next scan takes it
-// for a change. An own element whose row this host has lost stays, too, so that programs work as they would without an agent.
-// But the traffic may have moved unnoticed, so its entry waits for the row until a program uses the element here.
+// Two kinds of elements stay as they are:
+//   - A program of this host may have written the element with the present numbers. The next scan takes it for a change.
+//   - This host owns the element, and has lost its table row. Programs then work as they would without an agent. But the
+//     traffic may have moved to another host unnoticed, so the entry is written once the row is back, unless a program uses the
+//     element here first.
 //
 // HAZARD: a program writes a number that was just reused, and the agent has not read the table since. Other hosts then have the
 // earlier meaning until that read and the scan after it.
@@ -65,13 +69,14 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		u.held, ended = m.Values.heldFingerprint(is), true
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
-	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // The outgoing host has passed the entry on, see Release.
+	// In a handover to this host, an entry that no program here has used was only passed on by the outgoing host, see Release.
+	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0
 	lostRow := own && element.Row && element.Unresolved && !released && !element.AgentOnly
-	// A renamed interface still works, and so do its elements. But another row means another server, and on standby no write
-	// would correct the element.
+	// An element whose interface was renamed still works. An element whose table row has changed would send packets to another
+	// server, so it is removed unless a write corrects it. A standby makes no such write.
 	remove = element.Row && (element.Unresolved && !lostRow || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
-	// The caller has passed the watched copies first. If they have queued the entry, or stay as they are, the fallback map's
-	// copy only has to be removed where it would mislead.
+	// This copy is in the fallback map, and the caller has already passed the copies in the maps that programs write. If those
+	// calls have queued the entry or left it alone, this copy only has to be removed where it would mislead.
 	if element.AgentOnly && (m.keys.pending(slot) || own && !m.keys.waits(slot)) {
 		return remove || element.Row && !m.keys.is(slot, flagWrite)
 	}
@@ -93,7 +98,7 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		return false
 	}
 	if lostRow {
-		m.keys.see(slot, m.Conns.Uses.shows(is)) // earlier packets went to the earlier row
+		m.keys.see(slot, m.Conns.Uses.shows(is)) // Packets so far went to the lost row, so they must not count as a new use.
 	}
 	m.keys.wait(slot, prior)
 	m.keys.unset(slot, flagEvicted)
@@ -101,8 +106,9 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	return remove
 }
 
-// gainedRow reports whether an element reads differently only because its number had no table row, and has one now. The element
-// must have had no packet since e, another member's entry that waits to replace it.
+// gainedRow reports whether an element only seems changed, because its number had no table row and has one now, and so
+// translates to another name. e is another member's entry that waits to replace the element. The result is false if the element
+// has had a packet since e.
 func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 	m := n.m
 	if n.Names == nil || !kernel.Present || e.Deleted || e.Version.Member == m.member || m.keys.prior(slot) == absence {
@@ -117,11 +123,12 @@ func (n *Numbers) readsWithoutRow(value []byte, f fingerprint) bool {
 	return slices.ContainsFunc(n.Names.WithoutRows(value), func(before []byte) bool { return n.m.Values.fingerprint(Content{true, before}) == f })
 }
 
-// republishWithRow publishes a pre-existing element again that reads differently only because its number has gained a table
-// row, and reports whether it did. The element may be an old copy, so its version stays a pre-existing one: a stamp would win
-// over the owner's entry.
+// republishWithRow handles a pre-existing element (one from before the agent ran) that only seems changed, because its number
+// has gained a table row and so a name. It publishes the element again, and reports whether it did. The version remains a
+// pre-existing one: the element may be an old copy, and a version with the present time would win over the owner's entry.
 //
-// HAZARD: the values have no time. A program may then have chosen another number, so the element counts as written here.
+// HAZARD: in values without a time field, a gained row looks the same as a program's write of another number. The element then
+// counts as written on this host.
 func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bool {
 	m := n.m
 	if n.Names == nil || !kernel.Present {
@@ -138,7 +145,8 @@ func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bo
 	return true
 }
 
-// isRepublished reports whether e is the result of another member's republishWithRow for cur.
+// isRepublished reports whether e is the entry cur, published again by another member only because a number in it has gained a
+// table row (see republishWithRow).
 func (n *Numbers) isRepublished(cur, e crdt.Entry) bool {
 	m := n.m
 	return n.Names != nil && e.Version.Time == m.Conns.Preexisting.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
@@ -156,7 +164,8 @@ func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), ignorable
 }
 
-// Excuse decides anew whether an entry that cannot be written counts in Backlog.Excused, and returns the result.
+// Excuse decides anew whether the write error why is no fault of this host, because no host is known to use the missing table
+// row. It updates the counts of the Backlog, and returns the decision.
 func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
 	excused, ignorable := n.excuses(slot, why)
 	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || ignorable != n.m.keys.is(slot, flagIgnorable)) {
@@ -165,14 +174,16 @@ func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
 	return excused
 }
 
-// MayAnnotate reports whether Annotate may change the entry in a slot: it is this member's, and is written or excused.
+// MayAnnotate reports whether Annotate may change the entry in a slot. This member must have written the entry, and must not be
+// on standby. The entry must not wait to be written, except for a missing table row that is no fault of this host.
 func (n *Numbers) MayAnnotate(slot crdt.Slot) bool {
 	m := n.m
 	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagExcused))
 }
 
-// Annotate replaces the value of an entry by one that leads to the same element in all kernel maps. Its version loses to each
-// write that is still on its way.
+// Annotate replaces the value of an entry by one that leads to the same element in all kernel maps, for example to mark that
+// its table row was removed. The new version is only just newer than the old one, so it loses to each write that is still on
+// its way.
 func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	m := n.m
 	e, _ := m.Store.At(slot)
@@ -183,7 +194,8 @@ func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)
 }
 
-// keepNames makes a value that is about to replace the entry in a slot reuse that entry's names, see Names.Keep.
+// keepNames edits c, which is about to replace the entry in a slot, so that unchanged numbers keep the names that they have in
+// that entry.
 func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
 	m := n.m
 	if n.Names != nil && c.Present {
@@ -193,11 +205,12 @@ func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
 	}
 }
 
-// sawExcused takes the element that a scan has read at the boot time at in place of e, an excused entry. If packets use the
-// element, the entry stops waiting.
+// sawExcused checks an element whose entry e cannot be written for lack of a table row. A scan has read the element at the
+// given boot time. If packets use the element, the entry stops waiting, so that the element can replace it.
 func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) {
 	m := n.m
-	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted || m.options.Copies { // copies differ without a use
+	// With several copies of a key, two reads can differ although no packet has used the element.
+	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted || m.options.Copies {
 		return
 	}
 	if is := m.Conns.Uses.shows(kernel); m.Conns.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {

@@ -15,27 +15,27 @@ const pageKeys = 256
 //
 // A page is allocated when one of its keys needs it, and is released as a whole. So a key costs 24 to 48 bytes while it or a
 // neighbour was written recently, 8 more while an entry of the page waits or waited recently, and a fraction of a byte
-// otherwise. Uses adds 4 bytes for a snapshot, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a
-// position. The arrays of a page hold no pointers.
+// otherwise. Tracking the use of elements (Uses) adds 4 bytes for a hash of the element, and 8 for each kind of time that a key
+// of the page has. An LRU map adds 8 bytes for the order of insertion. The arrays of a page hold no pointers.
 type keyTable struct {
 	pages     []keyPage
 	waiting   int // how many keys wait, which means that the kernel map lacks their entry
-	failed    int // how many waiting keys have flagFailed
-	evicted   int // how many waiting keys have flagEvicted
-	withheld  int // how many waiting keys have flagWithheld
-	excused   int // how many failed keys have flagExcused
-	ignorable int // how many excused keys have flagIgnorable
-	missed    int // how many evicted keys have flagMissed
-	lapsed    int // how many evicted keys have flagLapsed
-	retained  int // how many evicted keys have flagRetained
+	failed    int // waiting keys whose last write the kernel refused
+	evicted   int // waiting keys that the kernel has evicted, or that are treated as if it had
+	withheld  int // waiting keys that stay out because their connection may have ended
+	excused   int // failed keys that lack a table row, through no fault of this host
+	ignorable int // excused keys that no failover needs
+	missed    int // evicted keys that are so recent that a failover would miss them
+	lapsed    int // evicted keys that stay out because their connection is over
+	retained  int // evicted keys that were only dropped from the store, and whose element is still there
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
 
 // keyPage holds the state of pageKeys neighbouring slots. An array that is nil counts as all zeros.
 type keyPage struct {
-	// The three parts of the type recent are allocated separately, because a host that only sends or only receives needs just
-	// two of them.
+	// since, applies and captures together form a key's history (the type recent). They are allocated separately, because a
+	// host that only sends or only receives needs just two of them.
 	since    *[pageKeys]int64
 	applies  *[pageKeys]lastApply
 	captures *[pageKeys]lastCapture
@@ -43,12 +43,12 @@ type keyPage struct {
 	older      *[pageKeys]fingerprint // in per-CPU maps: what the agent's latest write replaced
 	used       int64                  // boot time: when since, applies or captures was last used
 	waits      *[pageKeys]waitCell
-	moved      *[pageKeys]fingerprint // for an entry that waits since Map.ClocksMoved: the heldFingerprint of its outdated element
+	moved      *[pageKeys]fingerprint // after a clock change: the heldFingerprint of an element with outdated times
 	waiting    int                    // how many keys of this page wait
 	seen       *[pageKeys]snapshot
 	times      [useTimes]*[pageKeys]int64
 	order      *[pageKeys]position
-	preexisted [pageKeys / 64]uint64 // one bit for each key, see alsoPreexisting
+	preexisted [pageKeys / 64]uint64 // one bit for each key: this host, too, had the key before its agent ran
 }
 
 // recent is the history of a key that is needed to put a late record in order. All its times are boot times.
@@ -84,9 +84,9 @@ const (
 	flagFailed                               // the kernel refused the last write
 	flagEvicted                              // the kernel evicted the entry; do not write it again
 	flagMissed                               // with flagEvicted: the entry is so recent that a failover would miss it
-	flagRetained                             // with flagEvicted: the entry is a drop, and the kernel still has the element
+	flagRetained                             // with flagEvicted: the store has dropped the entry, but the kernel has the element
 	flagFresh                                // the entry is another member's, and the kernel has never had it
-	flagWithheld                             // the entry stays out of the kernel map, see Stale
+	flagWithheld                             // the entry stays out because its connection may have ended, see Stale
 	flagExcused                              // with flagFailed: the failure is no fault of this host, see Numbers.excuses
 	flagIgnorable                            // with flagExcused: no failover needs the entry
 	flagLapsed                               // with flagEvicted: the entry stays out because its connection is over, see Deadlines.lapse
@@ -231,7 +231,7 @@ func (t *keyTable) hadEntry(slot crdt.Slot) bool {
 // is reports whether the key has any of the given flags. Only a waiting key has flags other than stayingFlags.
 func (t *keyTable) is(slot crdt.Slot, flag waitCell) bool { return t.cell(slot)&flag != 0 }
 
-// wait notes that the kernel holds prior and not the key's entry.
+// wait notes that the kernel map lacks the key's entry. The argument prior is the fingerprint of what it holds instead.
 func (t *keyTable) wait(slot crdt.Slot, prior fingerprint) {
 	p := t.makePage(slot)
 	if p.waits == nil {
@@ -262,7 +262,8 @@ func (t *keyTable) synced(slot crdt.Slot) {
 	t.waiting--
 }
 
-// waitMoved is wait for an entry whose element is in the kernel map, but has outdated times after a clock change.
+// waitMoved marks an entry as waiting because a clock change has outdated the times of its element. prior and held are that
+// element's fingerprint and heldFingerprint.
 func (t *keyTable) waitMoved(slot crdt.Slot, prior, held fingerprint) {
 	t.wait(slot, prior)
 	p := t.page(slot)
@@ -272,7 +273,8 @@ func (t *keyTable) waitMoved(slot crdt.Slot, prior, held fingerprint) {
 	p.moved[slot%pageKeys] = held
 }
 
-// moved returns the argument held of waitMoved, or 0 if the key does not wait because of a clock change.
+// moved returns the heldFingerprint of an element whose times a clock change has outdated, or 0 if the key does not wait for
+// that reason.
 func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.moved != nil {
 		return p.moved[slot%pageKeys]
@@ -280,7 +282,7 @@ func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	return 0
 }
 
-// seen returns the snapshot of an element as the agent last read or wrote it, or 0 if there is none.
+// seen returns a hash of what an element held when the agent last read or wrote it, or 0 if there is none.
 func (t *keyTable) seen(slot crdt.Slot) snapshot {
 	if p := t.page(slot); p != nil && p.seen != nil {
 		return p.seen[slot%pageKeys]
@@ -288,7 +290,7 @@ func (t *keyTable) seen(slot crdt.Slot) snapshot {
 	return 0
 }
 
-// see stores the snapshot of an element.
+// see stores a hash of what an element holds, so that a later read shows whether packets have changed it.
 func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 	if s == t.seen(slot) {
 		return
@@ -325,7 +327,7 @@ func (t *keyTable) reset(which useTime, slot crdt.Slot) {
 	}
 }
 
-// unrank clears the time by which Cache ranks an entry that is in use.
+// unrank forgets the time that Cache.recency has assigned to an entry whose version only says that it is in use.
 func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 
 // position returns a pointer to a key's place in the insertion order of an LRU map, which the caller may modify.
@@ -337,14 +339,14 @@ func (t *keyTable) position(slot crdt.Slot) *position {
 	return &p.order[slot%pageKeys]
 }
 
-// alsoPreexisting reports whether the key pre-existed on this host, too, although its entry is another member's pre-existing
-// element.
+// alsoPreexisting reports whether this host's kernel map, too, had the key before its agent ran, although the entry comes from
+// another member that found the key in the same way.
 func (t *keyTable) alsoPreexisting(slot crdt.Slot) bool {
 	p := t.page(slot)
 	return p != nil && p.preexisted[slot%pageKeys/64]&(1<<(slot%64)) != 0
 }
 
-// setAlsoPreexisting sets the bit that alsoPreexisting returns.
+// setAlsoPreexisting records whether this host, too, had the key before its agent ran.
 func (t *keyTable) setAlsoPreexisting(slot crdt.Slot, found bool) {
 	if found != t.alsoPreexisting(slot) {
 		t.makePage(slot).preexisted[slot%pageKeys/64] ^= 1 << (slot % 64)
@@ -440,7 +442,7 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 	return true
 }
 
-// forget releases the history of pages that were not used since the boot time before, and the waitCells of pages in which no
+// forget releases the history of pages that were last used before the given boot time, and the waitCells of pages in which no
 // key waits.
 func (t *keyTable) forget(before int64) {
 	for i := range t.pages {

@@ -33,7 +33,8 @@ func (h *Lags) observe(lag time.Duration) {
 	h.Seconds += lag.Seconds()
 }
 
-// arrived counts the lag of an entry that has the wall time stamped, and that reached the kernel map at wall.
+// arrived counts the lag of one entry. Its arguments are the wall times at which the entry was stamped, and at which it reached
+// the kernel map.
 func (h *Lags) arrived(stamped, wall int64) {
 	if stamped > h.from {
 		h.observe(time.Duration(wall - stamped))

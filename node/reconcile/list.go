@@ -14,8 +14,10 @@ const (
 	purgeWindow = time.Minute
 )
 
-// List detects how a blocklist or a similar map can lose entries or deletes: by a mass delete (a purge), by renewals
-// that the agent cannot see, and by a restart without state.
+// List detects three dangers to a blocklist or a similar map, so that the user can be warned:
+//   - A program deletes most entries of other members at once (a purge), and so on all hosts.
+//   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
+//   - Deleted elements return after a restart without state.
 type List struct {
 	options  *Options
 	store    *crdt.Store
@@ -30,13 +32,14 @@ type List struct {
 	began, latest int64 // boot time: the first and the latest delete of that series
 }
 
-// NeedsTombstones reports whether only tombstones keep deleted elements from returning after a restart without state.
-// Owners and evictions remove such elements from other maps.
+// NeedsTombstones reports whether only tombstones keep deleted elements from returning after a restart without state. It is
+// false where something else removes an element that has returned, such as its owner's cleanup or an eviction.
 func (l *List) NeedsTombstones() bool {
 	return !l.options.owned() && l.options.Kept == 0 && !l.capacity.lru && !l.fixed
 }
 
-// ExpiresUnowned reports whether entries expire unless somebody renews them, and have no owner that a renewal would change.
+// ExpiresUnowned reports whether entries expire unless some host writes them again, in a map whose elements have neither an
+// owner nor a parent.
 func (l *List) ExpiresUnowned() bool {
 	return l.options.Expire > 0 && !l.options.owned() && l.options.Kept == 0
 }
@@ -44,8 +47,9 @@ func (l *List) ExpiresUnowned() bool {
 // HasPreexisting reports whether the kernel map had elements of unknown age when the agent first read it.
 func (l *List) HasPreexisting() bool { return l.conns.hasImported() }
 
-// MissesRenewals reports whether Options.Expire deletes an element that a program keeps writing with the same value.
-// recorded means that hooks report the result of each update. A renewal changes a value that has a time.
+// MissesRenewals reports whether Options.Expire deletes an element although a program keeps writing it with the same value. The
+// argument recorded says that hooks report the result of each update. The result is false for values with a time field, because
+// each renewal changes that field.
 func (l *List) MissesRenewals(recorded bool) bool {
 	if o := l.options; o.Expire == 0 || o.Updates != FateSpread || o.tracksUse() || l.values.steady != nil {
 		return false
@@ -61,8 +65,9 @@ func (l *List) noteDelete(now int64) {
 	l.deleted, l.latest = l.deleted+1, now
 }
 
-// countsDelete reports whether the delete of a key can be part of a purge. After a failover, a cleanup rightly deletes
-// all connections of the other host. In a map without options, only the writer's absence suggests a failover.
+// countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other members' entries. Deletes in
+// maps of connections do not count, because after a failover a cleanup rightly deletes all connections of the other host. In
+// any other map, a delete counts unless the entry's writer is absent, which suggests a failover.
 func (l *List) countsDelete(key []byte) bool {
 	if o := l.options; o.OneHost || o.tracksUse() || o.EvictDeletes {
 		return false

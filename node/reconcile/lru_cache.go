@@ -11,40 +11,43 @@ import (
 // An LRU map is a cache of the most recent entries. The rank of an entry is the number of entries that
 // are newer. LRU.Maintain decides by rank, as a fraction of max_entries:
 //
-//	below 1/4   the entry is recent: if the kernel evicted it, the host is unfit
+//	below 1/4   the entry is recent: if the kernel evicted it, the host is unfit to take over
 //	below 9/10  if the kernel evicted it out of order, it is written again
 //	from 1/2    if a program of this host uses the element, it gets a new version
-//	from 3/2    if the kernel map lacks it, it is dropped: see lru_drop.go
+//	from 3/2    if the kernel map lacks it, it is dropped from the store: see lru_drop.go
 //
 // The kernel evicts in the order of insertion, and that is not the order of the versions: anti-entropy
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, the lookup that sets an element's timer marks it as used, and a cascade of rewrites would displace all
-// live connections. So on a host with entries of its own, a rewrite does not count as an insertion, and causes no further ones.
-// HAZARD: a connection that has moved here is no entry of this host until a scan has seen its use.
+// With Options.Timer, the agent looks up each element that it writes, to set its timer, and the kernel takes that lookup for a
+// use. If each rewrite of an evicted entry led to further ones, they would displace all live connections. So on a host with
+// entries of its own, a rewrite does not count as an insertion, and causes no further rewrites.
+//
+// HAZARD: a connection that has moved here counts as this host's own only after a scan has seen its use.
 //
 // A program's lookup leaves only one trace: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
-// A version with a new time wins over the writes that this member lacks. So while Peers.Unheard is true, the new version
-// keeps its wall time, and only says that the entry is in use: see inUseStep.
+// A version with a new time would win over writes that this member has not received yet. So while it may lack writes of an
+// unreachable member (Peers.Unheard), the new version of a used element keeps its wall time, and only says that the entry is in
+// use: see inUseStep.
 //
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
 // versions, too. These win over a write that another host makes before a partition is noticed.
 
 const (
 	rankSamples = 4096 // how many entries are sampled to estimate the ranks of all
-	// A ranking pass reads each slot, so its cost must be spread over many changes. It is due at once after one new value for
-	// each entriesPerValue entries, and at least one for each slotsPerValue slots. Once a second, one change for each
-	// slotsPerChange slots is enough.
+	// A ranking pass reads each slot, so it runs only after enough changes to pay for it. It runs at once when the number of
+	// new values exceeds both entries/entriesPerValue and slots/slotsPerValue. The check that is made once a second needs only
+	// slots/slotsPerChange changes.
 	entriesPerValue, slotsPerValue, slotsPerChange = 12, 256, 1024
-	// One version is written again at most rewrites times after an eviction, or recentRewrites times if it is recent. The map
-	// may hold fewer entries than are written, so recent ones are written last.
+	// These constants limit how often one version is written again after an eviction. Recent entries get more attempts, so that
+	// they are written last and remain if the map cannot hold all rewritten entries.
 	rewrites, recentRewrites = 1, 3
 	// A logical time from inUseFrom on marks a version that only says that its entry is in use. No clock counts that far.
 	inUseFrom = 1 << 31
-	// A map may be smaller than that of another member by 1/sizeTolerance of its size.
+	// A map still counts as large enough if it is smaller than that of another member by 1/sizeTolerance of that size.
 	sizeTolerance = 20
 )
 
@@ -52,16 +55,18 @@ const (
 type Peers struct {
 	Filled  bool // this member has completed its initial sync, and knows the sizes of the others' maps
 	Living  int
-	Largest int  // max_entries of the largest map of a living member
-	Awaited int  // max_entries of the largest map of a member that is expected back
-	Earlier bool // a member of an earlier release, which takes a drop for a delete, is alive or expected back
+	Largest int // max_entries of the largest map of a living member
+	Awaited int // max_entries of the largest map of a member that is expected back
+	// Earlier means that a member of an earlier release is alive or expected back. It would take a drop, which should only free
+	// space in the store, for a delete of the element.
+	Earlier bool
 	Unheard bool // a member is or was unreachable, and this member may still lack its writes from that time
 }
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
 type Cache struct {
-	// Owns reports whether only the given member may drop its entries, because it alone knows whether its kernel map still has
-	// the elements. If Owns is nil, any member may drop any entry.
+	// Owns reports whether only the given member may drop its entries from the store, because it alone knows whether its kernel
+	// map still has the elements. If Owns is nil, any member may drop any entry.
 	Owns func(member string) bool
 
 	options  *Options
@@ -75,7 +80,7 @@ type Cache struct {
 	evictedAt  uint32      // the latest position.at of an element that the kernel has evicted
 	evictions  []crdt.Slot // the entries that were evicted since the last LRU.Maintain
 	overfilled bool        // the latest takeover had more entries than the kernel map holds
-	credit     int         // how many new keys have not yet paid for the renewal of a used element, see renewUsed
+	credit     int         // limits renewUsed: each new key adds 1, and each renewal costs 1 per living member
 
 	times    []int64 // the recency of the sampled entries at the latest ranking pass, in ascending order
 	newest   int64   // wall time: the time of the newest live entry
@@ -86,7 +91,9 @@ type Cache struct {
 	changes  int     // how many versions and evictions there were since the latest ranking pass
 	stale    bool    // a ranking pass is due, however few the changes are
 
-	sweptMissed int // This many recent entries were still missing after the latest sweep, see Deadlines.
+	// sweptMissed is how many recent entries were still missing after the latest check of all deadlines (Restorer.Sweep), which
+	// rules out expired connections.
+	sweptMissed int
 
 	horizon int64 // wall time: members may have dropped entries up to this time, see Horizon
 	dropped int64 // wall time: the time of the newest entry that was dropped, see DroppedUpTo
@@ -115,21 +122,22 @@ const (
 // inUseStep returns the timestamp that follows t and only says that the entry is in use. It loses to each write that was made
 // since t.
 func inUseStep(t crdt.Timestamp) crdt.Timestamp {
-	if t.Wall == 0 { // A pre-existing version uses its logical time for another purpose.
+	if t.Wall == 0 { // A version without a wall time, that of a pre-existing element, uses its logical time for another purpose.
 		t = crdt.Timestamp{Wall: 1}
 	}
 	t.Logical = max(t.Logical, inUseFrom)
 	return t.Next()
 }
 
-// saysInUse reports whether a timestamp is a result of inUseStep.
+// saysInUse reports whether a timestamp only marks its entry as in use, and stands for no write. inUseStep makes such
+// timestamps.
 func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseFrom }
 
-// recency returns a number that orders entries from old to new, as their versions do. A version of inUseStep counts from the
-// moment at which this member first ranks it.
+// recency returns a number that orders entries from old to new, as their versions do. A version that only marks its entry as in
+// use has an old wall time, so it counts as the newest entry at the moment at which this member first ranks it.
 //
-// The pre-existing entries of one host share a version, so their keys decide, in the same way on all members. Their recency is
-// negative.
+// The entries that one host had before its agent ran share a version, so their keys decide, in the same way on all members.
+// Their recency is negative.
 func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
 	if saysInUse(e.Version.Time) {
 		if c.keys.last(rankedAt, slot) == 0 {
@@ -227,7 +235,8 @@ func (c *Cache) left(slot crdt.Slot) {
 // since returns a lower bound of how many elements the kernel map has gained since the element at p was written.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
-// pushedOut reports whether the writes of the latest takeover explain that an element is missing.
+// pushedOut reports whether a missing element was probably evicted by the latest takeover, which wrote more entries than the
+// map holds.
 func (c *Cache) pushedOut(slot crdt.Slot) bool {
 	return c.overfilled && c.since(c.keys.position(slot)) >= c.capacity.limit-c.capacity.limit/10
 }
@@ -236,7 +245,9 @@ func (c *Cache) pushedOut(slot crdt.Slot) bool {
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
 	later := c.capacity.limit / 8
-	if c.capacity.evictsFrom > 0 { // A CPU's latest elements join the kernel's order only when that CPU inserts more.
+	// The kernel adds a CPU's latest elements to its LRU list only when that CPU inserts more, so they can outlast later
+	// elements without being used. The margin allows for that.
+	if c.capacity.evictsFrom > 0 {
 		later = max(later, min(3*(c.capacity.limit-c.capacity.evictsFrom), c.capacity.limit))
 	}
 	if c.since(p) >= c.capacity.limit && int(int32(c.evictedAt-p.at)) > later {
@@ -286,7 +297,7 @@ func (c *Cache) lineAt(rank int) line {
 	return line{cut, crdt.Buckets * behind / (end - first)}
 }
 
-// passed reports whether e, the entry in a slot, is on the older side of a line.
+// passed reports whether e, the entry in a slot, is older than the rank that l marks.
 func (c *Cache) passed(l line, slot crdt.Slot, e crdt.Entry) bool {
 	at := c.recency(slot, e)
 	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
@@ -320,8 +331,9 @@ func (c *Cache) isRecent(recency int64) bool {
 	return cut == math.MinInt64 || recency > max(cut, 0) // Pre-existing entries are never recent, because nobody knows when they were used.
 }
 
-// Demand returns how many entries the kernel map must hold if another member's map has the given size. Programs size their
-// maps by the host's memory, which differs a little between equal hosts. The kernel's order of eviction is less exact than that.
+// Demand returns how many entries the kernel map must hold if another member's map has the given size. A slightly smaller map
+// is accepted: programs size their maps by the host's memory, which differs a little between equal hosts. That difference
+// matters less than the kernel's inexact order of eviction.
 func (c *Cache) Demand(size int) int {
 	if size-size/sizeTolerance <= c.capacity.limit {
 		return min(size, c.capacity.limit)
@@ -337,18 +349,22 @@ func (c *Cache) Missing() (recent, excess int) {
 	}
 	entries, _ := c.store.Len()
 	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.capacity.limit)
-	if c.capacity.writable < c.capacity.limit { // This host's programs insert on all CPUs, so only other members' entries count.
+	// The agent can fill only a part of the map, such as the list of one CPU. This host's programs can fill the rest, so only
+	// other members' entries must fit into that part.
+	if c.capacity.writable < c.capacity.limit {
 		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // entries that were not even tried, as on standby
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.capacity.writable,
 			min(min(c.foreign, c.peers.Largest)-c.capacity.writable, c.keys.lost()))
 	}
-	if c.options.Deadlines { // A scan takes a collector's deletes from a full map for evictions, until a sweep has read the deadlines.
+	// When a program deletes expired connections from a full map, a scan takes that for evictions. So no more entries count as
+	// missing than the latest check of the deadlines has left.
+	if c.options.Deadlines {
 		return min(c.keys.missed, c.sweptMissed), excess
 	}
 	return c.keys.missed, excess
 }
 
-// IsOld reports whether e, the entry in a slot, is too old to be missed in the kernel map.
+// IsOld reports whether the kernel map lacks e, the entry in a slot, and e is so old that a failover does not need it.
 func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	if !c.capacity.lru || c.keys.prior(slot) != absence {
 		return false
@@ -360,13 +376,13 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
-// MayEvict reports whether the kernel map is full and e is so old that IsOld will be true once its eviction is noticed.
+// MayEvict reports whether the kernel map is full, and e is so old that its eviction would be no loss (see IsOld).
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
 	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))
 }
 
-// Due reports whether LRU.Maintain has work that cannot wait for its next thorough call.
+// Due reports whether LRU.Maintain has work that cannot wait for the call that is made once a second.
 func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.RankingDue() }
 
 // RankingDue reports whether so many entries have changed that the next LRU.Maintain ranks the whole store again.
@@ -447,7 +463,8 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
-	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // Before the initial sync is done, ranks are too low.
+	// Before the initial sync is done, the store lacks newer entries, so each entry would seem more recent than it is.
+	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly {
 		rank, limit := c.rank(recency), m.Capacity.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
@@ -466,15 +483,17 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 }
 
-// mayRenew reports whether an element may get a new version only because it is in use here. If versions name the owner, the
-// renewal must not change the owner. If versions say when an element was last used, only a drop is undone.
+// mayRenew reports whether an element may get a new version only because it is in use here. Where only the owner may delete an
+// entry, this member renews only its own entries, because a new version would make it the owner. Where versions already track
+// the last use, it renews only own entries that were dropped from the store.
 func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
-	case e.Deleted && l.Cache.peers.Unheard: // The lookup would give the entry a new time, which could win over a write that this member lacks.
+	// Undoing the drop would give the entry a new time, which could win over a write that this member has not received.
+	case e.Deleted && l.Cache.peers.Unheard:
 		return false
 	case m.options.ages():
 		return own && e.Deleted
@@ -488,7 +507,8 @@ func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 	m := l.m
 	c := &l.Cache
 	price := max(c.peers.Living, 1)
-	wall := c.cut(m.Capacity.limit / 16) // The time is not the present, because a write that is on its way must win.
+	// Renewals get the time of a fairly new entry, not the present, so that a write that is on its way still wins.
+	wall := c.cut(m.Capacity.limit / 16)
 	if wall <= 0 || c.credit < price {
 		return
 	}

@@ -103,8 +103,9 @@ func TestRewritesWithTimers(t *testing.T) {
 	}
 }
 
-// TestForgottenDrop lets a member offer an entry whose drop has been collected. The answer must be a drop. While a member of an
-// earlier release is present, there is no answer: the store takes the entry back, and the kernel map does not get it.
+// TestForgottenDrop lets a member offer an entry that was dropped from the store, after the drop's tombstone has been
+// collected. The answer must be a drop, not a delete. While a member of an earlier release is present, there is no answer: the
+// store takes the entry back, and the kernel map does not get it.
 func TestForgottenDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -140,7 +141,8 @@ func BenchmarkOverflow(b *testing.B) {
 	}
 }
 
-// TestUseUndoesDrop checks that with Options.Refresh, a dropped entry comes back once packets change its retained element.
+// TestUseUndoesDrop checks that with Options.Refresh, an entry that was dropped from the store comes back once packets change
+// its element, which has stayed in the kernel map.
 func TestUseUndoesDrop(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Refresh: 10 * time.Second, OneHost: true})
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -162,7 +164,8 @@ func TestUseUndoesDrop(t *testing.T) {
 	}
 }
 
-// TestDropLeftToOwner checks that another member's old entries are not dropped while Cache.Owns leaves them to that member.
+// TestDropLeftToOwner checks that another member's old entries stay in the store if only that member may drop them
+// (Cache.Owns).
 func TestDropLeftToOwner(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -199,8 +202,8 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 	}
 }
 
-// TestUncollectedDrop covers an obsolete drop that stays in the store because its element is retained. The answers must be the
-// same as for a collected drop.
+// TestUncollectedDrop covers a drop whose tombstone is old enough to be collected, but stays because the kernel map still has
+// the element. A member that offers the dropped entry must get the same answers as after the collection.
 func TestUncollectedDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)

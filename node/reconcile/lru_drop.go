@@ -6,15 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// No program deletes an entry that every LRU map has evicted. So members drop the oldest entries from their
-// stores, whoever wrote them. A drop is a tombstone with the time of the entry and the member dropMember: all
-// members make the same one, and every later write wins over it.
+// Once every LRU map has evicted a key, no program will ever delete its entry, and the store would grow without bound. So
+// members drop the oldest entries from their stores, whoever wrote them. A drop is a tombstone with the time of the entry and
+// the member name dropMember: all members make the same one, and every later write wins over it.
 //
-// A drop is never written to a kernel map. If the element is there, it is retained: its key waits until the kernel
-// evicts it, a program changes it, or it turns out to be in use (lru_cache.go, conn_age.go). So no scan takes it for new.
+// A drop is never written to a kernel map. An element that is still there is called retained. Its key is marked as waiting, so
+// that no scan takes the element for a new one. The mark stays until the kernel evicts the element, a program changes it, or it
+// turns out to be in use (lru_cache.go, conn_age.go).
 //
-// Members of earlier releases take a drop for a delete. With Peers.Earlier, Maintain drops nothing. The caller queries these
-// members for the entries of Surplus, and passes to Drop what their kernel maps lack.
+// Members of earlier releases take a drop for a delete. While there is such a member (Peers.Earlier), Maintain drops nothing.
+// The caller instead asks these members about the entries of Surplus, and passes to Drop those that their kernel maps lack.
 
 // dropMember is the member name in the version of a drop. It is not a valid member ID, and sorts after all valid ones.
 const dropMember = "~dropped"
@@ -33,8 +34,8 @@ func dropOf(e crdt.Entry) crdt.Entry {
 // Capacity returns max_entries of the largest map of any member. The store stays below twice as many entries.
 func (c *Cache) Capacity() int { return max(c.capacity.limit, c.peers.Largest, c.peers.Awaited) }
 
-// surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
-// drops it first, so that not all members send the same drop. See also Cache.Owns.
+// surplus returns a function that reports whether an entry is old enough to be dropped from the store. The member that wrote an
+// entry drops it at a lower rank than the others do, so that not all members send the same drop. See also Cache.Owns.
 func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 	m := l.m
 	c, capacity := &l.Cache, l.Cache.Capacity()
@@ -56,7 +57,8 @@ func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 // leftTo reports whether only the given member may drop its entries, see Cache.Owns.
 func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(member) }
 
-// Surplus returns the entries that Maintain would drop if Peers.Earlier were false. It leaves out their values.
+// Surplus returns the entries that Maintain would drop from the store if no member of an earlier release were present. It
+// leaves out their values.
 func (l *LRU) Surplus() (entries []crdt.Entry) {
 	m := l.m
 	surplus := l.surplus()
@@ -76,7 +78,8 @@ func (l *LRU) Drop(e crdt.Entry, now int64) {
 	}
 }
 
-// retain takes the place of the write of a drop. If the kernel map has the element, it marks the key as retained.
+// retain is called instead of writing a drop to the kernel map. If the element is still there, retain marks its key, so that no
+// scan takes the element for a new one.
 func (b *Backlog) retain(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
 	if b.keys.synced(slot); kernel != absence {
@@ -86,7 +89,8 @@ func (b *Backlog) retain(slot crdt.Slot) {
 	}
 }
 
-// undoDrop publishes the retained element of a drop again, by scheduling a lookup that takes the element for a change.
+// undoDrop publishes an element again whose entry was dropped from the store. It schedules a lookup, which takes the element
+// for a change.
 func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m := l.m
 	m.keys.synced(slot)
@@ -94,7 +98,7 @@ func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m.Unsettled.add(key, now)
 }
 
-// noteDrop advances the horizon for a drop that the store has merged.
+// noteDrop advances the time up to which entries may have been dropped (Horizon), because the store has merged the drop e.
 func (c *Cache) noteDrop(e crdt.Entry) {
 	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
 	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
@@ -104,7 +108,8 @@ func (c *Cache) noteDrop(e crdt.Entry) {
 // collected regardless of their age: otherwise they would take the memory that the drops were to free.
 func (c *Cache) DroppedUpTo() int64 { return c.dropped }
 
-// Crowded reports whether uncollected drops keep the store above its bound.
+// Crowded reports whether the tombstones of dropped entries, which are not collected yet, keep the store above twice its
+// Capacity.
 func (c *Cache) Crowded() bool {
 	entries, tombstones := c.store.Len()
 	return c.dropped > c.store.Progress().Floor() && entries+tombstones > 2*c.Capacity()
@@ -123,7 +128,8 @@ func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
 	return horizon > 0 && e.Version.Time.Wall <= horizon
 }
 
-// TombstoneFor is Stamps.TombstoneFor, but answers with a drop if the key may have been dropped instead of deleted.
+// TombstoneFor returns the answer to a member that offers e, an entry whose key this store has deleted and forgotten. The
+// answer is that of Stamps.TombstoneFor, or a drop if the key may have been dropped to free space instead of deleted.
 func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	tombstone := l.m.Stamps.TombstoneFor(e, wall)
 	if l.Cache.mayHaveDropped(e) {

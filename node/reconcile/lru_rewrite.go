@@ -11,8 +11,9 @@ import (
 //
 // HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its parent's next version.
 
-// rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will. by is as for Conns.Keep. A
-// lookup comes first, because a program may have given the key to a new connection.
+// rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will. The argument by is the
+// version that the parent got for its latest use. A lookup comes first, because a program may have given the key to a new
+// connection.
 func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
 	m := l.m
 	c, o := &l.Cache, &m.options
@@ -21,7 +22,8 @@ func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
 	case c.keys.waits(slot):
 		l.reinsertCopy(slot, now)
-	case c.since(c.keys.position(slot))+c.capacity.private() < c.capacity.limit/4: // Each private element may be newer.
+	// The element is still far from eviction, even if all elements that are not replicated were inserted after it.
+	case c.since(c.keys.position(slot))+c.capacity.private() < c.capacity.limit/4:
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
 	default:
 		m.Unsettled.add(e.Key, now).rewrite = true

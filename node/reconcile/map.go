@@ -19,7 +19,7 @@ type Map struct {
 	Capacity  Capacity    // how many elements the kernel map has, and can hold
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
-	Numbers   Numbers     // fields that are valid on one host only, such as interface indexes
+	Numbers   Numbers     // translates fields that are valid on one host only, such as interface indexes
 	List      List        // detects how a blocklist can lose entries or deletes
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes
@@ -40,7 +40,7 @@ type Map struct {
 
 	out  Ready       // what the next Ready returns
 	next [][]byte    // a buffer that Prefetch reuses
-	read []crdt.Slot // the slots of the keys in the latest call of Scanned, which save Conns.Age a search
+	read []crdt.Slot // the slots of the keys that Scanned got last, so that Conns.Age need not search for them
 }
 
 // Counters count the events of a Map, and never decrease. The JSON names are a contract.
@@ -133,7 +133,8 @@ func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	return m.Store.Prefetch(m.next)
 }
 
-// renew merges e with the version v, which counts as a refresh and not as a local change. It reports whether v has won.
+// renew gives e the new version v without a change by a program, and queues it to be saved and sent. That counts in
+// Counters.Refreshed. renew reports whether v has won.
 func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
 	e.Version = v
 	_, won, err := m.mergeChange(e, now)

@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestExpireUndoesNothing checks that the drop of an entry does not undo another member's write that is still on its way.
+// TestExpireUndoesNothing checks that the expiry of an entry does not undo another member's write that is still on its way.
 func TestExpireUndoesNothing(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{})
 	now := int64(time.Hour)
@@ -52,8 +52,8 @@ func TestWriteDuringImport(t *testing.T) {
 	}
 }
 
-// TestImportAfterWatermark checks that the elements of a new kernel map are not stamped below a watermark that was set
-// meanwhile.
+// TestImportAfterWatermark lets this member announce that it will stamp nothing up to some time, its watermark. The elements of
+// a new kernel map must get later versions, even if their time was chosen before the announcement.
 func TestImportAfterWatermark(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

@@ -22,15 +22,17 @@ type Options struct {
 
 	Refresh time.Duration // an element that is only used, not changed, gets a new version at most this often; 0: never
 	Expire  time.Duration // entries are deleted once they have had no new version for this long; 0: never
-	Kept    time.Duration // the elements are dependents, and Conns.Keep reports a parent's use within this time; 0: they have no parents
-	Keeps   bool          // the elements are parents: links lead from them to other elements
-	Timer   time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
-	Pair    bool          // two hosts have the roles active and standby, and the active host uses all elements
-	Beside  bool          // other maps may hold parts of the same connections, but no link says which: see Activity
+	// Kept is not 0 if the elements are dependents, which live as long as a parent that links to them is in use. Conns.Keep
+	// reports each such use within this time.
+	Kept   time.Duration
+	Keeps  bool          // the elements are parents: links lead from them to other elements
+	Timer  time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
+	Pair   bool          // two hosts have the roles active and standby, and the active host uses all elements
+	Beside bool          // other maps may hold parts of the same connections, but no link says which: see Activity
 
 	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never
 
-	Deadlines   bool // the elements or their parents store a deadline; not with SendOnly or Apart
+	Deadlines   bool // connections store when they expire, here or in a parent; not with SendOnly or Apart
 	Connections bool // options or types suggest that the elements are connections: see Activity
 	HasTimer    bool // the values have a bpf_timer
 	Static      bool // the values have no field that packets change, so Refresh cannot see a use
@@ -42,8 +44,8 @@ type Fate uint8
 const (
 	FateSpread Fate = iota // the change gets a version, and is replicated
 	FateStay               // the change stays on this host
-	FateUndo
-	FateOwn // only in Options: FateSpread if this member wrote the entry last, and otherwise FateUndo
+	FateUndo               // the agent writes the entry back over the change
+	FateOwn                // only in Options: FateSpread if this member wrote the entry last, and otherwise FateUndo
 )
 
 // isLocal reports whether a change under this policy is never replicated.
@@ -59,8 +61,8 @@ func (m *Map) SetOptions(o Options) {
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 }
 
-// policy returns whether a local change to the content c is replicated, stays local or is undone. If known, slot has the key's
-// entry.
+// policy returns whether a local change to the content c is replicated, stays local or is undone. slot is valid only if the
+// store has the key, which the argument known says.
 func (m *Map) policy(c Content, slot crdt.Slot, known bool) Fate {
 	policy := m.Standby.deletes(m.options.Deletes)
 	if c.Present {

@@ -2,9 +2,9 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Reveal starts to replicate an element that was private (see Capacity.Private) until an entry with the version by referred to
-// it. If that entry is pre-existing or recalled, the element counts as pre-existing, too. With a fresh stamp, a standby's old
-// copy would win over the owner's element.
+// Reveal starts to replicate an element that the option "only" had left out, because an entry with the version by now refers to
+// it. If that entry is from before the agents ran, or from before a change of the map's fields, the element counts as
+// pre-existing. It may be a standby's old copy, which would win over the owner's element if it got the present time.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
 	case !isPreexisting(by) && (known || !isRecalled(by)):
@@ -25,7 +25,7 @@ func (m *Map) Search(key []byte, now int64) {
 }
 
 // HasNoCopy reports whether the kernel map has neither the entry in a slot nor an older element of its key, because the entry
-// was refused or is held back. Of an earlier run, only a refusal is known.
+// was refused or is held back. For an entry of the agent's earlier run, the saved state shows only whether it was refused.
 func (m *Map) HasNoCopy(slot crdt.Slot) bool {
 	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
 	return unwritten && m.keys.prior(slot) == absence || m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting

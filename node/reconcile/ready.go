@@ -11,16 +11,16 @@ import (
 // Ready is what the caller must do about the events since the last Ready, in the order of its fields:
 //
 //	Lookup      look these keys up in the kernel, and pass each to Confirm; then call Ready again
-//	LastLookup  look these keys up, and pass each to LastLookups.LookedUp; then call Ready again
-//	Save        write these entries to disk, each with its Standing
-//	Dropped     with Options.Apart: the store no longer has these keys and values, but the fallback map may
-//	TimedOut    the agent or its timer may have deleted these entries: see ImpliedExpiry.Release
+//	LastLookup  look these keys up before they are deleted, and pass each to LastLookups.LookedUp; then call Ready again
+//	Save        write these entries to disk, each with its Standing, a note of what the kernel map holds in its place
+//	Dropped     the store no longer has these keys and values, but the fallback map of Options.Apart may
+//	TimedOut    the agent or its timer may have deleted these entries: pass their dependents to ImpliedExpiry.Release
 //	Spread      send these entries to all members but From; they are on disk now
-//	Unrecorded  report these local changes to followers, because no record has named their writer
+//	Unrecorded  report these local changes to the callers of Node.Follow, who watch the map; no record names their writer
 //	Write       write to the kernel, and call Written
 //	Used        programs of this host change these elements in place, so they are in use here
 //	Adopted     as Used, but the elements belonged to another host before, so their timers may be stopped
-//	Recent      look these keys up for a while, and pass each to Reread
+//	Recent      these keys are new and may soon change in place: look them up for a while, and pass each to Reread
 //
 // Slots name entries of the store. If a program writes a key again and again, its slot occurs several times in Save and Spread.
 // The memory belongs to the Map, and is valid until the next event.
@@ -78,7 +78,8 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
 		m.Conns.writing()
 	}
-	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 { // All writes are done, so the changed Standings are true.
+	// Only once all writes are done is it known what the kernel holds in place of each entry, which is saved with the entry.
+	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 {
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
 		m.Backlog.restated = m.Backlog.restated[:0]
 	}
@@ -92,9 +93,9 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 
 // Written takes the results of Ready.Write. The writes ran from start to end, both boot times, and wall is end as wall time.
 //
-// The caller has set Op.Err of each write that failed. If an element retained later times of its own (see Conns.Overwrites),
-// the caller has set Op.Value to what the element holds now. With Options.Copies it does not, and the next scan takes those
-// times for one more use.
+// The caller has set Op.Err of each write that failed. If the element had later times than the entry and has kept them (see
+// Conns.Overwrites), the caller has set Op.Value to what the element holds now. With Options.Copies the caller does not set
+// Op.Value, and the next scan takes those times for one more use.
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]

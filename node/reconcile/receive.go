@@ -6,12 +6,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Receive merges an entry that the member from has sent. It returns the entry's slot, and whether the entry won. It does not
-// retain the memory of e. joining means that from has not completed an exchange of this map since it started.
+// Receive merges an entry that another member has sent, whose ID is from. It returns the entry's slot, and whether the entry
+// won. It does not retain the memory of e. The argument joining says that the sender has not completed a sync of this map since
+// it started.
 //
-// The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining member may also offer a pre-existing
-// element that no member knows. If the others had given that member up, the key may have been deleted and forgotten, so Receive
-// returns ErrDeleted, too. Any other error means that e does not fit the map.
+// The error is crdt.ErrDeleted if the key was deleted after the entry's version. It is also ErrDeleted if a joining sender
+// offers an unknown key that it found in its kernel map at its start, after the others had stopped waiting for that sender:
+// they may have deleted the key and collected the tombstone. Any other error means that e does not fit the map.
 func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot crdt.Slot, won bool, err error) {
 	if m.totals != nil {
 		return m.totals.receive(e, from)
@@ -40,7 +41,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		in = m.Conns.replacing(slot, &cur, &e, now)
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		isNew = isNew && cur.Deleted
-		if !waiting && e.Compare(cur) > 0 { // Otherwise prior is not used.
+		// The fingerprint is needed only if e wins, and the kernel map has the entry that e replaces.
+		if !waiting && e.Compare(cur) > 0 {
 			prior = m.Values.fingerprint(contentOf(cur))
 		}
 	}
@@ -88,7 +90,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
-	if in.isBackdated() { // Such a version must not count in Lags.
+	// The time of such a tombstone is not that of the delete, so it must not be measured as replication lag.
+	if in.isBackdated() {
 		m.keys.unset(slot, flagFresh)
 	} else {
 		m.keys.set(slot, flagFresh)
@@ -97,7 +100,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Conns.postponeDelete(slot, e.Key, in, waiting, older, now)
 		return slot, true, nil
 	}
-	if m.options.SendOnly { // No write follows that would set this time.
+	// The agent never writes this map, so the entry's arrival stands in for the time at which the kernel got it.
+	if m.options.SendOnly {
 		m.keys.setSince(slot, now, now)
 	}
 	if verdict == verdictLookup {

@@ -30,7 +30,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.Unsettled.again(c.Key, now)
 	case verdictHoldBack:
 		m.keys.wait(slot, absence)
-		m.Backlog.writeUnlessTaken(slot) // Map.TakeOver may have run since the removal.
+		m.Backlog.writeUnlessTaken(slot) // The standby may have taken over since the removal. If not, the write is held back.
 		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
 		if k.holds == holdsEntry { // A program has written the same value again.
@@ -60,8 +60,9 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	return true
 }
 
-// recordFacts returns what a record shows about its key. outlives means that the record is a removal on standby, which leaves
-// the entry alive. If two programs changed the key concurrently, crossed has the contents that may be the latest one.
+// recordFacts returns what a record shows about its key. The argument outlives says that the record is a removal on standby,
+// which leaves the entry alive. If two programs changed the key concurrently, the result crossed has the contents that may be
+// the latest one.
 func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
 		return facts{holds: m.afterRemoval(c, slot, known, true), cause: onStandby}, nil
@@ -142,8 +143,8 @@ func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	}
 }
 
-// stampRecord gives a recorded change a version, and merges it. same means that the change leaves all relevant bytes as they
-// are. crossed is the result of recordFacts.
+// stampRecord gives a recorded change a version, and merges it. The argument same says that the change leaves all relevant
+// bytes as they are. crossed lists the contents that programs wrote concurrently, if any.
 func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, crossed []fingerprint, wall, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	var after crdt.Timestamp
@@ -161,7 +162,9 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	}
 	v := m.Stamps.ofChange(got, wall, after)
 	if known && m.Conns.deleteCameLater(slot, c.Captured) {
-		v.Time = crdt.Timestamp{} // The zero time loses to the later delete, whose version may be backdated.
+		// A program has deleted the key since this change. The tombstone may carry an older time, so the change gets the zero
+		// time to make sure that it loses.
+		v.Time = crdt.Timestamp{}
 	}
 	return m.mergeRecord(c, v, same, before, crossed, now)
 }

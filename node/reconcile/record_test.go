@@ -121,9 +121,9 @@ func TestWaitsForCPUs(t *testing.T) {
 	}
 }
 
-// TestCrossedByThreads lets two threads delete a key and write it, followed by one more delete whose record is not read. That
-// the kernel lacks the key does not prove that the first delete came last. If the saved state said so, the next run would undo
-// the last delete.
+// TestCrossedByThreads lets one thread delete a key while another writes it. A second delete follows, whose record the agent
+// does not read. That the kernel lacks the key then does not prove that the first delete came after the write. If the saved
+// state said so, the next run would undo the second delete.
 func TestCrossedByThreads(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

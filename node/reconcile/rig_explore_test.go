@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// The worlds, their steps and their fingerprints change together, so they share this file.
+// This file has the model checker: its states (world), their transitions (step), and the hash that recognises a visited state.
 
 // An exploration runs the Map's own code through every interleaving of
 // local writers, their records (submitted later than the write, so in any
@@ -26,8 +26,8 @@ import (
 //
 // Time is an order and nothing else: any step may take a microsecond or a year.
 
-// All worlds of an exploration share one Map, in which each has a key of its
-// own: that makes a copy cheap, and the store is the real one.
+// All states of an exploration share one Map, in which each state has a key of its own. That makes a state cheap to copy,
+// although the store is the real one.
 
 // story describes the events that one exploration interleaves.
 type story struct {
@@ -43,8 +43,10 @@ type story struct {
 	options Options
 	standby bool // the map is on standby until a step ends that
 	copies  bool // odd writers write to a second copy of the key, see copies.go
-	evicts  int  // the writer whose write is an eviction; 0: none; beyond the writers: none, although the map could evict
-	roomy   bool // the map could evict, but has too few elements for that
+	// evicts is the writer whose write is an eviction. With 0 the map never evicts. With a number beyond the last writer, the
+	// map could evict but does not.
+	evicts int
+	roomy  bool // the map could evict, but has too few elements for that
 }
 
 // shape returns the shape of the story's kernel map.
@@ -78,7 +80,7 @@ type world struct {
 	now       int64
 	kernel    Content
 	second    Content // with story.copies: the second copy
-	apart     Content // with Options.Apart: what the other map holds
+	apart     Content // with Options.Apart: what the fallback map holds
 	wrote     int     // how many writers have written
 	open      []int   // writers that are between their write and its record, or, for a record without a value, between the record and the write
 	ring      []int   // writers whose record waits in the ring buffer
@@ -481,8 +483,8 @@ func (s *story) announces(i int) bool {
 	return s.touched && s.writes[i].Present
 }
 
-// covered returns which of the key's remembered times lie before a watermark. The Map's behaviour depends on the watermark only
-// in that way.
+// covered returns which of the key's remembered times lie before a watermark, the time up to which all records have arrived.
+// The Map's behaviour depends on the watermark only in that way.
 func (w *world) covered(watermark int64) (covers [4]bool) {
 	var r recent
 	if slot, known := w.slot(); known {
@@ -628,7 +630,7 @@ func (w *world) fingerprint() string {
 		r, prior, failed = w.m.keys.recent(slot), w.m.keys.prior(slot), w.m.keys.is(slot, flagFailed)
 	}
 	if w.evicted() {
-		prior++ // no other fingerprint is one more than absence
+		prior++ // The sum cannot collide: no other fingerprint is one more than absence.
 	}
 	var b strings.Builder
 	times := []int64{w.now, w.start, e.Version.Time.Wall, r.applyStart, r.applyEnd, r.since, r.captured}

@@ -16,9 +16,10 @@ const (
 // Scan is one comparison of a whole kernel map with the store. Map.Scanned takes the elements that the kernel holds, and then
 // Map.Unseen finds the entries that it lacks. A Scan costs one bit for each slot.
 type Scan struct {
-	// DeletesFirst makes new keys wait for Unseen if the kernel map has no capacity for them beside the store's entries. Some
-	// of those entries must have been deleted then, and the maps of other members are full until they get the deletes. Each
-	// delete lets one new key follow, so those maps lack at most some thousand elements meanwhile.
+	// DeletesFirst postpones new keys until Unseen has found the deletes that made space for them. It applies if the new keys
+	// and the store's entries together exceed the kernel map, which proves that some entries were deleted. The maps of other
+	// members are full until they get those deletes. Each delete lets one new key follow, so those maps lack at most some
+	// thousand elements meanwhile.
 	DeletesFirst bool
 
 	began    int64     // boot time: when the scan began; it read no element earlier
@@ -33,7 +34,7 @@ type Scan struct {
 	had      int // an upper bound of how many elements the kernel map had before the scan, or has now
 	pace     pace
 	later    []laterChunk // new elements that wait for the deletes, see DeletesFirst
-	freed    int          // how many deletes the scan has found that no element of later has followed yet
+	freed    int          // deletes that the scan has found, minus postponed elements that it has passed on
 }
 
 // laterChunk holds postponed elements, in the form of the arguments of Map.Scanned.
@@ -43,8 +44,9 @@ type laterChunk struct {
 	at           int64
 }
 
-// BeginScan starts a comparison. Call it before reading the kernel map. findings counts the results, and may be nil. drained
-// means that many keys were deleted at once before the scan. Several scans may run at the same time.
+// BeginScan starts a comparison. Call it before reading the kernel map. findings counts the results, and may be nil. The
+// argument drained says that many keys were deleted at once before the scan, so that a missing key counts as deleted, not as
+// evicted. Several scans may run at the same time.
 func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	slots := m.Store.Slots()
 	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Capacity.elements(),
@@ -57,11 +59,11 @@ func (s *Scan) Equal() int { return s.equal }
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to end, and the Map does not retain
 // their memory. at is the boot time at which the scan began to read them.
 //
-// A key that differs becomes unsettled, until a lookup, or trustScan in its place, shows what the key needs.
+// A key that differs becomes unsettled: it waits for a lookup that shows what the key needs.
 //
-// importing is set for the first scan of a kernel map. If an earlier run has left entries of this very kernel map, programs
-// made the differences while the agent was down. Otherwise the age of the contents is unknown: where the store has an entry,
-// the entry wins, and any other key becomes an entry with the time of Stamps.SetImportTime.
+// importing is set for the first scan of a kernel map. If the agent's earlier run has saved entries of this very kernel map,
+// programs made the differences while the agent was down. Otherwise the age of the contents is unknown: where the store has an
+// entry, the entry wins, and any other key becomes an entry with the time of Stamps.SetImportTime.
 func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, now int64) {
 	if n == 0 {
 		return
@@ -129,7 +131,8 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	}
 }
 
-// differs makes the key of an element unsettled that differs from the store. The scan read the element at the boot time at.
+// differs schedules a lookup for an element that differs from the store. at is the boot time at which the scan read the
+// element.
 func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
 	s.pace.differed++
 	s.findings.add(m.unsettleScanned(key, kernel, at, now))
@@ -250,8 +253,8 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 	return r.active() < began
 }
 
-// unsettleScanned makes a key unsettled because a scan read other content than the entry's, at the boot time at. That proves no
-// change yet: the scan may have read the key just before the entry was written.
+// unsettleScanned schedules a lookup of a key at which a scan has read other content than the entry's. at is the boot time of
+// that read. The difference proves no change yet: the scan may have read the key just before the entry was written.
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)

@@ -16,7 +16,8 @@ type pace struct {
 	stalled  int    // how many checks in a row found no further settled key
 }
 
-// Ahead reports whether the scan should wait until CaughtUp. It does not read the Map.
+// Ahead reports whether the scan has found too many differences that are not settled yet. The caller then pauses the scan until
+// CaughtUp returns true. Ahead does not read the Map.
 func (s *Scan) Ahead() bool {
 	return s.pace.differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
 }

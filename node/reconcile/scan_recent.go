@@ -2,12 +2,12 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Origin is the event that has made a key recently inserted: a local insert, a remote insert or a local overwrite.
+// Origin says why a key counts as recently inserted, and so is read again between two scans.
 type Origin uint8
 
 const (
 	Inserted  Origin = iota // A program of this host has added the key.
-	Received                // Another member has added the key. On an asymmetric route, the reply passes this host.
+	Received                // Another member has added the key. On an asymmetric route, the reply changes it here.
 	Rewritten               // A hook has reported another value, as when a client reuses the port of a closed connection.
 	Origins                 // Origins is the number of kinds.
 )
@@ -18,9 +18,10 @@ type RecentKey struct {
 	Origin Origin
 }
 
-// The caller reads recently inserted elements again between two scans. A difference only makes the key unsettled, as the next
-// scan would. These reads ignore missing elements and mere uses, so they delete nothing, and only a program's write makes this
-// host an owner.
+// A program often changes a new element through a pointer soon after its insertion, and no hook sees that. So the caller reads
+// recently inserted elements again between two scans. A difference only makes the key unsettled, as the next scan would. These
+// reads ignore missing elements, and elements that were only used. So they delete nothing, and only a program's write makes
+// this host an owner.
 
 // noteRecent adds a key to Ready.Recent, if a change of its element would be replicated.
 func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
@@ -64,8 +65,8 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 	return false
 }
 
-// ScannedInserts is Scanned for new keys only. It returns false if it has left some keys to the next regular scan, which paces
-// a bulk fill, and which sends the deletes of a full map first (see Scan.DeletesFirst).
+// ScannedInserts is Scanned for new keys only. It returns false if it has left some keys to the next regular scan, because they
+// are too many or the map is full. A regular scan limits its pace, and sends deletes before new keys (see Scan.DeletesFirst).
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()

@@ -6,13 +6,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Confirm takes what the kernel holds at a key of Ready.Lookup. The Map retains the memory of kernel.
+// Confirm takes the content that the caller has read for a key of Ready.Lookup. The Map retains the memory of that content.
 //
 // Usually the kernel holds the entry. Then every known write came before the entry, and the key is settled. A record that is
 // still to come makes the key unsettled again.
 //
-// If the kernel still holds older content, the entry is saved with a Standing that says so. Otherwise the next run would take
-// that content for a change that a program made while the agent was down.
+// If the kernel still holds older content, the entry is saved with a note of that content (see Standing). Otherwise the agent's
+// next run would take the content for a change that a program made while the agent was down.
 //
 // Confirm also checks that a key is still absent before the agent inserts it: see Backlog.Retry and Backlog.writeUnlessTaken.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
@@ -60,10 +60,10 @@ func (m *Map) Expects(key []byte, kernel Content) bool {
 }
 
 // trustScan uses what a scan has read at an unsettled key in place of a lookup, once trustScanAfter lookups have failed. It
-// does nothing if the key has changed since the scan began, at the boot time at.
+// does nothing if the key has changed since the given boot time, at which the scan began to read.
 //
-// If a program writes a key in place all the time, no two reads of a lookup agree. A scan reads under the bucket's lock, so it
-// reads a value of this key, whereas a lookup can return bytes of another key's value.
+// A lookup can return bytes of another key's value, so it counts only if two reads agree. They never agree if a program writes
+// the key in place all the time. A scan reads under the bucket's lock, so its single read is a value of this key.
 func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 	u := m.Unsettled.find(key)
 	if u.unread < trustScanAfter {
@@ -134,7 +134,8 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 	case v == verdictEvict:
 		m.LRU.evict(slot)
-	case known: // The entry stays and waits to be written, even if only a stamp has shown that it is newer.
+	// The entry stays and waits to be written. That includes a local change that was just stamped and has lost to the entry.
+	case known:
 		undoes := v == verdictUndo && !k.waits && !u.lookup.Present
 		if undoes {
 			m.Conns.undoingDelete(slot, now)
@@ -212,7 +213,7 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	return k
 }
 
-// Forget releases the history of keys that have been quiet since the boot time before. It retains what a late record or an
+// Forget releases the history of keys that have been quiet since the given boot time. It retains what a late record or an
 // unsettled key may still need.
 func (m *Map) Forget(before, now int64) {
 	for key := range m.Unsettled.keys {

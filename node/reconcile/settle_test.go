@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// stories returns the stories to explore. whole are those with three writes and two remote entries. parts are the same without
-// the last write or without the first remote entry, and are ten times shorter.
+// stories returns the scenarios to explore. The result whole has those with three writes and two remote entries. parts has the
+// same scenarios without the last write or without the first remote entry, which are ten times quicker to explore.
 func stories() (whole, parts []story) {
 	gone := Content{}
 	for _, base := range []bool{false, true} {

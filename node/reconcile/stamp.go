@@ -18,9 +18,12 @@ type Stamps struct {
 	importTime crdt.Timestamp // the time of pre-existing elements, see SetImportTime
 }
 
-// SetWatermark makes each later stamp newer than wall. This member has announced to the others that it will stamp nothing up to
-// that time. The floor, below which tombstones are collected, can reach the watermark, and compares only wall times. A stamp
-// that the watermark has raised gets a logical part, by which Activity tells it from a use.
+// SetWatermark makes each later stamp newer than wall, because this member has announced to the others that it will stamp
+// nothing up to that time. Members may collect tombstones up to the announced time, and compare only wall times when they do.
+// So a new stamp needs a later wall time, not just a later logical part.
+//
+// A stamp that had to be raised to the watermark gets a logical part, by which Activity knows that its time is not that of a
+// use.
 func (s *Stamps) SetWatermark(wall int64) {
 	s.watermark = crdt.Timestamp{Wall: max(s.progress.Floor(), wall) + 1}
 }
@@ -35,13 +38,13 @@ func (s *Stamps) SetImportTime(t crdt.Timestamp) { s.importTime = t }
 func (s *Stamps) imported() crdt.Version {
 	t := s.importTime
 	if t.Wall != 0 {
-		t = s.Stamp(t.Wall, crdt.Timestamp{}) // later than what was promised
+		t = s.Stamp(t.Wall, crdt.Timestamp{}) // The time must be later than the watermark that this member has announced.
 	}
 	return crdt.Version{Time: t, Member: s.member}
 }
 
-// Stamp returns the timestamp of a local change that was made at wall. It is later than the watermark, and later than after,
-// which is the time of the entry that the change is known to have replaced.
+// Stamp returns the timestamp of a local change that was made at the given wall time. The argument after is the time of the
+// entry that the change is known to have replaced. The result is later than that time, and later than the watermark.
 func (s *Stamps) Stamp(wall int64, after crdt.Timestamp) crdt.Timestamp {
 	if after.Compare(s.watermark) < 0 {
 		after = s.watermark
@@ -64,8 +67,8 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
-// madeAt returns the wall time at which an entry got its version. For a pre-existing version without a wall time, that is when
-// its agent began to watch the kernel map.
+// madeAt returns the wall time at which an entry got its version. The version of an element from before the agent ran may have
+// no wall time. madeAt then returns when that agent began to watch the kernel map.
 func madeAt(v crdt.Version) int64 {
 	if start, found := v.Time.FoundAt(); found {
 		return start

@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLateRecordIsAboveTheFloor stalls a writer for so long that the floor reaches this member's watermark. The record of its
-// change is older than both. No member may take the entry for a deleted one, or its tombstone for obsolete.
+// TestLateRecordIsAboveTheFloor stalls a writer until the floor, the time up to which tombstones are collected, has passed the
+// time of its record and reached this member's watermark. No member may take the resulting entry for a deleted one, or its
+// tombstone for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300
 	for _, c := range []mapwatch.Change{{Kind: mapwatch.Updated, Value: number(2)}, {Kind: mapwatch.Deleted}} {
@@ -25,8 +26,8 @@ func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	}
 }
 
-// TestRefusalIsNoUse checks that the version with which this member refuses an expiry does not count as a use. That version,
-// too, lies just after the watermark.
+// TestRefusalIsNoUse lets this member reject the expiry of an entry, by giving the entry a new version. That version lies just
+// after the watermark, so it looks recent, but it must not count as a use by packets.
 func TestRefusalIsNoUse(t *testing.T) {
 	const second = int64(time.Second)
 	m := newMap(Options{Expire: time.Minute, Connections: true, Refresh: 15 * time.Second, Static: true})

@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// IdleWatermark is the age at which the caller of Map.Settle must renew the watermark of a host without records.
+// IdleWatermark is how old the watermark may get on a host without records, before the caller must call Map.Settle with a newer
+// one. The watermark is the time up to which all records have arrived.
 const IdleWatermark = 5 * time.Second
 
 const (
-	// A watermark that is older than stalledWatermark shows that the capture has stalled. The caller checks the age once a
-	// second, and the kernel gets another second to answer.
+	// A watermark (the time up to which all records have arrived) that is older than stalledWatermark shows that the capture
+	// has stalled. The caller checks the age once a second, and the kernel gets another second to answer.
 	stalledWatermark = int64(IdleWatermark + 2*time.Second)
 	// lookupDelay passes before an unsettled key is looked up, so that one lookup serves several writes. The delay never
 	// decides which write wins.
 	lookupDelay = int64(2 * time.Millisecond)
-	// rereadDelay passes before the next attempt, if no two reads of a lookup agreed.
+	// A lookup reads a value until two reads agree. If none do, rereadDelay passes before the next lookup.
 	rereadDelay = int64(10 * time.Millisecond)
 	// After trustScanAfter lookups in which no two reads agreed, the value that a scan has read counts instead.
 	trustScanAfter = 10
@@ -34,24 +35,30 @@ type unsettledKey struct {
 	touched      int64     // boot time: when a record last named the key without its value; 0: none has
 	touchedAgain bool      // another record without a value followed the lookup
 	scheduled    bool      // the key is in Unsettled.lookups
-	parked       bool      // The key only waits in LastLookups, and has no lookup scheduled.
-	rewrite      bool      // The entry is written even if the kernel map has it, see lru_rewrite.go.
+	parked       bool      // the key's delete is queued in LastLookups, and no lookup is scheduled here
+	rewrite      bool      // write the entry even if the kernel map has it, to save it from eviction
 	scanned      *scanRead // what a scan has read at the key; nil once a record or a write has followed
-	undated      *undated  // undated is set if the key differs from a saved state that is behind.
-	scan         scanResult
-	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
+	// undated is set if the key differs from a saved state that was already behind the kernel map when the agent stopped. It
+	// limits the version that the difference may get.
+	undated *undated
+	scan    scanResult
+	older   *Content // what the kernel may still hold although it is older than the entry; nil: nothing
 
 	cpus []Content     // the value of each CPU, if they differ; lookup is one of them
 	cpu  uint32        // the CPU of the latest record without a value
 	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
 
-	// removedBy says, for each cause, whether a record has attributed the key's removal to it. A scan on standby also sets
-	// onStandby, for a missing element or for one that a waiting entry will replace.
+	// removedBy says who has removed the key according to the records: a program, the kernel, or either one on standby. A scan
+	// on standby also sets onStandby, for a missing element or for one that a waiting entry will replace.
 	removedBy [onStandby + 1]bool
 
-	held    fingerprint // not 0: the key's delete waits for a last lookup, see conn_last_lookup.go
-	endedAt int64       // boot time: when the delete began to wait for its last lookup
-	had     int         // an upper bound of the map's elements since a scan last read the key, see Capacity; 0: no scan has missed the key
+	// held is not 0 while the key's delete waits for a last lookup, which checks that no program uses the element
+	// (conn_last_lookup.go). It is normally the heldFingerprint that the element has if it is unused.
+	held    fingerprint
+	endedAt int64 // boot time: when the delete began to wait for its last lookup
+	// had is an upper bound of how many elements the map has had since a scan last read the key. It shows whether the kernel
+	// can have evicted the key, and is 0 if no scan has missed the key.
+	had int
 
 	// crossed are the contents of concurrent changes, whose records may not be in the order of the writes.
 	crossed []fingerprint
@@ -76,8 +83,8 @@ type scanRead struct {
 	at      int64 // boot time: when the scan read the key
 }
 
-// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the earliest first. Each key occurs
-// once, so unsettledKey.due may have become later than its dueLookup.due.
+// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the earliest first. A key is not queued
+// a second time when its lookup is postponed, so its unsettledKey.due may be later than the time in the heap.
 type lookupQueue []dueLookup
 
 type dueLookup struct {
@@ -108,11 +115,11 @@ func (q *lookupQueue) pop() (key string) {
 	return key
 }
 
-// touchTimes counts the unsettled keys by the interval in which unsettledKey.touched lies. It gives the age of the oldest
-// change without a value, without a pass over all keys.
+// touchTimes counts the keys that a record has named without their value, grouped by the time of that record. It gives the age
+// of the oldest such change without a pass over all keys.
 type touchTimes map[int64]int
 
-// count adds n keys, or subtracts them if n is negative, for the boot time touched. It ignores the time 0.
+// count adds n keys whose record has the given boot time, or subtracts them if n is negative. It ignores the time 0.
 func (t touchTimes) count(touched int64, n int) {
 	if interval := touched / touchInterval; touched != 0 {
 		if t[interval] += n; t[interval] <= 0 {
@@ -135,7 +142,7 @@ func (t touchTimes) age(now int64) (oldest time.Duration) {
 type Unsettled struct {
 	conns    *Conns
 	keys     map[string]*unsettledKey
-	parked   int // This many of the keys are parked: they wait in LastLookups, without a scheduled lookup.
+	parked   int // how many of the keys only have a delete queued in LastLookups, and no lookup scheduled here
 	touches  touchTimes
 	since    int64       // boot time: since when any key has been unsettled, without a break
 	lookups  lookupQueue // keys to look up
@@ -148,8 +155,8 @@ type Unsettled struct {
 	watermark int64
 }
 
-// Len returns how many keys are unsettled, without parked ones. A busy map always has parked keys, and nothing needs to wait
-// for them.
+// Len returns how many keys are unsettled. It leaves out parked keys, whose delete only waits for a check that the element is
+// unused (see LastLookups). A busy map always has some of those, and nothing needs to wait for them.
 func (s *Unsettled) Len() int { return len(s.keys) - s.parked }
 
 // HidesChanges reports whether an unsettled key may have a change that other members do not know. An element that only waits
@@ -166,7 +173,7 @@ func (s *Unsettled) HidesChanges() bool {
 	return false
 }
 
-// unpark turns a parked key, which has no lookup scheduled, into an ordinary unsettled key.
+// unpark turns a key that only waited for its delete in LastLookups into an ordinary unsettled key.
 func (s *Unsettled) unpark(u *unsettledKey, now int64) {
 	if !u.parked {
 		return
@@ -239,7 +246,7 @@ func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 }
 
 // touch makes a key unsettled because a record has named it without its value. Unlike other records, this one does not postpone
-// the lookup: a key that is written all the time would never be read.
+// the lookup. Otherwise a key that is written all the time would never be read.
 func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 	u := s.add(key, now)
 	s.touches.count(u.touched, -1)
@@ -300,16 +307,16 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 	s.schedule(key, u, now+rereadDelay)
 }
 
-// backdateAfterStall makes PendingFor count from the watermark if the capture has stalled. An entry that waits for a lookup may
-// then be much older than the moment at which its key became unsettled.
+// backdateAfterStall makes PendingFor count from the moment at which records stopped arriving, if the capture has stalled. An
+// entry that waits for a lookup may then be much older than the moment at which its key became unsettled.
 func (s *Unsettled) backdateAfterStall(now int64) {
 	if now-s.watermark > stalledWatermark {
 		s.since = min(s.since, s.watermark)
 	}
 }
 
-// PendingFor returns how long unsettled keys have waited for the watermark or for their lookup, or 0 if no key is unsettled. A
-// change without a value counts from the moment at which the program made it.
+// PendingFor returns how long unsettled keys have waited for outstanding records or for their lookup, or 0 if no key is
+// unsettled. A change whose record lacks the value counts from the moment at which the program made it.
 func (s *Unsettled) PendingFor(now int64) time.Duration {
 	if s.Len() == 0 {
 		return 0
@@ -348,8 +355,8 @@ func (s *Unsettled) Drained(now int64) {
 	}
 }
 
-// pass advances the watermark, and calls settle for each key whose lookup began before it. It calls prefetch with the upcoming
-// keys first.
+// pass advances the watermark, the time up to which all records have arrived, and calls settle for each key whose lookup began
+// before that time. It calls prefetch with the upcoming keys first.
 func (s *Unsettled) pass(watermark int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
 	s.watermark = watermark
 	waiting := s.lookedUp[:0]

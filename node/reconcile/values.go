@@ -28,10 +28,9 @@ func contentOf(e crdt.Entry) Content {
 	return Content{Present: !e.Deleted, Value: e.Value}
 }
 
-// A fingerprint stands for a Content where storing the value would cost too much. Its seed
-// is random and never leaves the process. So two contents collide with a probability of
-// 2^-51, and no peer can raise that. The zero fingerprint means none and equals that of no
-// content.
+// A fingerprint is a hash that stands for a Content where storing the value would cost too much. Its seed is random and never
+// leaves the process. So two contents collide with a probability of 2^-51, and no peer can raise that. No content has the
+// fingerprint 0, which means "none".
 type fingerprint uint64
 
 // These are the two lowest bits of a fingerprint. The bits of allFlags, above them, are 0 in every fingerprint, so that
@@ -50,18 +49,18 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 
 // Values says which bytes of a map's values are relevant. With the zero Values, all bytes are, and each write is a change.
 //
-// There are two comparisons. Same asks whether going from one content to another is a change that must be replicated. holds
-// asks whether the kernel map needs a write to get there. Two values that differ only in the time of the last packet are the
-// same, but the kernel map must still get the newer one.
+// There are two comparisons. The method Same asks whether going from one content to another is a change that must be
+// replicated. The method holds asks whether the kernel map needs a write to get there. For example, two values that differ only
+// in the time of the last packet are the same, but the kernel map must still get the newer one.
 type Values struct {
-	// IsBlank reports whether the local fields of a value are still as the agent inserts them. If IsBlank is nil, they always
-	// are.
+	// IsBlank reports whether the local fields of a value, which are not replicated, are still as the agent inserts them. If
+	// IsBlank is nil, they always are.
 	IsBlank func(value []byte) bool
 
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
 	later     func(a, b []byte) (int64, time.Duration)
-	refreshed bool // Options.Refresh is not 0
+	refreshed bool // the use of an element gives it new versions (Options.Refresh)
 	seed      maphash.Seed
 	scratch   [2][]byte // buffers for reduce
 }
@@ -77,8 +76,9 @@ type Values struct {
 // that differ only there are the same, too, but the kernel map must still get the newer one. steady is nil if normal leaves all
 // of that out.
 //
-// later comes with steady. Among the time fields in which a is later than b, it returns the latest wall time and its lead over
-// b, or 0 if there is no such field. A nil b has no times.
+// later must be set if steady is. It compares the time fields of the values a and b. Of the fields in which a is later, it
+// returns the latest wall time, and by how much that time is ahead of b's. It returns 0 if there is no such field. A nil b has
+// no times.
 //
 // Call SetNormal before the first event, or before Map.Rebind or Map.Reopened.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
@@ -100,13 +100,14 @@ func (v *Values) holds(a, b Content) bool {
 	return v.equalBy(v.normal, a, b)
 }
 
-// equalBy reports whether two contents are equal after the function to has reduced them. Scans mostly compare equal bytes,
-// which need no reducing.
+// equalBy reports whether two contents are equal in the bytes that the given function selects. Scans mostly compare identical
+// values, for which the function is not called.
 func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
 	return a.Equal(b) || to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
 }
 
-// heldFingerprint returns a fingerprint that is equal for two contents if holds is true of them.
+// heldFingerprint returns a fingerprint that is equal for two contents if the kernel map needs no write to go from one to the
+// other. Unlike the plain fingerprint, it covers the time of the last packet.
 func (v *Values) heldFingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.normal, c, 0)}.fingerprint(v.seed)
 }
@@ -122,8 +123,8 @@ func (v *Values) counted() func(dst, value []byte) []byte {
 	return v.normal
 }
 
-// reduce applies the function to, if there is one, to a content's value. The result lies in the scratch buffer with the given
-// index.
+// reduce returns the bytes of a content's value that the given function selects, or all bytes if the function is nil. Selected
+// bytes lie in the scratch buffer with the given index.
 func (v *Values) reduce(to func(dst, value []byte) []byte, c Content, scratch int) []byte {
 	if to == nil || !c.Present {
 		return c.Value
