@@ -10,7 +10,8 @@ import (
 )
 
 // TestWritesOfOneKindTogether checks that a batch groups updates and deletes, because one system call takes only one kind. An
-// element, such as a firewall rule, must not be deleted before its replacement is there, unless the map would overflow.
+// element, such as a firewall rule, must not be deleted before its replacement is there, unless the map would overflow. In a
+// map of connections, deletes go first.
 func TestWritesOfOneKindTogether(t *testing.T) {
 	for want, test := range map[string]struct {
 		options  Options

@@ -93,9 +93,9 @@ func (r *Capacity) private() int {
 // mayHaveEvicted reports whether a missing element with a live entry counts as evicted, not as deleted. The argument waits says
 // that a newer entry was about to be written.
 //
-// A program's delete normally comes with a record, even in capture modes whose updates lack the value. Without a record, the
-// key counts as deleted only if the map was too empty to evict. In doubt it counts as evicted, because a missed delete does
-// less harm than a false one.
+// In each capture mode that has records, a program's delete has one, even if the records of updates lack the value. Without a
+// record, the key counts as deleted only if the map was too empty to evict. In doubt it counts as evicted, because a missed
+// delete does less harm than a false one.
 func (r *Capacity) mayHaveEvicted(u *unsettledKey, waits bool) bool {
 	deleted := u.scan == scanDrained || u.removedBy[byProgram] && !u.removedBy[byKernel]
 	// Only scans count the elements that are not replicated, so the map may be fuller than is known. The record of an eviction

@@ -15,8 +15,9 @@
 //
 // # The path of a plain change
 //
-// Read these files in this order. They cover a map without options, once its first scan is over. A reader of this path may skip
-// the calls of Conns, LRU and Standby, which serve connections, LRU maps and standby hosts.
+// Read these files in this order. They cover a map without options, once its first scan is over. The calls of Conns, LRU and
+// Standby mostly serve connections, LRU maps and standby hosts. In conn.go and lru.go, a method's comment says if it also
+// matters in other maps.
 //
 //	map.go      the Map and its parts; options.go has its Options
 //	record.go   Map.Record: the kernel has reported a change

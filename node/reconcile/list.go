@@ -66,8 +66,8 @@ func (l *List) noteDelete(now int64) {
 }
 
 // countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other members' entries. Deletes in
-// maps of connections do not count, because after a failover a cleanup rightly deletes all connections of the other host. In
-// any other map, a delete counts unless the entry's writer is absent, which suggests a failover.
+// maps of connections do not count, because after a failover a cleanup rightly deletes all connections of the other host. Nor
+// do deletes count with Options.EvictDeletes, or if the entry's writer is absent, which suggests a failover.
 func (l *List) countsDelete(key []byte) bool {
 	if o := l.options; o.OneHost || o.tracksUse() || o.EvictDeletes {
 		return false

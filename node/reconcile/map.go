@@ -19,7 +19,7 @@ type Map struct {
 	Capacity  Capacity    // how many elements the kernel map has, and can hold
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
-	Numbers   Numbers     // translates fields that are valid on one host only, such as interface indexes
+	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
 	List      List        // detects how a blocklist can lose entries or deletes
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes

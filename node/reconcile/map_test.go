@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestExpireUndoesNothing checks that the expiry of an entry does not undo another member's write that is still on its way.
+// TestExpireUndoesNothing checks that dropping an evicted entry from the store does not undo another member's write that is
+// still on its way.
 func TestExpireUndoesNothing(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{})
 	now := int64(time.Hour)

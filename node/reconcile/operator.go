@@ -38,8 +38,8 @@ func (m *Map) effect(was, is Content) Effect {
 	return EffectChanged
 }
 
-// EditDeletesCount reports whether an operator's delete would last. It would not on a standby of a map with timers, because the
-// active host lets only its own timers delete elements.
+// EditDeletesCount reports whether an operator's delete would last. It would not on standby if the agent manages the map's
+// timers, because the active host lets only its own timers delete elements.
 func (m *Map) EditDeletesCount() bool {
 	return !m.Standby.now || !m.Conns.startsTimers()
 }

@@ -90,7 +90,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
-	// The time of such a tombstone is not that of the delete, so it must not be measured as replication lag.
+	// The tombstone of an expiry, or of a delete in the owner's name, does not have the time of the delete. So it must not be
+	// measured as replication lag.
 	if in.isBackdated() {
 		m.keys.unset(slot, flagFresh)
 	} else {

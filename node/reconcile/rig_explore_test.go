@@ -43,8 +43,8 @@ type story struct {
 	options Options
 	standby bool // the map is on standby until a step ends that
 	copies  bool // odd writers write to a second copy of the key, see copies.go
-	// evicts is the writer whose write is an eviction. With 0 the map never evicts. With a number beyond the last writer, the
-	// map could evict but does not.
+	// evicts is the writer whose write is an eviction. With 0 no write is an eviction. With a number beyond the last writer,
+	// the map could evict but does not.
 	evicts int
 	roomy  bool // the map could evict, but has too few elements for that
 }

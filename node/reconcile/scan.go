@@ -59,7 +59,8 @@ func (s *Scan) Equal() int { return s.equal }
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to end, and the Map does not retain
 // their memory. at is the boot time at which the scan began to read them.
 //
-// A key that differs becomes unsettled: it waits for a lookup that shows what the key needs.
+// A key that differs becomes unsettled: it waits for a lookup that shows what the key needs. If lookups keep failing, the
+// scan's read takes their place, see trustScan.
 //
 // importing is set for the first scan of a kernel map. If the agent's earlier run has saved entries of this very kernel map,
 // programs made the differences while the agent was down. Otherwise the age of the contents is unknown: where the store has an

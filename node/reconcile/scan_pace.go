@@ -17,7 +17,7 @@ type pace struct {
 }
 
 // Ahead reports whether the scan has found too many differences that are not settled yet. The caller then pauses the scan until
-// CaughtUp returns true. Ahead does not read the Map.
+// CaughtUp returns true. Ahead is false once settling has stalled, see scanPatience. Ahead does not read the Map.
 func (s *Scan) Ahead() bool {
 	return s.pace.differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
 }

@@ -50,8 +50,8 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 // Values says which bytes of a map's values are relevant. With the zero Values, all bytes are, and each write is a change.
 //
 // There are two comparisons. The method Same asks whether going from one content to another is a change that must be
-// replicated. The method holds asks whether the kernel map needs a write to get there. For example, two values that differ only
-// in the time of the last packet are the same, but the kernel map must still get the newer one.
+// replicated. The method holds asks whether the kernel map needs a write to get there. For example, with Options.Refresh, two
+// values that differ only in the time of the last packet are the same, but the kernel map must still get the newer one.
 type Values struct {
 	// IsBlank reports whether the local fields of a value, which are not replicated, are still as the agent inserts them. If
 	// IsBlank is nil, they always are.
@@ -107,7 +107,7 @@ func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
 }
 
 // heldFingerprint returns a fingerprint that is equal for two contents if the kernel map needs no write to go from one to the
-// other. Unlike the plain fingerprint, it covers the time of the last packet.
+// other. It covers the time of the last packet, which the method fingerprint leaves out with Options.Refresh.
 func (v *Values) heldFingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.normal, c, 0)}.fingerprint(v.seed)
 }
