@@ -5,9 +5,10 @@ import (
 	"github.com/mapgossip/mapgossip/internal/scan"
 )
 
-// onlyChanged begins a read that ignores unchanged elements, and returns the consumer of its chunks. Polls, quick scans and use
-// scans all work this way; the argument changes defines what counts as a change. handle gets the changed elements of each chunk
-// that has some, in shared form.
+// onlyChanged returns a function that takes the chunks of one read of a kernel map, and passes on only the elements that have
+// changed since the previous read. Polls, quick scans and use scans all work this way. The hostmap.Changes remembers the previous
+// read, and defines what counts as a change. handle is called for each chunk that has changed elements, and gets them in shared
+// form (as the store has them).
 func onlyChanged(changes *hostmap.Changes, handle func(elements) error) func(scan.Chunk) error {
 	changes.Begin()
 	return func(c scan.Chunk) error {
@@ -19,7 +20,7 @@ func onlyChanged(changes *hostmap.Changes, handle func(elements) error) func(sca
 	}
 }
 
-// elements are n elements of a kernel map, in shared form.
+// elements are n elements of a kernel map, packed one after the other, in shared form (as the store has them).
 type elements struct {
 	keys, values []byte
 	n            int

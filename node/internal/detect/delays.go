@@ -9,12 +9,15 @@ import (
 
 // delays measures how long the changes of one map stay unnoticed.
 type delays struct {
-	hooked  peak // This measures how late a hook's record, or the first change of a recently inserted key, was noticed.
+	// hooked measures how long a kernel hook's record waited for the event loop, and how long a reread took to find the first
+	// change of a new key.
+	hooked  peak
 	inserts gaps // This measures the time between two reads that can find a new key.
 	inPlace gaps // This measures the time between two reads that compare all values.
 }
 
-// compared notes that the agent has compared all values of the map.
+// compared notes that a read has just compared all values of the map with the store. Such a read finds both new keys and changes
+// in place.
 func (d *delays) compared(now int64) {
 	d.inserts.Read(now)
 	d.inPlace.Read(now)
@@ -34,5 +37,5 @@ func (m *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.
 	return max(insert+confirm, time.Millisecond).Round(time.Millisecond), (inPlace + confirm).Round(time.Millisecond)
 }
 
-// NoteRecord notes how long a hook's record has waited for the event loop.
+// NoteRecord notes how long a kernel hook's record of a change has waited for the event loop. NoticeDelays reports that delay.
 func (m *Map) NoteRecord(waited time.Duration, now int64) { m.delays.hooked.Observe(waited, now) }

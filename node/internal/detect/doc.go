@@ -11,9 +11,16 @@
 //	quick scan       quick_scans.go  without hooks, during inserts   new keys
 //	reread           rereads.go      soon after an insert            the first changes of a connection
 //
-// A reader decides nothing. It passes what it has read to the map's reconcile.Map, which looks each differing key up
-// again, and to the features that have subscribed to scans or polls. A crash loses the changes that no reader has noticed
-// yet, and delays.go measures that delay. A reader may rest between chunks, to limit its share of a CPU.
+// A regular scan is the read that each map gets periodically, and after lost records. It is a full scan, unless one of the two
+// cheaper substitutes suffices: the unchanged check or the use scan. The other three readers work between regular scans.
+//
+// A record is a kernel hook's report of one change. A call of BPF_MAP_LOOKUP_AND_DELETE_BATCH leaves a record that names no keys.
+// It sets Map.Drained, and the next regular scan is then a full scan, which finds the deleted keys.
+//
+// A reader decides nothing. It passes what it has read to the map's reconcile.Map, and to the features that have subscribed to
+// scans or polls. A key that differs from its entry is unsettled until the reconcile.Map has had it looked up again. A crash
+// loses the changes that no reader has noticed yet, and delays.go measures that delay. A reader reads a map in chunks, and may
+// rest (pause) between them to limit its share of a CPU.
 //
 // All readers but the rereads run in the background, under a feature.Lease. Times of type int64 are nanoseconds on the
 // boot clock. Start reading at Scanner.StartDue.

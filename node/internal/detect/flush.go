@@ -13,8 +13,8 @@ import (
 // flushTimeout limits how long Flush blocks.
 const flushTimeout = 3 * time.Second
 
-// Flush merges every change that programs have made so far to the selected maps. It waits for the records, and scans the maps
-// whose records may be incomplete. It blocks.
+// Flush blocks until the stores of the selected maps have every change that programs have made so far. It waits for the records
+// of the kernel hooks, and scans the maps whose records may be incomplete.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
@@ -49,14 +49,15 @@ func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) 
 	})
 }
 
-// unsettled reports whether a selected map has an unsettled key that a program may have changed.
+// unsettled reports whether a selected map may have a change that the other members do not know yet, because the changed key is
+// unsettled: it still waits for the lookup that shows its value.
 func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
 	return slices.ContainsFunc(sc.maps, func(m *Map) bool {
 		return m.Kernel != nil && selected(m.Map) && m.State.Unsettled.HidesChanges()
 	})
 }
 
-// ScanNow compares a whole kernel map with the store, without rests and whether or not another scan is running. It blocks.
+// ScanNow compares a whole kernel map with the store at full speed, even if another scan is running. It blocks.
 func (sc *Scanner) ScanNow(ctx context.Context, m *Map) error {
 	return sc.scan(ctx, m, nil, scanFinal, nil)
 }

@@ -28,10 +28,11 @@ func (p inPlace) poll(ctx context.Context, lease feature.Lease) feature.Poller {
 	if m.Scans.Interval <= PollInterval {
 		return nil
 	}
-	var changes []*hostmap.Changes // changes is empty before the first poll, and while polls are skipped.
+	// changes remembers the last poll of each kernel map. It is nil before the first poll, and while polls are skipped.
+	var changes []*hostmap.Changes
 	return func(index int) feature.PollHooks {
 		if index == 0 {
-			if changes != nil { // The last round is over, and so is its pause.
+			if changes != nil { // A new round of polls begins, so the previous round has compared all values.
 				m.delays.compared(p.sc.host.Now())
 			}
 			if m.scansOutpacePolls() {
@@ -52,6 +53,6 @@ func (p inPlace) poll(ctx context.Context, lease feature.Lease) feature.Poller {
 	}
 }
 
-// scansOutpacePolls reports whether a map is so large that its next scan comes before a throttled poll could end.
-// A poll does about half of the work of a full scan.
+// scansOutpacePolls reports whether polling a map is pointless. A poll is throttled, so on a very large map it would end later
+// than the next regular scan comes. The estimate assumes that a poll does half of the work of a full scan.
 func (m *Map) scansOutpacePolls() bool { return m.work.Typical()/2*pollRest > m.ScansEvery() }

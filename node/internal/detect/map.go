@@ -11,17 +11,21 @@ import (
 type Map struct {
 	*feature.Map
 
-	Lost     bool      // Lost means that records are missing, so a scan is due as soon as none is running.
-	Drained  bool      // Drained means that many keys were deleted at once, without a record for each.
+	// Lost means that changes may have gone unnoticed, because records of the kernel hooks were lost or a scan has failed. A scan
+	// is then due as soon as none is running.
+	Lost bool
+	// Drained means that a process has deleted keys with BPF_MAP_LOOKUP_AND_DELETE_BATCH. The kernel hook reports that call but
+	// not its keys, so the next full scan must find them.
+	Drained  bool
 	LastScan time.Time // LastScan is when the latest regular scan ended.
 
 	running    bool     // A regular scan is running.
 	recovering bool     // The running scan makes up for lost records.
 	polled     bool     // A goroutine is polling the map.
-	requested  *Request // The next scan serves this request, unless it is nil.
+	requested  *Request // requested is the Request that waits for the next scan, or nil.
 
 	scanBegan int64 // The latest scan began at this time, and may have missed later changes.
-	regular   int64 // The latest scan that was not early began at this time.
+	regular   int64 // The latest scan that Scanner.Hurry did not bring forward began at this time.
 	fullFrom  int64 // The latest complete full scan began at this time.
 	awaited   int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
 
@@ -29,8 +33,10 @@ type Map struct {
 	work      workTimes // The latest full scans took this long, without their rests.
 	quickWork workTimes // The latest quick scans took this long.
 
-	equal *equality        // equal is nil unless the last scan found the kernel map and the store equal.
-	uses  *hostmap.Changes // uses remembers what the latest use scan read. It may be nil.
+	equal *equality // equal is nil unless the last scan found the kernel map and the store equal.
+	// uses remembers the elements as the latest use scan read them, so that the next one can tell which have changed. It may be
+	// nil.
+	uses *hostmap.Changes
 
 	delays delays
 }
@@ -38,7 +44,8 @@ type Map struct {
 // Scanning reports whether a regular scan is running.
 func (m *Map) Scanning() bool { return m.running }
 
-// Rebind ends the running scans, and forgets what scans have shown, because the map has another kernel map.
+// Rebind ends the running scans, and forgets what scans have shown. Call it when the Node has opened a kernel map for m anew, for
+// example after a loader has replaced the map.
 func (m *Map) Rebind() {
 	m.EndLeases()
 	m.equal, m.uses, m.Scans.Count = nil, nil, 0

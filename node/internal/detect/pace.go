@@ -7,11 +7,13 @@ import (
 )
 
 const (
-	// scanBudget is the share of a core for all scans of the maps to which programs add keys.
+	// scanBudget is the share of one core that the maps with quick scans may use together, for their quick and regular scans.
 	scanBudget = 0.15
-	// More frequent scans than minPeriod would gain little, because it takes about as long to confirm and send a key.
+	// minPeriod is the shortest time between two quick scans. Less would gain little, because it takes about as long to look a
+	// new key up and send it.
 	minPeriod = 10 * time.Millisecond
-	// The period is at least the time since the last insert, divided by slowDown. So quick scans fade out when inserts stop.
+	// slowDown makes quick scans fade out when inserts stop: the time between two of them is at least the time since the last
+	// insert, divided by slowDown.
 	slowDown = 16
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// traffic adds a key to a schedule each millisecond, and makes all due reads.
+// traffic simulates a busy map for a rereadSchedule: it adds a key each millisecond, and makes all reads that are due.
 type traffic struct {
 	rereadSchedule
 	now int64

@@ -2,7 +2,8 @@ package detect
 
 import "time"
 
-// window is the unit of a peak's memory: a delay counts for one to two windows.
+// window is how long a peak collects delays before it starts afresh. It also keeps the previous window, so it forgets a delay
+// after one to two windows.
 const window = int64(5 * time.Second)
 
 // peak is the longest delay of the last few seconds. The zero value has none.
@@ -49,7 +50,8 @@ func (g *gaps) Read(now int64) {
 	g.ended = now
 }
 
-// Longest returns the longest recent gap, including the present one. Until two reads have ended, it is at least expected.
+// Longest returns the longest recent time between two reads, or the time since the last read if that is longer. Until two reads
+// have ended, no gap has been measured, and the result is at least the expected gap that the caller passes.
 func (g *gaps) Longest(expected time.Duration, now int64) time.Duration {
 	switch {
 	case g.ended == 0:

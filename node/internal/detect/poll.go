@@ -14,8 +14,9 @@ import (
 
 const (
 	PollInterval = time.Second // PollInterval is the time between the starts of two polls of a map.
-	// The poll of a large map is stretched to about pollRest times its work, once that exceeds PollInterval. So a poll uses 3 %
-	// of one CPU, and as much again for each further feature.
+	// pollRest throttles the poll of a large map: the poll pauses so that it lasts about pollRest times as long as its work, if
+	// that is longer than PollInterval. So a poll for one feature uses about 3 % of one CPU, and each further feature adds as
+	// much.
 	pollRest = 40
 )
 
@@ -39,14 +40,16 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 
 // poll is the polling of one map.
 type poll struct {
-	m       feature.Lease
-	visit   feature.Lease // visit begins each read. With m, every poll would make the event loop iterate over all maps.
+	m feature.Lease
+	// visit is a second lease of the same map, for the call that begins each read. A call through the lease m is dearer: it ends
+	// with a pass of the event loop over all maps.
+	visit   feature.Lease
 	now     func() int64
 	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]
-	pollers []feature.Poller // pollers[i] is what wanted[i] has returned, or nil so far.
+	pollers []feature.Poller // pollers[i] is the Poller of the feature wanted[i]. It is nil until that feature wants the map polled.
 }
 
-// join asks the features that have no poller yet, and reports whether any has one.
+// join asks each feature that has no Poller yet whether it wants the map polled. It reports whether any feature has a Poller.
 func (p *poll) join(ctx context.Context) (some bool) {
 	for i, f := range p.wanted {
 		if p.pollers[i] == nil {

@@ -13,20 +13,22 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// quickScans is the feature that finds new keys between two regular scans of a map without hooks, while programs add keys.
+// quickScans is the feature that finds new keys between two regular scans of a map without kernel hooks, while programs add keys.
 //
-// A quick scan ignores old keys and deletes, and no other feature sees it. So counters are not sent more often, a list that is
-// flushed and refilled is not seen empty more often, and rules that count scans do not act sooner.
+// A quick scan ignores known keys and deletes, and no other feature sees it. That avoids the side effects of more frequent
+// regular scans. Those would send changing counters more often, would more often catch a list empty while a loader flushes and
+// refills it, and would make rules that count scans act sooner.
 type quickScans struct {
 	host    feature.Host
 	sc      *Scanner
 	running map[*Map]*quickScanner
 }
 
-// quickScanner scans one map. Only the event loop uses inserted.
+// quickScanner is the state of one map's quick scans. Only the event loop uses the field inserted.
 type quickScanner struct {
-	inserted int64         // At this boot time, the agent last found a new key.
-	wake     chan struct{} // A new key ends a pause that has grown while the map was idle.
+	inserted int64 // At this boot time, the agent last found a new key.
+	// wake signals a new key. It cuts short the pause between two quick scans, which grows while the map is idle.
+	wake chan struct{}
 }
 
 func (f *quickScans) Subscribe(on *feature.Hooks) { on.Executed.Add(f.noteInserts) }
@@ -59,7 +61,8 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// needed reports whether nothing else finds the new keys of a map as soon.
+// needed reports whether a map needs quick scans. It does if scans are its only capture, the operator has not set their interval,
+// and the quick scans of its parents' map do not find its new keys anyway.
 func (f *quickScans) needed(m *Map) bool {
 	for parent := range f.running {
 		if travelsWith(m, parent) {
@@ -69,13 +72,16 @@ func (f *quickScans) needed(m *Map) bool {
 	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
 }
 
-// travelsWith reports whether the agent looks up the new elements of dependent as soon as it finds their parents. The parents'
-// map can then have the budget of both. That excludes a map with links of its own, which may also hold connections of its own.
+// travelsWith reports whether quick scans of the parents' map also find the new elements of the dependents' map, because the
+// agent looks up the dependents of each new parent. The dependents' map then needs no quick scans, which leaves more CPU time for
+// the parents' map. A dependents' map that has links itself does not qualify: it may also hold connections to which no parent
+// leads.
 func travelsWith(dependent, parent *Map) bool {
 	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
 }
 
-// noteRead notes that a quick scan has found all new keys of a map, and so of the maps that travel with it.
+// noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. That also counts for the maps of its
+// dependents, see travelsWith.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
 	for _, m := range f.sc.maps {
 		if m == scanned || travelsWith(m, scanned) {
@@ -99,8 +105,8 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 	return period
 }
 
-// run scans a map until that gains nothing, or the map is bound anew or cannot be read.
-// Both leases are of that map; visit is the cheaper one, for calls that change no entry.
+// run repeats the quick scans of a map until they would come no more often than regular scans, or the kernel map is replaced or
+// cannot be read. Both leases are of that map; the lease named visit is cheaper, and serves the calls that change no entry.
 func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, visit feature.Lease) {
 	inserts := hostmap.NewInserts(lease.Kernel)
 	for began := f.host.Now(); ; {
@@ -131,7 +137,8 @@ func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, vi
 	}
 }
 
-// errTooManyNewKeys ends the quick scans of a map until a regular scan has taken its new keys.
+// errTooManyNewKeys ends the quick scans of a map that is full or is being filled in bulk. The next regular scan handles the
+// remaining keys, because it paces a bulk fill, and sends the deletes of a full map before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.

@@ -9,27 +9,31 @@ import (
 )
 
 const (
-	reads = 13 // Each key is read this often.
+	reads = 13 // reads is how many times a new key is read again after its insert.
 
-	// lastReadAge is the age of a key at its last read. It covers a handshake whose first packet was lost.
+	// lastReadAge is the time from the insert of a key to its last read. It is long enough to see the reply in a handshake whose
+	// first packet was lost and sent again.
 	lastReadAge = 1600 * time.Millisecond
 
 	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not read again.
 	maxChanges = reads / 2
-	// After backOffAfter keys without a change, or as many in a row with only a counter, only a sample of the keys is read.
+	// backOffAfter limits useless reads. Once this many keys have shown no change, or this many in a row have turned out to hold
+	// a counter (see maxChanges), the schedule backs off: it reads only a sample of the new keys.
 	backOffAfter = 256
-	// Each key that changes pays for changeWorth keys that do not, so a few TCP connections among many UDP flows keep the reads on.
+	// Each key that changes offsets changeWorth keys that do not, in the count for backOffAfter. For example, a few TCP
+	// connections among many UDP flows suffice to keep the schedule from backing off.
 	changeWorth = 512
 	maxCredit   = 32 * changeWorth
-	// A sample has at most one in sampleOneIn keys, and one key in each sampleEvery.
+	// While the schedule backs off, it takes at most one of sampleOneIn new keys, and at most one key per sampleEvery.
 	sampleOneIn = 16
 	sampleEvery = 250 * time.Millisecond
-	sampleSkips = 5 // A sample skips its first reads, because each would wake the agent for one key.
+	sampleSkips = 5 // A sampled key skips its first sampleSkips reads, because each of them would wake the agent for a single key.
 	// Beyond maxKeys, each new key displaces the oldest one.
 	maxKeys = 1 << 16
 )
 
-// ageAt returns the age of a key at one of its reads. A change waits for about the key's age at most.
+// ageAt returns how long after its insert a key gets the read with this index. The gaps grow with the age, so a change stays
+// unnoticed for at most about as long as the key has existed.
 func ageAt(read int) time.Duration {
 	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, lastReadAge / time.Millisecond}[read]
 }
@@ -46,16 +50,21 @@ type recentKey struct {
 // rereadSchedule schedules the reads of recently inserted keys: soon after the insert, and then less and less often. The zero
 // value is ready to use.
 type rereadSchedule struct {
-	queues [reads][]recentKey // Each queue waits for one read, and has its oldest key first.
+	queues [reads][]recentKey // queues[i] has the keys that have had i reads, the oldest key first.
 	len    int
 
-	unchanged int // This many keys were read and not paid for. It is negative while there is credit.
-	counters  int // This many keys have exceeded maxChanges since a key last changed less often.
-	skipped   int // This many keys were added since the last sample.
-	sampleAt  int64
+	// unchanged counts the scheduled keys, minus changeWorth for each key that has changed. At backOffAfter, the schedule backs
+	// off. A negative value is a credit for future keys that do not change.
+	unchanged int
+	// counters counts the keys in a row that changed at so many reads that they must hold a counter or a time. A key that changes
+	// only a few times resets it.
+	counters int
+	skipped  int // This many keys were added since the last sample.
+	sampleAt int64
 }
 
-// Add schedules the reads of a new key. While reads are of no use, it takes only a sample of the keys.
+// Add schedules the reads of a new key. If reads have lately found no useful change, it takes only a sample of the keys, see
+// backOffAfter.
 func (r *rereadSchedule) Add(slot crdt.Slot, now int64) {
 	k := recentKey{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
@@ -113,8 +122,8 @@ func (r *rereadSchedule) Read(k recentKey, changed bool, now int64) (unnoticed t
 	return unnoticed
 }
 
-// dueAt returns when the oldest key of a queue is due. It rounds up by less than a quarter of the age, so that keys of all maps
-// share their wake-ups.
+// dueAt returns when the oldest key of a queue is due for its read. The time is rounded up to a grid, so that one wake-up serves
+// many keys of all maps. That delays a read by less than a quarter of the key's age.
 func (r *rereadSchedule) dueAt(read int) int64 {
 	if len(r.queues[read]) == 0 {
 		return math.MaxInt64

@@ -13,7 +13,8 @@ import (
 const (
 	// rereadLimit is how many keys of a map are read in one round. Rounds are at least feature.SettleTick apart.
 	rereadLimit = 512
-	// An iteration with bulkKeys new keys is a part of a bulk fill, or of a backlog. These keys are not read again.
+	// If one iteration of the event loop brings bulkKeys new keys or more, the map is being filled in bulk or the agent is
+	// catching up. Such keys are not read again.
 	bulkKeys = feature.MergeLimit
 )
 
@@ -28,8 +29,9 @@ type rereads struct {
 	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
 }
 
-// recentKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the
-// keys that it receives, but must read all keys that its program inserts after a failover.
+// recentKeys has one schedule for each origin of a key: inserted here, received from another member, or rewritten. Each schedule
+// decides by itself whether its reads are useless. For example, a standby finds no change in the keys that it receives, but must
+// still read all keys that its own program inserts after a failover.
 type recentKeys [reconcile.Origins]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
@@ -39,7 +41,7 @@ func (f *rereads) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.add)
 }
 
-// add schedules the recently inserted keys of an iteration.
+// add schedules the rereads of the keys that an iteration of the event loop has found inserted or rewritten.
 func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	if len(r.Recent) == 0 || len(r.Recent) >= bulkKeys || m.Stage != feature.Live {
 		return
@@ -75,7 +77,8 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 	f.timer = time.AfterFunc(time.Duration(due-now), func() { _ = f.host.Loop.CallSoon(context.Background(), func() {}, f.round) })
 }
 
-// round reads the keys that are due. Replication comes first: while records or lookups wait, the keys wait, too.
+// round reads the keys that are due. Replication comes first: the reads are put off while records of the kernel hooks wait, or
+// the map is behind with the lookups of unsettled keys.
 func (f *rereads) round() {
 	f.timerDue = 0
 	changed, now := false, f.host.Now()
@@ -101,8 +104,8 @@ func (f *rereads) round() {
 	}
 }
 
-// reread reads some keys of a schedule, and reports whether any has changed. Only plain hash maps are read in batches: a
-// lookup by a BPF program would mark the element of an LRU map as used.
+// reread looks the due keys up in the kernel map, and reports whether any has changed. A plain hash map is read in one batch, by
+// a BPF program. Other maps are read key by key, because a BPF program's lookup would mark the element of an LRU map as used.
 func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
 	keys, living := make([]string, 0, len(due)), due[:0]
 	for _, k := range due {

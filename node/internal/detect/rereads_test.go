@@ -93,8 +93,8 @@ func (h firewallHost) open(t *testing.T, first int, length time.Duration) int {
 }
 
 // TestCrashUnderTraffic bounds the share of connections that a crash would lose, at 200 new connections a second. At each
-// millisecond, it counts the established connections that the other host would drop. The base is 1,100 open connections, as with
-// a lifetime of 5.5 s.
+// millisecond, it counts the established connections whose packets the other host would drop. The share is relative to 1,100 open
+// connections, which is what that rate gives if each lasts 5.5 s.
 func TestCrashUnderTraffic(t *testing.T) {
 	need.Long(t)
 	const gap, open, warm, length = 5, 1100, 1500, 3500 // The times are in milliseconds.

@@ -25,8 +25,8 @@ const (
 	// After each chunk, a scanCompare rests this many times as long as the chunk took. So it
 	// uses a quarter of one CPU.
 	scanRest = 3
-	// A rest lasts maxScanRest at most. A chunk that would need a longer rest was not work: the host or the event loop was
-	// stalled.
+	// maxScanRest is the longest pause after a chunk. If a chunk took so long that its pause would be longer, the host or the
+	// event loop was stalled, and that time is no CPU time to make up for.
 	maxScanRest = time.Second
 )
 
@@ -35,11 +35,12 @@ func restBetweenChunks() scan.Rest {
 	return scan.RestAfterEach(throttle.Throttle{Factor: scanRest, MaxWork: maxScanRest / scanRest})
 }
 
-// scan passes a kernel map to the event loop, one chunk at a time, and then finds the entries that the kernel map lacks. It
-// returns feature.ErrReplaced if the map was bound anew meanwhile. A nil kernel means the present kernel map. report may be nil.
+// scan runs a full scan. It passes a kernel map to the event loop, one chunk at a time, and then finds the entries that the
+// kernel map lacks. It returns feature.ErrReplaced if the kernel map was replaced or reopened meanwhile. If kernel is nil, it
+// reads the kernel map that m has at present. It counts the differences in report, unless report is nil.
 func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
-	drained := false // This scan takes over m.Drained.
+	drained := false // The scan moves m.Drained into this variable, and puts it back if the scan fails.
 	trustedAtStart := true
 	var features []feature.ScanHooks
 	var lease feature.Lease
@@ -53,14 +54,18 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			return
 		}
 		if purpose != scanImport && (m.Stage == feature.Bound || m.Stage == feature.Importing) {
-			kernel = nil // The map was bound after this scan became due. Only its first scan can tell who wrote the contents.
+			// The kernel map was opened after this scan became due. It needs its first scan (scanImport), which alone can decide
+			// whether its contents or the store's entries win.
+			kernel = nil
 			return
 		}
 		drained, m.Drained, lease, trustedAtStart = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
 		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
-		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // A final scan may be cut short before Unseen.
+		// With DeletesFirst, the new keys of a full map wait until the end of the scan has found the deletes. A scanFinal must
+		// not hold keys back, because it may be cut short before that end.
+		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
 		}
@@ -106,7 +111,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		})
 	})
 	if err != nil {
-		if replaced := callIfBound(func() {}); replaced != nil { // A replaced kernel map is closed, which explains err.
+		// Replacing a kernel map closes the old one, which makes the read fail. In that case, report the replacement.
+		if replaced := callIfBound(func() {}); replaced != nil {
 			return replaced
 		}
 		return err
@@ -129,14 +135,16 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.work.Add(work - waited)
 		m.noteScanned(began, sc.host.Now())
 		entries, _ := m.State.Store.Len()
-		// An import overwrites some of the elements that it has read. With several kernel maps, duplicates in one can hide a key
-		// that another lacks. In both cases, equal counts prove nothing.
+		// If the scan has read as many elements as the store has entries, and all were equal, the map equals the store. That does
+		// not hold for a first scan, which overwrites some elements after reading them. Nor does it hold for several kernel maps
+		// that are replicated as one, where a key that is read twice can hide a missing key.
 		countsProveEquality := purpose != scanImport && len(kernel.Watched()) == 1
 		if countsProveEquality && s.Equal() == entries && read == entries && snapshot.store == m.State.Store.Digest() {
 			m.equal = &snapshot
 		}
 		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
-			sc.SaveState() // The next run can trust the kernel map.
+			// The first scan after a takeover is over, so a missing element means a delete again. The next run must know that.
+			sc.SaveState()
 		}
 		for _, f := range features {
 			if f.Done != nil {
@@ -157,7 +165,8 @@ func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool
 	m.State.Conns.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
 }
 
-// settleSoon asks for the records that a map needs in order to settle the keys that it has looked up.
+// settleSoon asks the kernel hooks for their records at once if m has looked up keys. The result of a lookup counts only when all
+// records from before the lookup have arrived.
 func (sc *Scanner) settleSoon(m *Map) {
 	if m.State.Unsettled.Settling() {
 		sc.Capture.Barrier()

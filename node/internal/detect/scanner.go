@@ -12,15 +12,20 @@ import (
 
 // Config is what a Scanner needs of the Node, besides a feature.Host.
 type Config struct {
-	Capture      Capture
-	Seed         maphash.Seed     // Seed is for the hashes of chunks.
-	MaxClockSkew time.Duration    // A received key still counts as recently inserted if its time is off by MaxClockSkew.
+	Capture Capture
+	Seed    maphash.Seed // Seed is for the hashes of chunks.
+	// MaxClockSkew is how far the members' clocks may differ. It is the tolerance in deciding whether a received key is new
+	// enough for rereads.
+	MaxClockSkew time.Duration
 	Time         func() time.Time // Time reads the wall clock, for the status.
 
-	SyncClocks func()                              // SyncClocks must precede Host.Wall, because the wall clock may have been set.
-	LookUp     func()                              // LookUp looks up the unsettled keys that are due.
-	Imported   func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
-	SaveState  func()                              // SaveState runs when a scan has shown that the next run can trust a kernel map.
+	SyncClocks func() // SyncClocks must precede Host.Wall, because the wall clock may have been set.
+	// LookUp reads keys from the kernel maps: those that are unsettled (their value is uncertain) and due for a lookup.
+	LookUp   func()
+	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
+	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From then on a missing element
+	// means that a program has deleted it, which the next run must know.
+	SaveState func()
 }
 
 // Capture is what a Scanner knows about the records of the kernel hooks.
@@ -29,7 +34,7 @@ type Capture interface {
 	Mode(*feature.Map) mapwatch.Mode
 	// ScansByDefault reports whether scans are a map's only capture, and the operator has not set their interval.
 	ScansByDefault(*feature.Map) bool
-	// Barrier asks for a batch of records that covers this moment.
+	// Barrier asks the kernel hooks to deliver all records up to this moment, so that Watermark advances even if there are none.
 	Barrier()
 	// Watermark returns the boot time before which all records have arrived.
 	Watermark() int64

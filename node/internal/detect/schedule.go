@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hurryShare limits the early scans of a map to one part in hurryShare of the time.
+// hurryShare limits the cost of Hurry: between the starts of two scans, about hurryShare times the duration of a scan must pass.
+// So early scans take about 1 % of the time.
 const hurryShare = 100
 
 // StartDue starts the scans that are due.
@@ -35,8 +36,8 @@ func (m *Map) outdated(now int64) bool {
 	return now-m.scanBegan >= int64(interval-interval/10)
 }
 
-// Hurry scans a map early, to find what programs have inserted before the boot time until. It does so only if the map has no
-// hooks, and its scans are short.
+// Hurry brings the next scan of a map forward, for a feature that must know what programs have inserted before the given boot
+// time. It has an effect only if the map has no kernel hooks, and its scans are short (see hurryShare).
 func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
@@ -105,8 +106,8 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	})
 }
 
-// ImportMaps scans every kernel map for the first time, before the cluster runs. See
-// reconcile.Map.Scanned for what becomes of their contents. It blocks.
+// ImportMaps scans every kernel map for the first time, before the member joins the cluster. It blocks. reconcile.Map.Scanned
+// decides for each element whether the element or the store's entry wins.
 func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	var maps []*Map
 	if err := sc.host.Loop.Call(ctx, func() { maps = sc.withKernel() }); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// equality is what a scan read when the kernel map held exactly the entries of the store. While neither has changed, no entries
-// need to be compared.
+// equality is a fingerprint of a kernel map and its store, taken by a scan that found them equal. While both still match the
+// fingerprint, a scan need not compare elements with entries.
 type equality struct {
 	store  crdt.Digest
 	chunks []chunkHash
@@ -35,7 +35,9 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
 		_, ages := m.ScanLimit()
-		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages // The scan has more to do than to compare.
+		// A full scan is needed anyway to find the keys of a batch delete, on standby and just after a takeover, and if an option
+		// refreshes or expires entries.
+		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages
 		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
 			was, lease = m.equal, m.Lease(sc.host.Loop.Call)
 		}
@@ -51,7 +53,7 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 		return nil
 	})
 	if err != nil || len(left) > 0 {
-		return false, ctx.Err() // The full scan that follows finds the cause.
+		return false, ctx.Err() // An error of the read is ignored here, because the full scan that follows reports it.
 	}
 	return true, lease.Call(ctx, func() {
 		m.scanBegan = began

@@ -16,8 +16,9 @@ import (
 // whole kernel map, but translates and compares only the elements whose bytes have changed lately. Full scans still come as
 // often as the other options need them: they find missing keys and expire idle entries.
 
-// useRepeats is how many further use scans compare an element after its last change. A use gets its version only once the
-// entry is one Refresh old, which is two scans later at most. The third scan allows for scans that come a little early.
+// useRepeats is how many further use scans compare an element after its last change. The repeats are needed because the agent
+// publishes a use only once the entry is older than MapOptions.Refresh, which is two scans later at most. The third scan allows
+// for scans that come a little early.
 const useRepeats = 3
 
 // useScanSuffices reports whether the scan that is due at now can be a use scan.
@@ -25,13 +26,14 @@ func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
 	t := m.Translation()
 	switch mode := sc.Capture.Mode(m.Map); {
 	case !t.HasTimes(), t.ManagedTimers() != nil, len(m.Kernel.Watched()) != 1, m.Into != "":
-		return false // The bytes of one element do not show each use.
+		return false // In these maps, a packet may use a key without changing the bytes that a use scan reads.
 	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, m.recovering, m.Drained, !m.State.Standby.TrustsRemovals():
-		return false // Keys may be missing without a record.
+		return false // Keys may have been deleted without a kernel hook's record, and only a full scan finds missing keys.
 	case m.Scans.Count < advisor.SampledScans:
-		return false // The first scans provide the advisor's samples.
+		return false // The advisor, which suggests missing options, samples the elements of the first full scans.
 	}
-	// The next full scan is the one that is nearest to its due time.
+	// Scans come only once in ScansEvery, so a full scan cannot run exactly when it is due. It replaces the use scan that is
+	// nearest to that time.
 	return time.Duration(now-m.fullFrom)+m.ScansEvery()/2 < min(m.Scans.Interval, m.ExpiryScanLimit())
 }
 
@@ -45,7 +47,8 @@ func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err erro
 		if m.Stage != feature.Live || !sc.useScanSuffices(m, began) {
 			return
 		}
-		if uses, m.uses = m.uses, nil; uses == nil { // Only a complete read is worth remembering.
+		// m.uses stays nil until this read is complete, so that a partial read is forgotten.
+		if uses, m.uses = m.uses, nil; uses == nil {
 			uses = m.Translation().NewUses(useRepeats)
 		}
 		s, lease, m.scanBegan = m.State.BeginScan(began, nil, false), m.Lease(sc.host.Loop.Call), began

@@ -45,8 +45,8 @@ func TestUseScansSendLastPacket(t *testing.T) {
 	})
 }
 
-// TestFullScansBesideUseScans checks that a counted loss causes a full scan at once, and that an uncounted loss is found at the
-// scan interval.
+// TestFullScansBesideUseScans checks that a full scan runs at once if the kernel hooks report lost records, and that a change
+// that they miss without a report is found by the next periodic full scan.
 func TestFullScansBesideUseScans(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
