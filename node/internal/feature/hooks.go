@@ -26,56 +26,68 @@ func (f Func) Subscribe(on *Hooks) { f(on) }
 // were added. They run for every map, so a feature returns early from maps that do not use it.
 type Hooks struct {
 	// These hooks follow the life of a map.
-	Added     Hook[func(m *Map)]              // The map is new. It may have no kernel map yet.
-	Rebound   Hook[func(m *Map)]              // The map has got another kernel map, or has reopened the same one.
-	Imported  Hook[func(m *Map)]              // The first scan of the map's kernel map has ended.
-	Redefined Hook[func(m *Map)]              // A reload has changed the map's target or meaning, see option.Parsed.SameMap.
+	Added    Hook[func(m *Map)] // The map is new. It may have no kernel map yet.
+	Rebound  Hook[func(m *Map)] // The Node has opened another kernel map for m, or the same one again.
+	Imported Hook[func(m *Map)] // The first scan of the map's kernel map has ended.
+	// Redefined runs when a reload has changed where the kernel map is found (the target), or how the agent interprets its bytes
+	// (the meaning). option.Parsed.SameMap lists the options that count.
+	Redefined Hook[func(m *Map)]
 	Removed   Hook[func(m *Map)]              // The Node has forgotten the map.
 	Reloaded  Hook[func(ctx context.Context)] // Another configuration is in force.
-	// TakenOver runs when this host becomes active for a map, and again once the entries that waited are written.
+	// TakenOver runs when this host changes from standby to active for a map. It runs again once the entries that were held back
+	// on standby are in the kernel map.
 	TakenOver Hook[func(m *Map)]
-	// Keys selects a map's KeyHooks. It runs for a new map, after a map's options have changed, and in SelectKeys.
+	// Keys lets a feature subscribe to the KeyHooks of one map. It runs for a new map, after a map's options have changed, and
+	// whenever SelectKeys is called.
 	Keys Hook[func(m *Map, on *KeyHooks)]
 
-	// These hooks run in this order at the end of each iteration, except for a loop.Loop.Visit. All but Handled can also
-	// run earlier in the iteration, and more than once. Saved, Writing and Executed run once for each reconcile.Ready. Saved
-	// and Executed also run for the store of a map's counts, which is a Map that Added never announces.
+	// These hooks run in this order at the end of each iteration of the event loop, unless the iteration was a mere
+	// loop.Loop.Visit. All but Handled can also run earlier in the iteration, and more than once.
+	//
+	// A reconcile.Ready lists what to save, send and write for one map. Saved, Writing and Executed run once for each Ready. A
+	// map whose counters are summed across hosts has a second store for the counts. Saved and Executed also run for that store,
+	// with a Map that Added never announces.
 	Handled  Hook[func(m *Map)]                    // The iteration's event has been passed to the maps.
 	Saved    Hook[func(m *Map, r reconcile.Ready)] // r.Save is on disk, and nothing has been sent or written yet.
 	Writing  Hook[func(m *Map, r reconcile.Ready)] // r.Write is not empty, and goes to the kernel next.
 	Executed Hook[func(m *Map, r reconcile.Ready)] // All of r has been carried out.
-	Flushed  Hook[func(m *Map)]                    // The map has no further Ready.
-	Finished Hook[func() (again bool)]             // No map has a Ready. A feature returns true if it has changed a map.
+	Flushed  Hook[func(m *Map)]                    // The map has nothing left to save, send or write.
+	Finished Hook[func() (again bool)]             // All maps are flushed. A feature that changes a map here returns true.
 
 	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks are being attached anew.
-	Tick     Hook[func(now int64)]                              // The Node is about to check where the targets lead.
-	Checked  Hook[func(m *Map)]                                 // The Node has checked the target of a map that had a kernel map.
+	Tick     Hook[func(now int64)]                              // The Node is about to check which kernel map each target names.
+	Checked  Hook[func(m *Map)]                                 // The Node has checked whether m's kernel map is still at its target.
 	Maintain Hook[func(ctx context.Context, m *Map, now int64)] // The Node has checked all targets.
 
 	// Fault returns why a map is not served as configured, or nil. The status shows the first error.
 	Fault Hook[func(m *Map) error]
-	// NeedsBarrier reports whether the capture's watermark must advance in each Tick, even without records.
+	// NeedsBarrier reports whether a feature waits for the time up to which all records of the kernel hooks have arrived (the
+	// watermark). The Node then requests the records in each Tick (a barrier), so that this time advances even on an idle host.
 	NeedsBarrier Hook[func(m *Map) bool]
 
-	// LookingUp runs just before the Node looks up some unsettled keys in the kernel map.
+	// LookingUp runs just before the Node looks up some unsettled keys (keys whose value is uncertain) in the kernel map.
 	LookingUp Hook[func(m *Map, keys []string)]
 	// Scanning runs when a full scan begins.
 	Scanning Hook[func(m *Map) ScanHooks]
-	// Scanned runs after each regular or requested scan that has succeeded. A result that is not nil runs in the background.
+	// Scanned runs after each regular or requested scan that has succeeded. If it returns a function, that function then runs in
+	// the background.
 	Scanned Hook[func(m *Map) func(context.Context)]
-	// Flushing runs in the background. It must merge all that programs have changed so far in the selected maps.
+	// Flushing runs in the background when the Node needs the stores of the selected maps to be up to date. A feature that finds
+	// changes by itself must put all that programs have changed so far into those stores before it returns.
 	Flushing Hook[func(ctx context.Context, selected func(*Map) bool) error]
-	// Polling asks whether a feature wants to see a map's elements each second, and runs again while it returns nil. It runs
-	// only for Live maps that have a Translation. A Poller serves until the map is bound anew or cannot be read, and then ctx
-	// ends. Neither the hook nor the Poller may change an entry.
+	// Polling asks whether a feature wants to see a map's elements each second. A feature that does returns a Poller; one that
+	// returns nil is asked again later. The hook runs only for Live maps that have a Translation. A Poller serves until the
+	// kernel map is replaced, is reopened or cannot be read, and then ctx ends. Neither the hook nor the Poller may change an
+	// entry.
 	Polling Hook[func(ctx context.Context, m Lease) Poller]
 }
 
 // KeyHooks run for single keys. Each map has its own, so a map without them pays nothing.
 type KeyHooks struct {
-	// Deleting runs before the record of a delete is merged. first is the time of the iteration's first record.
+	// Deleting runs before the store gets a delete that a kernel hook has recorded. The argument first is the boot time of the
+	// first record that this iteration handles.
 	Deleting Hook[func(m *Map, key []byte, first, now int64)]
-	// Won runs when a local or remote change has become the entry in slot.
+	// Won runs when a local or remote change has won against the store's previous version of a key, and is now the entry in slot.
 	Won Hook[func(m *Map, slot crdt.Slot, by Origin)]
 }
 
@@ -85,17 +97,20 @@ type Origin struct {
 	Captured *mapwatch.Change // Captured is the kernel's record, or nil. It is valid only during the call.
 }
 
-// ScanHooks are what a feature wants of one full scan. Each function may be nil. Chunks are in shared form.
+// ScanHooks are the functions that a feature wants called during one full scan, which reads the kernel map in chunks. Each
+// function may be nil. The chunks are in shared form, as the store has keys and values.
 type ScanHooks struct {
 	Read     func(ctx context.Context, c scan.Chunk) // Read runs in the background, before Compared.
 	Compared func(c scan.Chunk)                      // Compared runs on the event loop, once c has been compared with the store.
 	Done     func()                                  // Done runs on the event loop, unless the scan has failed.
 }
 
-// Poller runs on the event loop before each poll of the kernel map hostmap.Map.Watched()[index].
+// Poller runs on the event loop before each poll, and returns the functions to call during that poll. A Map can stand for several
+// kernel maps, such as one per CPU; index selects one of hostmap.Map.Watched.
 type Poller func(index int) PollHooks
 
-// PollHooks are what a feature wants of one poll. They run in the background. Chunks are in host form.
+// PollHooks are the functions that a feature wants called during one poll. They run in the background. The chunks are in host
+// form, as this host's programs see keys and values.
 type PollHooks struct {
 	Read func(c scan.Chunk) error // Read is nil if the feature does not need this poll.
 	Done func() error             // Done runs after the last chunk. It may be nil.
@@ -125,7 +140,7 @@ func (on *Hooks) FirstFault(m *Map) error {
 	return nil
 }
 
-// WantsBarrier reports whether any feature needs the capture's watermark to advance for a map.
+// WantsBarrier reports whether any feature needs the kernel hooks' records requested in each Tick, see NeedsBarrier.
 func (on *Hooks) WantsBarrier(m *Map) bool {
 	return slices.ContainsFunc(on.NeedsBarrier, func(needs func(*Map) bool) bool { return needs(m) })
 }

@@ -14,17 +14,19 @@ type Host struct {
 	Loop *loop.Loop
 	Log  *slog.Logger
 
-	Maps    func() []*Map          // Maps returns the maps whose layout is known, including those that are Leaving.
-	Targets func() option.Set      // Targets returns the maps that this member should have, including absent ones.
+	Maps func() []*Map // Maps returns the maps whose layout is known, including those that are Leaving.
+	// Targets returns the options of all maps that this member should replicate, even if a kernel map does not exist yet.
+	Targets func() option.Set
 	Filled  func(name string) bool // Filled reports whether the initial sync of the named map is done.
 	Now     func() int64           // Now reads the boot clock.
-	Wall    func(boot int64) int64 // Wall converts a boot time to the wall time that versions have.
+	Wall    func(boot int64) int64 // Wall converts a boot time to wall time, which the versions of entries use.
 }
 
 // These constants set the pace of the event loop. Features size their own work by them.
 const (
-	Tick       = time.Second          // Tick is the time between two rounds of housekeeping.
-	SettleTick = 2 * time.Millisecond // SettleTick is the time between two rounds of lookups while keys are unsettled.
+	Tick = time.Second // Tick is the time between two rounds of housekeeping.
+	// SettleTick is the time between two rounds of lookups while keys are unsettled, that is, while their value is uncertain.
+	SettleTick = 2 * time.Millisecond
 
 	// MergeLimit is how many remote entries one iteration merges. More would leave the CPU's cache before they are written.
 	MergeLimit = 512

@@ -9,11 +9,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 )
 
-// ErrReplaced means that a Lease has ended, because its map was bound anew or Map.EndLeases was called.
+// ErrReplaced means that a Lease has ended, because the kernel map was replaced or reopened, or Map.EndLeases was called.
 var ErrReplaced = errors.New("the map was replaced or got other options meanwhile; try again")
 
-// Lease lets background work use a map for as long as the map keeps its kernel map and its meaning. The work may read
-// Kernel at any time, and may use Map only inside Call.
+// Lease lets background work use a map safely. It ends when the Node opens another kernel map for it, or when a reload changes
+// how the agent interprets the map's bytes. The work may read Kernel at any time, and may use Map only inside Call.
 type Lease struct {
 	Map    *Map
 	Kernel hostmap.Map
@@ -22,8 +22,8 @@ type Lease struct {
 	generation uint64
 }
 
-// Lease returns a lease of the map as it is bound now. Call it on the event loop. run is loop.Loop.Call, or the cheaper
-// Visit for work that changes no entry.
+// Lease returns a lease of the map with its present kernel map. Call it on the event loop. The function run is how Lease.Call
+// gets onto the event loop: loop.Loop.Call, or the cheaper loop.Loop.Visit for work that changes no entry.
 func (m *Map) Lease(run func(context.Context, func()) error) Lease {
 	return Lease{Map: m, Kernel: m.Kernel, run: run, generation: m.generation}
 }
@@ -31,7 +31,7 @@ func (m *Map) Lease(run func(context.Context, func()) error) Lease {
 // EndLeases makes all leases of the map fail from now on, even if the map keeps its kernel map.
 func (m *Map) EndLeases() { m.generation++ }
 
-// Call runs f on the event loop. If the lease has ended, or the map is about to be bound anew, Call returns
+// Call runs f on the event loop. If the lease has ended, or the Node knows that the kernel map has been replaced, Call returns
 // ErrReplaced instead.
 func (l Lease) Call(ctx context.Context, f func()) error {
 	replaced := ErrReplaced
@@ -44,8 +44,8 @@ func (l Lease) Call(ctx context.Context, f func()) error {
 	return cmp.Or(err, replaced)
 }
 
-// CallTimed is Call for work with a CPU budget. It passes the time to f, and adds to waited how long it has waited for
-// the event loop.
+// CallTimed is Call for work that measures its own CPU time. It adds the time spent waiting for the event loop to *waited, so
+// that the caller can subtract it. f gets the boot time at which it starts.
 func (l Lease) CallTimed(ctx context.Context, now func() int64, waited *time.Duration, f func(now int64)) error {
 	began, ran := now(), int64(0)
 	err := l.Call(ctx, func() {

@@ -17,16 +17,16 @@ type Map struct {
 	option.Parsed
 	State  *reconcile.Map // State has the store, and knows what the kernel map needs.
 	Kernel hostmap.Map    // Kernel is nil while there is no kernel map.
-	Shape  mapwatch.Shape // Shape has the sizes of the shared form, see hostmap.Translated.
+	Shape  mapwatch.Shape // Shape has the sizes of keys and values as the store has them; see also HostShape.
 	Stage  Stage
 	Scans  Scans
 	Hooks  KeyHooks
 
-	// Replaced means that the target leads to another kernel map, which cannot be bound yet. The Node ignores Kernel
-	// meanwhile.
+	// Replaced means that another kernel map has taken the place of Kernel, for example under the same pin, and the Node cannot
+	// switch to it yet. The Node ignores Kernel meanwhile.
 	Replaced bool
 
-	generation uint64 // EndLeases increments generation.
+	generation uint64 // A Lease is valid only while generation is unchanged.
 }
 
 // Stage says how far the replication of a Map has come:
@@ -59,10 +59,16 @@ const (
 
 // Scans is what features know about the regular scans of a Map.
 type Scans struct {
-	Interval time.Duration // Interval is the time between two scans that the capture mode asks for, see Map.ScansEvery.
-	ReadFrom int64         // The latest complete scan began at ReadFrom, which is 0 until the first one has ended.
-	Early    bool          // The latest scan ran before its time, so it must not count as a sample.
-	Count    int           // Count counts the scans since the first one, except early ones, up to advisor.SampledScans+1.
+	// Interval is the time between two scans that suits the way in which changes are captured (kernel hooks, or scans alone).
+	// Options can shorten it, see Map.ScansEvery.
+	Interval time.Duration
+	ReadFrom int64 // The latest complete scan began at ReadFrom, which is 0 until the first one has ended.
+	// Early means that a feature has brought the latest scan forward. The advisor, which samples the first scans to suggest
+	// missing options, must not count it.
+	Early bool
+	// Count is the number of scans after the kernel map's first, without early ones. It tells whether the advisor's sampling is
+	// over, and so stops at advisor.SampledScans+1.
+	Count int
 }
 
 // ScansEvery returns the time between two regular scans. Some options need them more often than the capture mode does.
@@ -91,8 +97,9 @@ func (m *Map) HostShape() mapwatch.Shape {
 	return shape
 }
 
-// DeclaredKey returns what the option key, or a profile, says that the keys are. It ignores a declaration that does not fit
-// the kernel map, because a map may share only its name with a map of a profile.
+// DeclaredKey returns what the keys stand for, such as addresses, according to the option key or to a profile (the built-in
+// options for a known program). It ignores a declaration that does not fit the kernel map, because an unrelated map may have the
+// same name as a map of a profile.
 func (m *Map) DeclaredKey() keytext.Declaration {
 	d := keytext.Declare(m.Key, m.ProfileKey)
 	if d.Kind == "" || d.Fits(new(m.HostShape())) != nil {
