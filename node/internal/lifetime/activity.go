@@ -13,14 +13,16 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// MapOptions.Expire deletes entries by age, unless the elements seem to be connections whose activity does not show. The
-// configuration alone cannot tell that: a program may rewrite its elements, or never update a time field. So the agent accepts
-// the configuration, and decides by what it observes, see reconcile.Activity.
+// MapOptions.Expire deletes entries by age. That suits a blocklist, but would end a live connection whose packets leave no trace
+// that the agent can see. The configuration alone does not tell the two apart: a program may show activity by rewriting its
+// elements, or may never update a declared time field. So the agent accepts the configuration, observes the maps, and suspends
+// expiry where the elements seem to be such connections, see reconcile.Activity.
 //
-// HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
-// blocklists, and Expire ends connections at their age.
+// HAZARD: if packets change no table of a NAT, and neither types nor options suggest connections, its tables look like
+// blocklists. Expire then deletes live connections once they are old enough.
 
-// activity is the feature that tells each map what the other maps suggest about the use of its elements.
+// activity is the feature that tells each map whether elements change in related maps. For example, packets that change a NAT's
+// forward table suggest that its unchanging reverse table is in use, too.
 type activity struct {
 	host         feature.Host
 	scanInterval time.Duration
@@ -58,7 +60,8 @@ func (a *activity) findTimer(m *feature.Map) {
 		return
 	}
 	_, value, err := option.HostTypes(m.MapConfig, m.Kernel.Watched()[0])
-	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] { // If err matters, the Node has refused the map.
+	// The error can be ignored: if it matters, the Node has already refused the map.
+	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[m.Name] {
 		a.timed[m.Name] = timed
 		for _, m := range a.host.Maps() {
 			m.State.SetOptions(a.rules(&m.Parsed))
@@ -66,14 +69,15 @@ func (a *activity) findTimer(m *feature.Map) {
 	}
 }
 
-// areBeside reports whether two maps may hold parts of the same connection, see option.Set.AreBeside. Two lists without a group
-// never do.
+// areBeside reports whether two maps may hold parts of the same connection. That is assumed if they have the same option group,
+// or have no group and both have the option expire. Two ungrouped lists of rules (see isList) are an exception.
 func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
 
-// isList reports whether the map holds rules about addresses or ports. The option key alone does not show that, because
-// a NAT's tables have such keys, too. A value of one byte is too small for a translation.
+// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. Addresses as keys do not
+// suffice, because a NAT's tables have such keys, too. The map must also be an LPM trie, be known from a profile, or have values
+// of one byte, which cannot hold a NAT's translation.
 func isList(m *feature.Map) bool {
 	s, declared := m.Shape, m.DeclaredKey().Kind != ""
 	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
@@ -115,7 +119,8 @@ func (a *activity) expireProblem(m *feature.Map) string {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		if m.State.Conns.Activity.HidesUse() { // These options show no packets, so the advice must not rely on them.
+		// The options refresh and fields are set but reveal no packets, so the advice is worded as if they were missing.
+		if m.State.Conns.Activity.HidesUse() {
 			declared.Refresh, declared.FieldList = 0, nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))

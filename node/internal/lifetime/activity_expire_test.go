@@ -136,8 +136,8 @@ func TestConnectionsDoNotExpire(t *testing.T) {
 	}
 }
 
-// TestOptionsThatShowNoPacket checks that neither table expires if the options declare activity, but packets change only a
-// bpf_timer and the program rewrites the element now and then. The status says which option to add.
+// TestOptionsThatShowNoPacket checks that neither table of a NAT expires if the options promise that activity is visible, but
+// packets change only a bpf_timer, and the program rewrites the element only now and then. The status says which option to add.
 func TestOptionsThatShowNoPacket(t *testing.T) {
 	for name, test := range map[string]struct {
 		fields   string
@@ -209,8 +209,8 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// TestNeighbourWithoutExpire checks that a named group protects a table with expire, if the group links it to a table without
-// expire that packets change.
+// TestNeighbourWithoutExpire checks that a table with the option expire loses no connection if packets change another table in
+// the same group, even though that table lacks expire.
 func TestNeighbourWithoutExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -263,8 +263,8 @@ func TestSignInNeighbour(t *testing.T) {
 	})
 }
 
-// TestRenewedBanInNeighbour changes a ban more often than expire, so that it looks like the connection in
-// TestSlowConnectionWithoutFields. The status of the other blocklist must name a remedy that works.
+// TestRenewedBanInNeighbour renews a ban in one blocklist so often that it looks like a connection with rare packets. That
+// suspends expiry in a second blocklist, whose status must name a remedy that works.
 func TestRenewedBanInNeighbour(t *testing.T) {
 	for group, problem := range map[string]string{"": "give it a group of its own", "own": ""} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -310,7 +310,7 @@ func TestRestartDoesNotExtendBan(t *testing.T) {
 				nodetest.Pass(40 * time.Second)
 				wantFirstMapError(t, problem, a.NAT)
 				nodetest.WantHalves(t, "after expire", false, problem != "", a.NAT)
-				nodetest.Pass(3 * time.Minute) // the wait, and the scans after it
+				nodetest.Pass(3 * time.Minute) // Expiry waits after the restart, and then needs further scans.
 				wantFirstMapError(t, "", a.NAT)
 				nodetest.WantHalves(t, "after the wait", false, false, a.NAT)
 			})

@@ -60,7 +60,7 @@ func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 			t.Error("the standby has a flow that has ended on the host that carried it")
 		}
 
-		r.Net.Kill(a.Addr) // and b gets the packets of one flow
+		r.Net.Kill(a.Addr) // From now on, b gets the packets of one flow.
 		a.Stop()
 		pairs(60, func(int) { b.Packet(t, moves) }, b)
 		if _, known := b.Sees(dies, 2); !known {
@@ -141,7 +141,7 @@ func TestRestartWithoutState(t *testing.T) {
 func restartWithoutState(t *testing.T, down int) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	b := r.AddTracker(time.Hour)
-	var again node.Config // of the agent that comes back
+	var again node.Config // This is the configuration of the agent that comes back.
 	a := r.AddTracker(100*time.Hour, func(c *node.Config) { again = *c })
 	nodetest.Pass(5 * time.Second)
 	use := func(seconds int) {

@@ -93,8 +93,8 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 	})
 }
 
-// TestSignGoesWithItsOption checks that connections stop expiring when refresh, which showed their activity, is removed, whatever
-// the last run saw.
+// TestSignGoesWithItsOption checks that connections stop expiring when the option refresh, which made their activity visible, is
+// removed. The activity that the last run saw must not count.
 func TestSignGoesWithItsOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -113,7 +113,7 @@ func TestSignGoesWithItsOption(t *testing.T) {
 }
 
 // TestFoundElementAgainstOldDelete lets an agent without state find an element that another host deleted longer than expire ago.
-// A recent packet must save the element, but the future end time of a ban must not.
+// The element must survive if its time field shows a recent packet, but not if the field is the future end of a ban.
 func TestFoundElementAgainstOldDelete(t *testing.T) {
 	for ahead, stays := range map[time.Duration]bool{-time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -144,8 +144,9 @@ func TestFoundElementAgainstOldDelete(t *testing.T) {
 	}
 }
 
-// TestExpireIsRefused checks that a configuration is refused if it declares connections whose activity nothing can show. A
-// released option only gets a warning, because the agent must start, and the program may rewrite its elements.
+// TestExpireIsRefused checks that a configuration is refused if it lets connections expire whose activity the agent cannot see.
+// Options that an earlier release accepted only get a warning, because the agent must still start, and the program may show
+// activity by rewriting its elements.
 func TestExpireIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		maps             []string
@@ -269,7 +270,7 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 }
 
 // TestKeptElementComesLate checks that a dependent expires if the agent learns of it after its parent, and no further packet
-// comes. It must not count as an orphan.
+// comes. The status must not report it as an element without a parent.
 func TestKeptElementComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -292,7 +293,7 @@ func TestKeptElementComesLate(t *testing.T) {
 }
 
 // TestShortConnection checks that a dependent that the program leaves behind expires, even if its parent begins and ends within
-// one iteration of the event loop. The dependent must not count as an orphan.
+// one iteration of the event loop. The status must not report it as an element without a parent.
 func TestShortConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

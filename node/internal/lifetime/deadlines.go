@@ -14,7 +14,10 @@ const (
 	sweepPause = 9    // The next sweep waits this many times as long as the last one has occupied the event loop.
 )
 
-// deadlines is the feature that keeps expired connections from being restored. The rules are in node/reconcile/conn_deadlines.go.
+// deadlines is the feature that keeps the agent from restoring connections that have expired. Some programs store a deadline in
+// each connection, and run a collector that deletes the connection after it. A dependent has no deadline and does not name its
+// parents, so a sweep reads all parents to find out whether a live one needs it. The rules are in
+// node/reconcile/conn_deadlines.go.
 type deadlines struct {
 	host feature.Host
 
@@ -35,7 +38,8 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// lookUp implements reconcile.Restorer.Lookup.
+// lookUp reads a key from the kernel map that belongs to state, for the Restorer. It returns false unless it finds exactly one
+// element.
 func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content, bool) {
 	f.host.Loop.Step()
 	for _, m := range f.host.Maps() {
@@ -48,7 +52,7 @@ func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content,
 	return reconcile.Content{}, false
 }
 
-// restore advances the connections that are being restored, and reports whether that has queued writes.
+// restore lets the Restorer decide which removed elements to write back, and reports whether that has queued writes.
 func (f *deadlines) restore() bool {
 	for _, m := range f.host.Maps() {
 		f.restorer.Take(m.State)
@@ -65,8 +69,9 @@ func (f *deadlines) governed() []*feature.Map {
 	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Applies() })
 }
 
-// sweepBeforeRefill keeps expired connections out of new kernel maps, as after a reboot. It does nothing unless all governed maps
-// are new, because the program's collector would never find a dependent whose parent was left out.
+// sweepBeforeRefill keeps expired connections out of new kernel maps that the agent is about to fill from its stores, as after a
+// reboot. It does nothing unless all maps with deadlines, and those of their dependents, are new. Otherwise a dependent could
+// stay in an old map without its parent, and the program's collector finds dependents only through their parents.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	maps, now := f.governed(), f.host.Now()
 	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Refills() }) {

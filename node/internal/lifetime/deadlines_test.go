@@ -16,8 +16,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// collectedNAT is a host with a NAT like Cilium's. A client's track has the deadline. The other map has the client's
-// port, and the reverse element, which names the port's client.
+// collectedNAT is a host with a NAT like Cilium's. The connection tracking map has an element with a deadline for each client.
+// The NAT map has two elements for each client: one with the client's port, and a reverse element that leads from the port to the
+// client.
 type collectedNAT struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -76,7 +77,8 @@ func (h *collectedNAT) forward(t *testing.T, client, port int) {
 	}
 }
 
-// collect deletes the expired connections, and their reverse elements without checking whose these are.
+// collect plays the program's collector. It deletes the expired connections and the reverse elements of their ports, without
+// checking whether another client has the port by now.
 func (h *collectedNAT) collect() {
 	for key, value := range h.tracks.Content() {
 		if time.Duration(binary.NativeEndian.Uint64([]byte(value))) < time.Since(h.booted) {
@@ -217,7 +219,8 @@ func TestDeadlineOrphans(t *testing.T) {
 	})
 }
 
-// TestDeadlineOfEvicted checks that evicted connections make a host unfit until their deadline passes.
+// TestDeadlineOfEvicted checks that a host that has evicted connections reports itself unfit to take over, until their deadline
+// passes.
 func TestDeadlineOfEvicted(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 10*time.Second)
@@ -269,7 +272,8 @@ func TestDeadlineDeclaredWrongly(t *testing.T) {
 	})
 }
 
-// TestDeadlineEvictedByOwner checks that a host whose kernel has evicted its own connection is fit again once the map has space.
+// TestDeadlineEvictedByOwner checks that a host whose kernel has evicted its own connection is fit to take over again once the
+// map has space.
 func TestDeadlineEvictedByOwner(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, _ *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -310,7 +314,8 @@ func TestDeadlineReloaded(t *testing.T) {
 	})
 }
 
-// TestKeptCopiesOutlastOverflow checks that a slightly smaller standby never loses a busy connection, and stays fit.
+// TestKeptCopiesOutlastOverflow checks that a standby with a slightly smaller map never loses a busy connection, and stays fit to
+// take over.
 func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{200, 196}, func(t *testing.T, a, b *collectedNAT) {
@@ -327,8 +332,8 @@ func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	})
 }
 
-// TestDroppedCopyIsNotPrivate checks that a port can be reused while the standby still has the reverse element of a dropped
-// entry.
+// TestDroppedCopyIsNotPrivate checks that a port can be reused while the standby still has its old reverse element, whose entry
+// was dropped from the store for its age. The standby must not mistake that copy for an unreplicated element of its own.
 func TestDroppedCopyIsNotPrivate(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

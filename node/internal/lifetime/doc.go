@@ -30,12 +30,14 @@
 //   - The owner's program deletes it. The other agents do a last lookup before they delete their copies, and spare a
 //     connection whose packets have just moved to their host. A dependent waits until its parents are decided. If a new
 //     connection has begun to share the dependent meanwhile, the agent restores it (shared_dependents.go).
-//   - A timer that the agent has started deletes the parent. That timer does not run the program's callback, so implied
-//     expiry deletes the dependents. A mark phase first shows that no other parent needs them (implied_expiry.go).
+//   - A timer that the agent has started deletes the parent. That timer does not run the program's callback, so the agent
+//     deletes the dependents itself, once it has checked that no other parent needs them (implied_expiry.go). Such deletes
+//     are called implied expiry, because the option idle-timeout implies them.
 //   - The owner is gone: it has left, was removed or is forgotten (owners.go). The cleanup of any host then counts, and
 //     that host's agent makes a delete by proxy, in the owner's name. An owner that returns and still has the element
 //     refuses that delete.
-//   - The owner is absent for the idle timeout, and no other host sees activity. Implied expiry makes the delete by proxy.
+//   - The owner is absent for the idle timeout, and no other host sees activity. The agent deletes the connection in
+//     the owner's name.
 //   - The option expire is set, and no member has refreshed the entry for that long. Each member deletes the entry by
 //     itself, unless the map seems to hold connections whose activity does not show (activity.go).
 //   - The connection's own deadline passes, and the program's collector deletes it. The agent does not restore an expired

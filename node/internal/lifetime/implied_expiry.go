@@ -11,8 +11,10 @@ import (
 // markSlots is how many slots of a store a mark phase reads in one iteration, which takes about a millisecond.
 const markSlots = 4096
 
-// impliedExpiry is the feature that follows links for implied expiry, so that the elements of a connection are deleted together.
-// The rules are in node/reconcile/conn_implied_expiry.go.
+// impliedExpiry is the feature that follows links when the agent deletes a connection that no program will delete, for example
+// because its owner is absent. The option idle-timeout implies such deletes. Several connections can share a dependent, so a mark
+// phase, as in a garbage collector, first marks the dependents that other parents still need. The rules are in
+// node/reconcile/conn_implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
 	links *linkFollower

@@ -11,15 +11,16 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// MapOptions.IdleTimeout implies MapOptions.Timer if the bpf_timer in an element deletes that element. Only the code of the
-// programs shows what a timer does. A timer can also sweep a table or reset a counter, and the agent's callback would break both.
-// So without evidence from the code, the agent leaves the timers alone.
+// With MapOptions.IdleTimeout, the agent manages the bpf_timer in each element as if MapOptions.Timer were set (see timers.go),
+// but only if that timer deletes its element. A timer could also sweep a table or reset a counter. Managing it would break that,
+// because the agent replaces the timer's callback with its own. So the agent reads the code of the programs, and leaves the
+// timers alone unless the code shows the delete.
 //
-// The agent drops the capabilities for reading programs after its start. So it keeps the evidence when a loader replaces the
-// kernel map.
+// After its start, the agent drops the capabilities that it needs to read programs. So when a loader replaces the kernel map, the
+// agent keeps what it has learned about the old one.
 //
-// HAZARD: a loader replaces the map with one of the same sizes, whose timers no longer delete. The agent manages them
-// until it restarts.
+// HAZARD: a loader may replace the map with one of the same sizes, whose timers do not delete. The agent then still manages those
+// timers until it restarts.
 
 // maxProgramRetry is the longest time between two attempts to find the programs that use a map.
 const maxProgramRetry = time.Minute
@@ -32,12 +33,13 @@ type impliedTimers struct {
 	maps   map[*feature.Map]*timerEvidence
 }
 
-// timerEvidence is what is known of the timers in the kernel maps at one target.
+// timerEvidence is what the programs' code has shown about a map's timers. It holds for any kernel map that appears at the same
+// target, such as a pin.
 type timerEvidence struct {
 	target  string
 	deletes bool          // A timer deletes its element.
 	hidden  bool          // This agent cannot read the programs, or cannot start timers.
-	retryAt int64         // The next attempt is at this boot time. Loaders load programs after their maps.
+	retryAt int64         // The programs are read again at this boot time, because a loader may load them later than their maps.
 	pause   time.Duration // pause is the wait before retryAt. It doubles with each attempt.
 }
 
@@ -53,7 +55,7 @@ func (f *impliedTimers) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }
 
-// update gives the timers of m the idle time that the map's options and programs imply at present.
+// update decides whether the agent manages the timers of m, and sets how long an element may be idle before its timer deletes it.
 func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	fields := m.Translation()
 	if !fields.MayImplyTimers() {

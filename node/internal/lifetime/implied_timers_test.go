@@ -23,7 +23,7 @@ func TestImpliedTimers(t *testing.T) {
 	inserts := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
 	deletes := code.Use{Member: inserts.Member, Does: code.DeletesByTimer}
 	for name, test := range map[string]struct {
-		early, late []code.Use // before and after the agent's start
+		early, late []code.Use // What the programs do with the map, before and after the agent's start.
 		options     node.MapOptions
 		want        time.Duration
 	}{

@@ -19,8 +19,10 @@ type Config struct {
 
 	StartedAt    int64         // The agent started at this boot time.
 	ScanInterval time.Duration // ScanInterval is the default time between two scans of a map with hooks.
-	ForgetAfter  time.Duration // An owner that is absent for ForgetAfter counts as gone.
-	Stateless    bool          // The agent has no state directory.
+	// ForgetAfter is how long the owner of a connection may be absent before it counts as gone. The cleanup of any host may then
+	// delete its connections.
+	ForgetAfter time.Duration
+	Stateless   bool // The agent has no state directory.
 
 	// Active reports whether this host has the active role for a map with apply=takeover.
 	Active func(*feature.Map) bool
@@ -77,15 +79,15 @@ func (l *Lifetime) Rules(c *option.Parsed) reconcile.Options { return l.activity
 // ExpireProblem says why a map keeps entries that are old enough to expire, or returns "".
 func (l *Lifetime) ExpireProblem(m *feature.Map) string { return l.activity.expireProblem(m) }
 
-// CheckLinks returns an error for each link in maps whose parts do not make up a key of the dependent's map. It skips a link if
-// one of the two kernel maps is not bound yet; the status reports that link later.
+// CheckLinks returns an error for each link in maps that computes keys of the wrong size for the dependents' map. It skips a link
+// if one of the two kernel maps is not open yet; the status reports that link later.
 func (l *Lifetime) CheckLinks(maps option.Set) error { return l.links.check(maps) }
 
 // Links returns the compiled links of a map. It returns nil if the map has no links, or no kernel map.
 func (l *Lifetime) Links(m *feature.Map) []Link { return l.links.linksOf(m) }
 
-// Misled reports whether a link to the named map has been followed, and has never led to an element. Nothing expires in
-// that map meanwhile.
+// Misled reports whether a link to the named map seems to be wrong: the agent has followed it, and it has never led to an
+// element. Nothing expires in that map meanwhile, because its elements may be in use.
 func (l *Lifetime) Misled(name string) bool { return l.links.isMisled(name) }
 
 // Dependents returns the function by which package reconcile follows the links of a map.

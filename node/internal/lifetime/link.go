@@ -18,13 +18,13 @@ import (
 type Link struct {
 	Text   string // Text is the line of the option keeps.
 	To     string // To is the name of the dependent's map.
-	Parts  string // Parts are the parts of the dependent's key, as the line has them.
+	Parts  string // Parts is the text in that line that says how to build the dependent's key.
 	Key    *schema.Reference
-	misses int // misses counts the uses of parents that led to no dependent. It is -1 once a use has led to one.
+	misses int // misses counts how often the link was followed and led to no element. It is -1 once the link has led to one.
 }
 
-// MaxMisses is how many uses of parents may lead to no dependent before the status reports the link. Without that report, a
-// mistake in the option keeps would show only when live connections lose their dependents.
+// MaxMisses is how often a link that has never led to an element may be followed before the status reports it. Without that
+// report, a mistake in the option keeps would show only when live connections lose their dependents.
 const MaxMisses = 100
 
 // Compile compiles the links of c for a kernel map.
@@ -104,7 +104,8 @@ func (k *linkFollower) check(maps option.Set) error {
 	return errors.Join(faults...)
 }
 
-// noteResult records whether a link has led to an existing dependent, and sets or clears the fault of the parent's map.
+// noteResult records whether following a link has led to an existing dependent. After MaxMisses failures without any success, the
+// status of the parent's map reports the link as wrong, until the link leads to an element.
 func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *feature.Map) {
 	entries, _ := to.State.Store.Len()
 	switch {
@@ -116,7 +117,9 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 			linked.err = nil
 		}
 		l.misses = -1
-	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }): // The dependent is in another map, as with one map for TCP and one for UDP.
+	// Another link with the same key works, so the dependent may be in that link's map. For example, a program may have one map
+	// for TCP and one for UDP.
+	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }):
 		l.misses = 0
 	case to == linked.view && k.worksInTwin(linked, l):
 		if l.misses >= MaxMisses {
@@ -130,8 +133,9 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 	}
 }
 
-// worksInTwin reports whether a link from a map to itself has led to an element in the map for the other version of IP.
-// If so, the link is right, and the program stores only one direction of this map's connections.
+// worksInTwin reports whether a link from a map to itself, which finds nothing, works in the map's twin: its counterpart for the
+// other version of IP. If so, the link is right. For example, a program may store both directions of an IPv4 connection, but only
+// one direction of an IPv6 connection.
 func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	for name, twin := range k.byName {
 		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.misses < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, linked.view.Name) {

@@ -59,7 +59,8 @@ type linkedElement struct {
 	slot crdt.Slot
 }
 
-// use is an element, and the version that shows its use: the element's own version, or that of a parent.
+// use says that a parent element is in use, so its dependents must stay alive. The field by is the version that the write or the
+// packet has caused: in the element's own entry, or in that of a parent further up the chain of links.
 type use struct {
 	linkedElement
 	by crdt.Version
@@ -87,7 +88,9 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	on.Reloaded.Add(func(context.Context) {
 		for _, linked := range k.maps {
 			if len(linked.view.Links) == 0 {
-				linked.compiled() // This drops the earlier links and their error. Nothing else compiles a map without links.
+				// The reload may have removed the map's links. Compiling discards them and their error, and nothing else would
+				// compile a map without links.
+				linked.compiled()
 			}
 		}
 	})
@@ -150,14 +153,16 @@ func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	for _, slot := range r.Spread {
 		if e, known := m.State.Store.At(slot); known && !e.Deleted && !m.State.Standby.IsRelease(e, r.From) {
 			k.used = append(k.used, use{linkedElement{linked, slot}, e.Version})
-			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self { // After a stall, a new entry can expire before the next scan.
+			// The next scan would note this use, too. But if the agent has stalled, the new entry can expire before that scan.
+			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self {
 				k.noteUntilTimer(linked, e.Key, k.host.Wall(k.host.Now()))
 			}
 		}
 	}
 }
 
-// noteTimerUses notes a use of each scanned parent that counts as in use until its timer deletes it.
+// noteTimerUses keeps the dependents of the scanned parents alive in a map where packets change nothing but timers. Such a parent
+// counts as in use for as long as its timer has not deleted it.
 func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
 	linked := k.asParent(m)
 	if linked == nil {
@@ -175,9 +180,9 @@ func (k *linkFollower) noteUntilTimer(linked *linkedMap, key []byte, wall int64)
 	}
 }
 
-// followShortLived follows the links of a parent that a program has written and deleted within this iteration, which noteUsed
-// never sees. The dependents then count as parts of a connection, and can expire. after is the boot time of the iteration's first
-// record.
+// followShortLived follows the links of a parent that a program has written and deleted within one iteration of the event loop.
+// noteUsed never sees such a parent. Its dependents would then seem to belong to no connection, and would not expire. The
+// argument after is the boot time of the first kernel record in this iteration.
 func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, now int64) {
 	slot, known := linked.view.State.Store.Find(key)
 	if e, _ := linked.view.State.Store.At(slot); known && e.Version.Member == k.host.Self && e.Version.Time.Wall >= k.host.Wall(after) {
@@ -185,9 +190,10 @@ func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, no
 	}
 }
 
-// followUses follows the links of the noted parents, and those of their dependents. Links may form a cycle, so it visits each
-// element once for a version. It reports whether any parent was noted. The event loop then carries out the results, which may
-// note further parents. That process ends, because an entry that has just got a version gets no other.
+// followUses follows the links of the parents in k.used, and then those of their dependents. Links may form a cycle, so it visits
+// an element again only for a later version. It reports whether there was any parent. The event loop then saves and sends the
+// renewed dependents and calls followUses again, since these may be parents, too. The repetition ends, because an entry that has
+// just been renewed is not renewed again.
 func (k *linkFollower) followUses() bool {
 	if len(k.used) == 0 {
 		return false
@@ -233,7 +239,8 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			if !there && to.view.Expire > 0 {
 				to.pending = append(to.pending, pendingDependent{key, u.by, now, linked, l})
 			}
-			// Without a search, the dependent and its own links would stay unknown until the next scan of its map.
+			// The dependent may be in the kernel map already. Search looks it up now; otherwise it, and whatever it links to,
+			// would stay unknown until the next scan of its map.
 			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
 			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
 				to.view.State.Search(key, now)
@@ -251,7 +258,8 @@ func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Vers
 	return there
 }
 
-// keepPending retries the pending dependents of m that a scan has had the time to find.
+// keepPending tries again to keep alive the dependents in m that had no entry when their parent was followed. It waits for a scan
+// of m that began at least a Tick later, and gives each dependent one retry.
 func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64) {
 	for linked := k.byName[m.Name]; len(linked.pending) > 0 && linked.pending[0].at+int64(feature.Tick) < m.Scans.ReadFrom; linked.pending = linked.pending[1:] {
 		if a := linked.pending[0]; k.keepDependent(linked, a.key, a.by, k.host.Wall(now), now) {
@@ -260,9 +268,10 @@ func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64)
 	}
 }
 
-// advanceWatermark tells the maps up to what time all uses of elements are known. Only a scan finds a use that changes an element
-// in place, and such a use gets a version once in each Refresh. All maps wait for all of these scans, because a parent can keep a
-// dependent alive through a third map.
+// advanceWatermark tells the maps up to what time the agent knows of every use of an element, so that nothing expires merely
+// because its use is not known yet. Only a scan finds a use that changes an element in place, and the entry then shows that use
+// up to one MapOptions.Refresh late. All maps get the time of the map that lags most, because a parent can keep a dependent alive
+// through a third map.
 func (k *linkFollower) advanceWatermark(now int64) {
 	at, scanned := now, now
 	for _, linked := range k.maps {
@@ -288,7 +297,8 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	}
 }
 
-// hasSilentParent reports whether a map's elements have direct or indirect parents whose activity does not show.
+// hasSilentParent reports whether a map's elements have direct or indirect parents that are connections whose packets the agent
+// cannot detect. Such dependents may be in use however old they are, so they must not expire.
 func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
 	reached := []*linkedMap{linked}
 	for i := 0; i < len(reached); i++ {

@@ -155,7 +155,7 @@ func TestKeepsForOthers(t *testing.T) {
 	}
 }
 
-// TestKeepsOneOfMany checks that a binding that connections on two hosts share lives as long as the last of them.
+// TestKeepsOneOfMany checks that a dependent that connections on two hosts share lives as long as the last of them.
 func TestKeepsOneOfMany(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

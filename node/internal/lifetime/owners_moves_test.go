@@ -27,8 +27,8 @@ func TestUsedJustBeforeTheDelete(t *testing.T) {
 	})
 }
 
-// TestUnusedConnectionEnds checks that only the delete of a dependent waits, and that a stopping agent does not leave that
-// dependent behind.
+// TestUnusedConnectionEnds checks that when the owner deletes a connection, the other host deletes the parent at once and delays
+// only the dependent. An agent that stops meanwhile must not leave that dependent behind.
 func TestUnusedConnectionEnds(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestChurnInFullKeptMap(t *testing.T) {
 				if id > live {
 					forward, reverse := nodetest.NATKeys(id - live)
 					_, _ = a.Map.Remove(forward, 0), a.Reverse.Remove(reverse, 0)
-					nodetest.Pass(10 * time.Millisecond) // Rumors keep no order.
+					nodetest.Pass(10 * time.Millisecond) // Updates may arrive in any order, so let these arrive first.
 				}
 				a.Packet(t, id)
 				nodetest.Pass(50 * time.Millisecond)

@@ -186,7 +186,8 @@ func TestOwnerReturnsChanged(t *testing.T) {
 	}
 }
 
-// addSharingNAT adds a NAT whose connections share one binding. The binding is a dependent of their reverse elements.
+// addSharingNAT adds a NAT whose connections all share one element, the binding. The binding is a dependent of their reverse
+// elements.
 func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.RestartableNAT, hasBinding func() bool, bind func()) {
 	const pin, client = "/sys/fs/bpf/clients", "host"
 	h = r.AddOwnedNAT(flows, func(c *node.Config, h *nodetest.NAT) {
@@ -199,8 +200,8 @@ func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.Restartab
 	return h, hasBinding, bind
 }
 
-// TestImpliedExpirySparesSharedBinding checks that a binding whose owner has died stays as long as a living host has an idle
-// connection that uses it.
+// TestImpliedExpirySparesSharedBinding checks that a shared dependent whose owner has died stays as long as a living host has an
+// idle connection that uses it.
 func TestImpliedExpirySparesSharedBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -269,7 +270,8 @@ func TestAgentTimerEndsLinkedElements(t *testing.T) {
 	}
 }
 
-// TestProgramsTimerLeavesBinding checks that a binding stays if the program's own timer callback leaves it on the owner's host.
+// TestProgramsTimerLeavesBinding checks that a shared dependent stays if the program's own timer callback deletes a connection on
+// the owner's host and leaves that dependent.
 func TestProgramsTimerLeavesBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -322,8 +324,8 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 	})
 }
 
-// TestPortsWithoutOwner ends two connections of a host that has left, one by a cleanup and one by implied expiry. Each port must
-// be freed once, and stay free until the owner returns with both connections.
+// TestPortsWithoutOwner ends two connections of a host that has left: a program's cleanup deletes one, and the agent deletes the
+// other after the idle timeout. Each port must be freed once, and stay free until the owner returns with both connections.
 func TestPortsWithoutOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

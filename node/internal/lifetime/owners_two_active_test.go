@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// A host that is cut off, or whose agent is down, misses the command 'standby'. So both hosts of a pair are active when they meet again.
+// In a failover, a host that is cut off or whose agent is down cannot be put on standby. So both hosts of a pair are active when
+// they meet again.
 
 // timedPair is a pair whose packets change only timers. Connection 1 has begun on a, which is active.
 type timedPair struct {

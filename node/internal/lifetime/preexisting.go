@@ -10,14 +10,15 @@ import (
 )
 
 const (
-	// Overrides are logged together, once the agent has overridden no element for overrideQuiet. While they continue, they are
-	// logged once in each overrideEvery.
+	// An override is a change by the agent to what a loader or a program had put into a map. Overrides are summed up in the log,
+	// once none has occurred for overrideQuiet. While they continue, they are logged once in each overrideEvery.
 	overrideQuiet = int64(feature.Tick / 2)
 	overrideEvery = int64(time.Minute)
 )
 
-// preexisting is the feature that runs the scans that decide between elements that several hosts had before their agents ran, see
-// reconcile.Preexisting. It also logs overrides: the agent's changes to what loaders and programs had written.
+// preexisting is the feature for elements that were in the kernel maps before the agents ran. If hosts have different ones for a
+// key, it scans the map to see which host has traffic, and lets reconcile.Preexisting pick the winner. It also logs overrides:
+// the agent's changes to what loaders and programs had written.
 type preexisting struct {
 	host       feature.Host
 	scan       func(context.Context, *feature.Map)
@@ -30,12 +31,14 @@ type preexisting struct {
 // preexistingMap is what the feature knows of one map. Times are on the boot clock.
 type preexistingMap struct {
 	resolved int64 // resolved is the start of the latest scan that the method resolve has handled.
-	withheld bool  // The log has reported the withheld entries.
+	withheld bool  // The log has said that seemingly stale connections are kept out of the kernel map.
 
 	counted       reconcile.Overrides // These overrides are not logged yet.
 	began, latest int64               // The first and the latest of them were counted at these times.
-	sharedAt      int64               // Overrides.Shared was last logged at this time, or never if it is 0.
-	shared        int                 // shared sums Overrides.Shared since sharedAt.
+	sharedAt      int64               // The value of shared was last logged at this time, or never if it is 0.
+	// shared counts the elements, not logged yet, that a program deleted here and the agent added again because they pre-existed
+	// on another host, too.
+	shared int
 }
 
 func (f *preexisting) Subscribe(on *feature.Hooks) {
@@ -49,7 +52,7 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 	on.Maintain.Add(func(ctx context.Context, m *feature.Map, now int64) {
 		if m.State.Conns.Preexisting.Disputes() > 0 || m.State.Conns.Stale.Applies() {
-			f.resolve(m) // Handled does not suffice, because a busy map always has unsettled keys.
+			f.resolve(m) // The hook Handled above resolves only while no key waits for a lookup, which never happens in a busy map.
 		}
 		if m.State.Conns.Preexisting.Undecided() && m.State.Conns.Preexisting.Observed(now) {
 			f.scan(ctx, m)
@@ -70,7 +73,8 @@ func (f *preexisting) resolve(m *feature.Map) {
 	for other := range f.maps {
 		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
 	}
-	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds() // Writers.Add reads a whole store.
+	// Skip Writers.Add below unless a decision depends on it, because it reads a whole store.
+	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds()
 	for other := range f.maps {
 		if busy = busy || other.State.Conns.Preexisting.Changing(); matters && f.sharedByAll(m, other) {
 			anywhere.Add(other.State.Store)
@@ -92,8 +96,9 @@ func (f *preexisting) resolve(m *feature.Map) {
 	})
 }
 
-// sharedByAll reports whether all living members that have m also have other. Only such a map is evidence, because members that
-// weigh different evidence can outbid each other indefinitely.
+// sharedByAll reports whether all living members that replicate the first map also replicate the second. Only then may writes to
+// the second map count as evidence of which host has traffic. Members with different evidence could each pick their own element
+// as the winner, and overwrite each other indefinitely.
 func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	have := f.living(other.Name)
 	for member := range f.living(m.Name) {
@@ -104,7 +109,8 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	return true
 }
 
-// report logs the overrides of a map once they have paused, see overrideQuiet.
+// report logs how many elements of a map the agent has overwritten, deleted or added against what loaders and programs had
+// written. It waits until those changes have paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
 	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
 	if state == nil {
@@ -123,7 +129,8 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
-	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) { // A program's cleanup deletes a few elements each time.
+	// This is logged at most once per overrideEvery, because each round of a program's cleanup causes a few such elements.
+	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) {
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", m.Name, "added", state.shared)
 		state.sharedAt, state.shared = now, 0

@@ -15,14 +15,15 @@ import (
 
 const otherFields = "value[0:8]: time"
 
-// changeFields gives the flows other fields: by a reload if whileDown is nil, and else by a restart.
+// changeFields changes the option fields of the map "flows", and then lets time pass. It reloads the agent if whileDown is nil,
+// and otherwise restarts it.
 func changeFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown func()) {
 	t.Helper()
 	setFields(t, h, fields, whileDown)
 	nodetest.Pass(10 * time.Second)
 }
 
-// setFields is changeFields without the wait.
+// setFields is changeFields, but returns without letting time pass afterwards.
 func setFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown func()) {
 	t.Helper()
 	config := &h.Agent.Config

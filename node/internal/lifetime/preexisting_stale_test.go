@@ -230,8 +230,8 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	}
 }
 
-// TestUndoWithoutTheIncomingHost undoes a handover while the incoming host cannot report its packets. Only uninterrupted traffic
-// then shows that the address has stayed.
+// TestUndoWithoutTheIncomingHost undoes a handover while the host that was to take over cannot report its packets. Only
+// uninterrupted traffic on the old host then shows that the traffic never moved.
 func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	for name, pauses := range map[string]bool{"steady traffic": false, "a pause": true} {
 		t.Run(name, func(t *testing.T) {

@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// The agent withholds or deletes elements that look like stale connections. These tests have live connections that look the same.
+// The agent deletes elements that look like stale connections, or withholds them: it keeps their entries out of the kernel map.
+// These tests have live connections that look the same.
 
 // withConnection gives a NAT a connection before its agent starts.
 func withConnection(t *testing.T, id uint32) func(*node.Config, *nodetest.NAT) {
@@ -22,7 +23,7 @@ func withConnection(t *testing.T, id uint32) func(*node.Config, *nodetest.NAT) {
 }
 
 // TestPacketBeforeTakeover checks that a takeover writes the dead host's pre-existing connections, even if the standby began with
-// empty maps and gets a packet just before the command.
+// empty maps and gets a packet just before it is made active.
 func TestPacketBeforeTakeover(t *testing.T) {
 	for _, how := range []string{"idle", "busy"} {
 		t.Run(how, func(t *testing.T) {
@@ -76,8 +77,8 @@ func withPortForward(_ *node.Config, h *nodetest.NAT) {
 	_ = h.Reverse.Write(reverse, []byte("host"), 0)
 }
 
-// TestPortForwardOfAStandbyStays checks that a standby keeps its port forward. The active host withholds that element, but no
-// program has removed it.
+// TestPortForwardOfAStandbyStays checks that a standby keeps its port forward. The active host's agent keeps that element out of
+// its own map as possibly stale, which must not count as a delete.
 func TestPortForwardOfAStandbyStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), nodetest.IdleTimeout
@@ -247,7 +248,7 @@ func TestUndoAfterPartition(t *testing.T) {
 		nodetest.Pass(time.Second)
 		a.Agent.HandOverTo(t, b.Agent)
 		nodetest.Pass(time.Second)
-		a.Packet(t, 2) // the address has not moved yet
+		a.Packet(t, 2) // The traffic has not moved yet.
 		r.Net.Partition([]string{a.Addr}, []string{b.Addr})
 		for range 20 {
 			b.Packet(t, 1)
@@ -327,8 +328,8 @@ func TestReloadAfterFailover(t *testing.T) {
 	})
 }
 
-// TestTakeoverOfSharedBinding checks that a takeover writes the active host's connection if both hosts have one pre-existing
-// shared binding, and the standby has its own connection.
+// TestTakeoverOfSharedBinding checks that a takeover writes the active host's connection if both hosts have the same pre-existing
+// dependent, and the standby has a connection of its own.
 func TestTakeoverOfSharedBinding(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"idle", "busy"} {

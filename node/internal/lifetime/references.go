@@ -15,18 +15,19 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs count in a dependent how many connections use it, and free the dependent at zero. That count cannot be
-// replicated: a host without packets deletes a connection and decrements the count, and the agent undoes only the delete. The
-// agent's timer does not decrement it either. So each host has its own count (schema.Field.References), and the agent keeps it
-// equal to the number of the dependent's parents.
+// Some programs store in a dependent how many connections use it, and free the dependent when that count reaches zero. The count
+// cannot be replicated. For example, a standby's program deletes a connection that looks idle and decrements the count, and the
+// agent undoes only the delete. A timer that the agent has started deletes a connection without decrementing the count. So each
+// host has its own count (schema.Field.References), and the agent keeps it equal to the number of the dependent's parents.
 //
 // A count that is too low ends live connections, while one that is too high only keeps a port until Expire. So the agent raises a
 // count at once. It lowers a count only after a connection has ended, and once a scan has shown that programs have begun no other
 // connection.
 //
-// The agent changes the count only in an adopted dependent: the agent has written the dependent or one of its parents, or another
-// host has used such a parent. Programs maintain all other counts themselves, so a wrongly declared field cannot harm a host that
-// has carried all traffic.
+// The agent changes the count only in a dependent that it has adopted. It adopts a dependent when it writes the dependent or one
+// of its parents, or when another host uses such a parent. Programs maintain all other counts themselves, so a wrongly declared
+// field cannot harm a host that has carried all traffic. In timers.go, "adopted" means something else: that this host has become
+// the owner of another host's element.
 
 // referencesLimit is how many counts of a map one round of maintenance checks for raising, and how many for lowering.
 const referencesLimit = 4096
@@ -47,11 +48,13 @@ func (c *referenceCounter) Subscribe(on *feature.Hooks) {
 
 // references are the counts in the elements of one kernel map.
 type references struct {
-	field   *hostmap.References
-	self    string          // self is this member's node ID.
-	adopted map[string]bool // adopted has the keys of the adopted dependents. All keys here are in shared form.
+	field *hostmap.References
+	self  string // self is this member's node ID.
+	// adopted has the keys of the dependents whose counts the agent may correct. All keys in this struct are in shared form, as
+	// the store has them.
+	adopted map[string]bool
 
-	from   []parentMap          // The fields below are derived from these maps.
+	from   []parentMap          // from has the maps of the parents, from which the fields below are derived.
 	keyOf  map[reference]string // keyOf has the dependent to which each reference leads.
 	counts map[string]int       // counts has the number of parents of each dependent.
 	due    []string             // The counts of these dependents may be too low.
@@ -62,10 +65,10 @@ type references struct {
 // excess says by how much a count was too high, and at which boot time. It is zero until the count has been read.
 type excess struct{ by, since int64 }
 
-// parentMap is a map of parents, with one compilation of its links.
+// parentMap identifies a map of parents and the state of its links, so that a change of the links causes a recount.
 type parentMap struct {
 	of         *linkedMap
-	generation int // generation is linkedMap.generation.
+	generation int // generation is the value of linkedMap.generation when the references were counted.
 }
 
 // reference is one link of one parent.
@@ -94,7 +97,8 @@ func (c *referenceCounter) fault(m *feature.Map) error {
 	return nil
 }
 
-// follow corrects the counts that carrying out r may have made wrong.
+// follow corrects the reference counts after the agent has saved and written what r lists, which may include parents and
+// dependents.
 func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	if own := c.of(m); own != nil {
 		own.followDependents(m, r)
@@ -137,7 +141,8 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// followDependents adopts the dependents that the agent has written, and forgets the deleted ones.
+// followDependents adopts the dependents that the agent has written, which means that it corrects their counts from now on. It
+// forgets deleted dependents that have no parent left.
 func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
 		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
@@ -232,7 +237,7 @@ func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) 
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// raise raises the counts that are too low. keys is how many keys it takes from the end of r.due.
+// raise checks the last dependents in r.due, as many as the argument keys says, and raises their counts if these are too low.
 func (r *references) raise(m *feature.Map, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
@@ -252,7 +257,8 @@ func (r *references) raise(m *feature.Map, keys int) {
 	r.add(ops)
 }
 
-// lowerCounts lowers the counts that were too high before the latest scans of the parents' maps began, and still are.
+// lowerCounts lowers the counts that are too high. A count also looks too high if a program has begun a connection that the agent
+// has not seen yet. So a count is lowered only if it is still too high after a later scan of all its parents' maps.
 func (c *referenceCounter) lowerCounts(m *feature.Map) {
 	r := c.of(m)
 	now := c.host.Now()
@@ -280,7 +286,8 @@ func (c *referenceCounter) lowerCounts(m *feature.Map) {
 		if by, own := r.surplus(m, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
-			ops = append(ops, addOp(own, -min(by, was.by))) // The rest may belong to connections that have begun since.
+			// Remove only the excess that was there before the scans. Any more may belong to connections that have begun since.
+			ops = append(ops, addOp(own, -min(by, was.by)))
 		} else if own == nil && r.counts[key] == 0 {
 			delete(r.adopted, key)
 		}

@@ -19,8 +19,8 @@ import (
 
 const bindingsPin = "/sys/fs/bpf/bindings"
 
-// bindingNAT is a NAT whose connections all use one binding, which holds their count. The timer of the last connection frees the
-// binding.
+// bindingNAT is a NAT whose connections all depend on one element, the binding, which holds their count. The timer of the last
+// connection frees the binding.
 type bindingNAT struct {
 	*nodetest.Member
 	bindings *fake.Map
@@ -77,7 +77,8 @@ func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 			if err := h.Map.Poke(key, value); err != nil {
 				t.Fatal(err)
 			}
-			_ = h.Map.StartTimer(key, nodetest.NATTimeout, !known) // an adopted element has none at first
+			// A copy of another host's element has no timer at first, so this may fail.
+			_ = h.Map.StartTimer(key, nodetest.NATTimeout, !known)
 		}
 	}
 }

@@ -8,11 +8,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sharedDependents is the feature that looks for connections that began just before the agent deleted one of their dependents.
-// The rules are in node/reconcile/conn_deleted_dependents.go.
+// sharedDependents is the feature that protects a dependent that a new connection begins to share just as its last known parent
+// ends. The agent may delete the dependent before it has seen the new parent, and must then restore it. So this feature has the
+// parents' maps scanned early, and lets a map forget a deleted dependent only once all inserts from that time are known. The
+// rules are in node/reconcile/conn_deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
-	watermark func(*feature.Map) int64 // The agent has seen all inserts from before this boot time.
+	watermark func(*feature.Map) int64 // watermark returns the boot time before which the agent has seen all inserts into a map.
 	hurry     func(m *feature.Map, until int64)
 }
 
@@ -43,7 +45,8 @@ func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// eachParent calls do with each bound map that has a link to m. It does nothing unless m remembers a deleted dependent.
+// eachParent calls do with each map that links to m and has a kernel map. It does nothing unless the agent has just deleted a
+// dependent from m that it may have to restore.
 func (f *sharedDependents) eachParent(m *feature.Map, do func(*feature.Map)) {
 	if m.State.Conns.DeletedDependents.Len() == 0 {
 		return

@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// subsets is the feature for MapOptions.Only, which replicates only some elements of a map. It runs a hostmap.Holder for each
-// such map, and for each link to such a map.
+// subsets is the feature for MapOptions.Only, which replicates only the elements that match a condition. The others are private
+// to their host. But a dependent must be replicated with its parent, even if it does not match. So subsets runs holders, which
+// exempt such elements from the condition: one for each map with Only, and one for each link to such a map.
 type subsets struct {
 	host    feature.Host
 	links   *linkFollower
@@ -17,6 +18,9 @@ type subsets struct {
 	current bool // No map or link has changed since holders were made.
 }
 
+// holder keeps elements of the map "to" replicated although they do not match its condition, for as long as an entry of the map
+// "from" needs them. With a link, these are the dependents of this member's parents. Without one, both maps are the same, and the
+// elements are the agent's copies of dependents that other members have replicated.
 type holder struct {
 	*hostmap.Holder
 	from, to *feature.Map
@@ -44,7 +48,7 @@ func (f *subsets) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// each calls do with the holders that follow the entries of m.
+// each calls do with the holders whose exemptions derive from the entries of m.
 func (f *subsets) each(m *feature.Map, do func(holder)) {
 	for _, h := range f.update() {
 		if h.from == m {
@@ -59,7 +63,9 @@ func (f *subsets) update() []holder {
 		return f.holders
 	}
 	for _, h := range f.holders {
-		defer h.End() // The old holders end last, so that a running scan sees no gap.
+		// The old holders end only after the new ones have begun. Otherwise a running scan could take a replicated dependent for
+		// private.
+		defer h.End()
 	}
 	f.holders, f.current = nil, true
 	for _, m := range f.host.Maps() {

@@ -21,8 +21,9 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// egress is a host with a NAT of two tables. A flow holds its public address, which is either the shared address or the host's
-// own. The flow's track has the same key, and does not show which address it is.
+// egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address: either the address that the hosts
+// share, or the host's own. Only flows of the shared address are replicated; the others are private. Each flow has a dependent
+// with the same key, its track, which does not show the address.
 type egress struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -92,7 +93,7 @@ func TestOnlyAtRandom(t *testing.T) {
 	for seed := range uint64(3) {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 			random, hosts := rand.New(rand.NewPCG(seed, testseed.Base())), []*egress{a, b}
-			a.Config.ScanInterval, b.Config.ScanInterval = time.Second, time.Second // the delete of a kept element can wait for a scan
+			a.Config.ScanInterval, b.Config.ScanInterval = time.Second, time.Second // The delete of a dependent can wait for a scan.
 			want := [2]map[string]string{{}, {}}
 			startEgresses(a, b)
 			for round := range byte(25) {
@@ -132,8 +133,8 @@ func TestOnlyAtRandom(t *testing.T) {
 	}
 }
 
-// TestOnlyOneKey checks that an entry waits while a private element has its key, and that neither host's delete affects the
-// other's element.
+// TestOnlyOneKey checks that an entry stays out of the kernel map while a private (unreplicated) element has its key, and that
+// neither host's delete affects the other's element.
 func TestOnlyOneKey(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -187,7 +188,8 @@ func TestOnlyFound(t *testing.T) {
 	})
 }
 
-// TestOnlyEvicted checks that an element that private elements have evicted from an LRU map does not count as deleted.
+// TestOnlyEvicted checks that a replicated element does not count as deleted if unreplicated elements have evicted it from an LRU
+// map.
 func TestOnlyEvicted(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 90}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -228,8 +230,8 @@ func TestOnlyReload(t *testing.T) {
 	})
 }
 
-// TestOnlyRehearsal checks that a rehearsal on standby counts the keys and the capacity that private elements have taken,
-// although no refused write shows that.
+// TestOnlyRehearsal checks that a rehearsal (a dry run of a failover) counts the keys and the capacity that unreplicated elements
+// have taken. A standby writes no entries, so no refused write reveals these conflicts.
 func TestOnlyRehearsal(t *testing.T) {
 	for firstPrivate, want := range map[int]string{
 		4:   "4 of 6 connections after a takeover; 2 refused flows",
@@ -321,7 +323,8 @@ func TestOnlyWrongLink(t *testing.T) {
 	}
 }
 
-// TestOnlyKeptKeyTaken checks that a dependent's entry also waits while a private element has its key, even after a restart.
+// TestOnlyKeptKeyTaken checks that a dependent's entry also stays out of the kernel map while an unreplicated element has its
+// key, even after a restart.
 func TestOnlyKeptKeyTaken(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -371,7 +374,8 @@ func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	})
 }
 
-// TestOnlyRefusedAtReload checks that an older copy does not become private because the kernel has refused to replace it.
+// TestOnlyRefusedAtReload checks that the agent does not mistake its outdated copy of an entry for an unreplicated element of
+// this host, after the kernel has refused to update that copy.
 func TestOnlyRefusedAtReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -414,8 +418,8 @@ func TestOnlyReloadOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyTakenOnStandby checks that a standby is unfit while a private element has the key of an entry, although no refused
-// write shows the conflict.
+// TestOnlyTakenOnStandby checks that a standby is unfit to take over while an unreplicated element has the key of an entry. A
+// standby writes no entries, so no refused write reveals the conflict.
 func TestOnlyTakenOnStandby(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
@@ -431,8 +435,8 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyDeleteWaitsAtRestart checks that the copy of a dependent does not become private while its delete waits over a restart,
-// and that a private successor does not become shared.
+// TestOnlyDeleteWaitsAtRestart restarts an agent while it delays the delete of a dependent's copy. The next run must not mistake
+// the copy for an unreplicated element of this host, nor replicate such an element that has taken the key since.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -31,14 +31,16 @@ type timers struct {
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
-		// Polling marks an element of an LRU map as used. That does no harm here: these elements are deleted unless in use.
+		// Polling a timer marks the element of an LRU map as used, which delays its eviction. That does no harm for these keys,
+		// because the lookup deletes them unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
 	on.Fault.Add(f.fault)
 }
 
-// scanning polls the timers during a scan.
+// scanning returns the hooks that check, during a scan, which stopped timers a program has started again. Such a timer shows that
+// the connection's packets reach this host.
 func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 	t := m.Translation().ManagedTimers()
 	if t == nil {
@@ -61,20 +63,21 @@ func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 		m.Translation().ConfirmStopped(m.State, stopped)
 	}}
 	switch {
-	case m.Apply == option.ApplyTakeover: // The role decides where timers run.
+	case m.Apply == option.ApplyTakeover: // Timers run on the active host and not on the standby, so nothing needs polling.
 	case first || m.Shape.Evicts():
 		hooks.Read = func(context.Context, scan.Chunk) {
 			if armed == nil && err == nil {
 				armed, err = t.Armed()
 			}
 		}
-	default: // The map does not evict, so polling every element does no harm.
+	default: // Polling marks an element as used, but that matters only in an LRU map. So poll every element.
 		armed = func([]byte) bool { return true }
 	}
 	return hooks
 }
 
-// follow stops and starts timers after r was carried out. A timer for which the kernel has no memory stays due.
+// follow stops or starts the timers of the elements that the agent has just written, and starts those of the elements that
+// packets use on this host. If the kernel has no memory for a timer, a later call tries again.
 func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	t := m.Translation().ManagedTimers()
 	if t == nil {
@@ -105,8 +108,11 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	for _, own := range fields.HostKeysOf(m.State.Store, r.Used) {
 		t.Due[string(own)] = true
 	}
+	// An element is adopted if it belonged to another host and is now in use here, so its timer may be stopped. This is unrelated
+	// to the adopted dependents of references.go, whose reference counts the agent corrects.
 	if adopted := fields.HostKeysOf(m.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
-		for _, own := range adopted { // Only elements that had no timer can have failed.
+		// Restart has failed, which it can only for elements that had no timer. Start, below, tries those again.
+		for _, own := range adopted {
 			t.Due[string(own)] = true
 		}
 	}
@@ -132,8 +138,9 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// poll finds out for which of the given keys a program has started the timer. It skips a key if armed, which takes the host form,
-// returns false.
+// poll finds out which of the given elements have a running timer, and reports those to the map as in use on this host. The
+// function armed is a filter: it gets a key in host form, as programs see it, and returns false if the element need not be
+// checked.
 func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
 	fields := m.Translation()
 	t := fields.ManagedTimers()
