@@ -13,16 +13,20 @@ import (
 )
 
 // Package reconcile decides which entries of an LRU map stay, in lru_cache.go and lru_drop.go. This file gives those rules what
-// they must know about the other members. A legacy member runs an earlier release, which takes a drop for a delete.
+// they must know about the other members. A drop removes an old entry from the stores, and leaves its elements in the kernel
+// maps. A legacy member runs an earlier release, which mistakes a drop for a delete; the fields named Earlier refer to such
+// members.
 
 const (
-	// Members take turns to query the legacy members, queryStagger apart. The first query leaves nothing for the others to ask.
+	// Before it drops entries, a member asks the legacy members which of them their kernel maps still have. Members take turns,
+	// queryStagger apart, because the drops after the first member's query leave nothing for the others to ask.
 	queryStagger = 2 * time.Second
 	// If the store has not grown, a query is repeated after queryInterval.
 	queryInterval = 10 * time.Second
 )
 
-// legacyQuery is the state of one map's queries to legacy members, see dropUnheld.
+// legacyQuery is the state of one map's queries to the legacy members, which ask whether old entries are still in their kernel
+// maps. See dropUnheld.
 type legacyQuery struct {
 	running bool
 	due     int64 // This member's turn comes at this boot time. It is 0 while no query is needed.
@@ -38,10 +42,12 @@ type Peers interface {
 
 // Cache is the feature that bounds the stores of LRU maps. The caller sets the exported fields.
 type Cache struct {
-	Host       feature.Host
-	Cluster    func() Peers
-	Unmet      func(living int, now int64) bool // Unmet reports whether members that the last run knew may be about to return.
-	RaiseFloor func(m *feature.Map, now int64)  // RaiseFloor forgets the dropped entries that all members know of.
+	Host    feature.Host
+	Cluster func() Peers
+	Unmet   func(living int, now int64) bool // Unmet reports whether members that the last run knew may be about to return.
+	// RaiseFloor frees the tombstones of the drops that all members have received. It does so by raising the store's floor, the
+	// time up to which the store keeps no tombstone.
+	RaiseFloor func(m *feature.Map, now int64)
 
 	maps map[*feature.Map]*cacheState
 }
@@ -62,9 +68,11 @@ func (c *Cache) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(c.maintain)
 }
 
-// react ranks and drops the entries of an LRU map, if this iteration's event has made that due.
+// react ranks the entries of an LRU map by age and drops the oldest from the store, if so much has changed that this cannot wait
+// for the next call of maintain.
 func (c *Cache) react(m *feature.Map) {
-	if m.State.LRU.Cache.RankingDue() { // The entries may come from a member that has just joined.
+	// The new entries may come from a member that has just joined, whose map size the ranking must know.
+	if m.State.LRU.Cache.RankingDue() {
 		c.updatePeers(m, c.Host.Now())
 	}
 	if m.State.LRU.Cache.Due() {
@@ -72,13 +80,14 @@ func (c *Cache) react(m *feature.Map) {
 	}
 }
 
-// updatePeers tells an LRU map about the other members. waits means that no legacy member may be queried now.
+// updatePeers tells an LRU map about the other members, such as the sizes of their maps. awaitsLegacy means that an unreachable
+// member is or may be a legacy member. It cannot be queried, so nothing may be dropped for now.
 func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, awaitsLegacy bool) {
 	others = c.Cluster().Capacities(m.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
 	peers.Filled = c.Host.Filled(m.Name) && !others.Living.Unknown
-	// An unreachable member may be a legacy member, and may have any of the elements. It blocks drops as it blocks tombstones:
-	// until there are too many.
+	// An unreachable member may be a legacy member, which would delete its element for each dropped entry. So drops wait for that
+	// member, but only until the store exceeds its bound by feature.TombstoneLimit entries.
 	unmet := c.Unmet(others.Living.Members, now)
 	entries, _ := m.State.Store.Len()
 	capacity := m.State.LRU.Cache.Capacity()
@@ -93,13 +102,15 @@ func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities
 	return others, awaitsLegacy
 }
 
-// owners returns the function for reconcile.Cache.Owns. members is the sorted list of the members that are alive or expected
-// back.
+// owners returns a function that reports whether a member's entries may be dropped only by that member, because it alone knows
+// whether its kernel map still has them. It returns nil if any member may drop any entry. members is the sorted list of the
+// members that are alive or expected back.
 func (c *Cache) owners(m *feature.Map, members []string) func(member string) bool {
 	copies, _ := m.Kernel.(*hostmap.Copies)
 	switch {
 	case copies != nil && copies.NeverEvictsInto():
-		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
+		// This host's fallback map is a hash map, in which lookups leave no trace. After a failover, programs may use any flow of
+		// the dead host there unnoticed, so this host drops no other member's entries.
 		return func(string) bool { return true }
 	case c.Host.Targets().NeedsEntries(&m.Parsed):
 		return func(member string) bool {
@@ -110,7 +121,8 @@ func (c *Cache) owners(m *feature.Map, members []string) func(member string) boo
 	return nil
 }
 
-// maintain runs each second. It drops old entries of an LRU map, queries legacy members, and forgets dropped entries.
+// maintain runs each second. It drops the oldest entries from the store of an LRU map, after a query if there are legacy members.
+// It also frees the tombstones that earlier drops have left.
 func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 	if !m.Shape.Evicts() {
 		return
@@ -132,12 +144,13 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 		}
 	}
 
-	if tombstones > capacity/16 { // Raising the floor reads the whole store.
+	if tombstones > capacity/16 { // RaiseFloor reads the whole store, so wait until there are enough tombstones to free.
 		c.RaiseFloor(m, now)
 	}
 }
 
-// dropUnheld begins to drop the old entries that no legacy member has in its kernel map. It does not block.
+// dropUnheld asks the legacy members which of the oldest entries their kernel maps lack, and drops only those. A legacy member
+// takes a drop for a delete, which is harmless only if it has no such element. dropUnheld does not block.
 func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 	surplus := m.State.LRU.Surplus()
 	query := &c.maps[m].query
@@ -162,7 +175,8 @@ func (c *Cache) dropUnheld(ctx context.Context, m *feature.Map) {
 	})
 }
 
-// evictDropped deletes the agent's copies of dropped entries from maps that cannot evict.
+// evictDropped deletes the elements of dropped entries from the fallback maps that cannot evict, which would otherwise fill up.
+// It deletes only copies that the agent has written.
 func evictDropped(m *feature.Map, r reconcile.Ready) {
 	if copies, is := m.Kernel.(*hostmap.Copies); is && len(r.Dropped) > 0 {
 		copies.Evict(r.Dropped)

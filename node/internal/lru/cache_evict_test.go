@@ -137,8 +137,8 @@ func TestEvictedAreBounded(t *testing.T) {
 	})
 }
 
-// TestDrainedLRU checks that a mass delete whose records name no keys counts as deletes, and not as evictions. Elements evicted
-// earlier stay on other hosts.
+// TestDrainedLRU checks that the keys of a batch delete, which the kernel hook reports without naming them, count as deleted and
+// not as evicted. Elements evicted earlier stay on other hosts.
 func TestDrainedLRU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -222,8 +222,8 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 	const evictsFrom = 80
 	for _, c := range []struct {
 		name     string
-		elements int // when a key goes missing
-		most     int // the earlier peak
+		elements int // The map has this many elements when a key goes missing.
+		most     int // The map had at most this many before.
 		deleted  bool
 	}{
 		{"few elements", 50, 50, true},

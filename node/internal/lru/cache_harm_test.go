@@ -23,8 +23,8 @@ func (c *caches) wantValue(key, value int, hosts ...*nodetest.Host) {
 	}
 }
 
-// TestRestartWithKeptElement checks that a restart does not mistake the element of a dropped entry for a change during the
-// downtime.
+// TestRestartWithKeptElement restarts an agent whose kernel map still has an element whose entry was dropped from the store. The
+// agent must not mistake that element for a change during the downtime.
 func TestRestartWithKeptElement(t *testing.T) {
 	need.Long(t)
 	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
@@ -124,8 +124,8 @@ func TestUnrecordedDeleteStays(t *testing.T) {
 	})
 }
 
-// TestReturnToNewHost checks that a host keeps the flows that were dropped while its agent was down. The agent returns to a
-// member that has seen no drop, and whose map is not full.
+// TestReturnToNewHost checks that a host keeps the flows whose entries the others dropped from their stores while its agent was
+// down. The agent then meets only a new member, which knows nothing of those drops, and whose map is not full.
 func TestReturnToNewHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)

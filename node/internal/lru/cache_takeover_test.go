@@ -99,7 +99,7 @@ func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 }
 
 // TestHandoverOfLongLivedFlow checks that a flow that only lookups use stays in the new host's LRU map, although new flows fill
-// that map several times before the address moves.
+// that map several times before the traffic moves.
 func TestHandoverOfLongLivedFlow(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		c := newCaches(t)

@@ -86,7 +86,8 @@ func (c *caches) wantAtRest(maxEntries int) {
 	}
 	for _, n := range c.Members {
 		s := n.MapStatus(c.T)
-		kept := max(0, n.Map.Len()-(s.Entries-s.Evicted)) // elements of dropped entries: each has its tombstone
+		// These elements have outlived their dropped entries, and each needs a tombstone.
+		kept := max(0, n.Map.Len()-(s.Entries-s.Evicted))
 		if s.Entries+s.Tombstones-kept > 2*maxEntries || s.Digest != c.Members[0].MapStatus(c.T).Digest {
 			c.T.Errorf("%s has %d entries and %d tombstones, digest %s", n.Name, s.Entries, s.Tombstones, s.Digest)
 		}
@@ -139,7 +140,8 @@ func TestFullCacheStaysInSync(t *testing.T) {
 	})
 }
 
-// TestRehearseFullCache checks that a rehearsal does not count entries that are too old for any map as lost connections.
+// TestRehearseFullCache checks that a rehearsal (a dry run of a failover) does not count entries that are too old for any map as
+// lost connections.
 func TestRehearseFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -245,7 +247,7 @@ func TestReturnAfterDrops(t *testing.T) {
 		b.Down(false)
 		c.see(a, 8*nodetest.LRUEntries)
 		for key := 20; key < c.flows-50; key++ { // so that the flows that b gets evict none of its own
-			_ = a.Map.Remove(nodetest.Number(key), 0) // it has evicted most
+			_ = a.Map.Remove(nodetest.Number(key), 0) // This may fail, because host a has evicted most of these keys.
 		}
 		nodetest.Pass(20 * time.Second)
 		other.Down(false)

@@ -1,11 +1,15 @@
 // Package lru bounds the stores of LRU maps, and keeps their fallback maps clean.
 //
-// An LRU map evicts elements by itself, and by default an eviction is no delete. No program would ever delete an entry that
-// all hosts have evicted, so the members drop the oldest entries from their stores. Dropping an entry never deletes an element
-// that a program wrote. Package reconcile decides which entries stay, in the files lru_*.go.
+// An LRU map evicts elements by itself, and by default an eviction is not replicated as a delete. No program would ever delete an
+// entry that all hosts have evicted, so the members drop the oldest entries. A drop is a special tombstone: it removes the entry
+// from all stores, but never deletes an element that a program wrote. Once all members have a drop, its tombstone is freed by
+// raising the floor, the time up to which a store keeps no tombstone.
 //
-// Cache gives those rules what they must know about the other members, and queries members of earlier releases, which take a drop
-// for a delete. With the option into, the agent writes remote entries into fallback maps, which may be unable to evict. Cache
-// deletes dropped entries from those maps, and NewSweeper deletes an earlier run's elements that lack a live entry.
-// Start reading at Cache.Subscribe.
+// Package reconcile decides which entries stay, in the files lru_*.go. Cache gives those rules what they must know about the
+// other members. A legacy member runs an earlier release, which mistakes a drop for a delete; the fields named Earlier refer to
+// such members. While there is one, Cache drops only entries that the legacy member's kernel map lacks.
+//
+// A fallback map is a second map in which a program looks for a key that its own LRU map lacks. With the option into, the agent
+// writes other hosts' entries there. A fallback map may be unable to evict, so Cache deletes the elements of dropped entries from
+// it, and NewSweeper deletes what an earlier run has left. Start reading at Cache.Subscribe.
 package lru

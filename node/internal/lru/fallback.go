@@ -12,9 +12,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sweeper is the feature that deletes the elements without a live entry that an earlier run has left in the fallback maps (option
-// into). It runs once, after the initial sync. Keys that no member knows stay in an LRU map, which evicts them by itself: an
-// agent that has lost its state may be the last one that has them.
+// sweeper is the feature that cleans up the fallback maps, into which the agent writes other hosts' entries (option into). It
+// runs once, after the initial sync, and removes what an earlier run has left there. It deletes each element whose entry is
+// deleted. An element whose entry is unknown or dropped is deleted only if the map cannot evict. An LRU map gets rid of it by
+// itself, and after a loss of the agent's state it may be the last copy.
 type sweeper struct {
 	host  feature.Host
 	swept map[*feature.Map]*hostmap.Copies

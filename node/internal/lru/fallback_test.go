@@ -26,7 +26,8 @@ func (c *caches) lruFallback(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// TestFallbackCapacity checks that a host is fit as long as its fallback map holds what the other host's own map holds.
+// TestFallbackCapacity checks that a host is fit to take over as long as its fallback map can hold all elements of the other
+// host's own map.
 func TestFallbackCapacity(t *testing.T) {
 	need.Long(t)
 	for name, test := range map[string]struct{ fallback, flows, missing int }{
@@ -308,7 +309,8 @@ func TestCopiesShown(t *testing.T) {
 	})
 }
 
-// TestRecordedCopyIsOverwritten checks that a record is enough to show which CPU's map has a key.
+// TestRecordedCopyIsOverwritten checks that the agent overwrites an outdated element in one CPU's map, even if only a kernel
+// hook's record, and no scan, has shown that this map has the key.
 func TestRecordedCopyIsOverwritten(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
