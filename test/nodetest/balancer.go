@@ -38,7 +38,7 @@ func (r *Rig) AddBalancer(i int, into bool) *Balancer {
 	return b
 }
 
-// Renew puts new maps into an outer map.
+// Renew creates a new map for each CPU, and puts these maps into the outer map at pin.
 func (b *Balancer) Renew(pin string, maps *[BalancerCPUs]*fake.Map, valueBytes int) {
 	for cpu := range maps {
 		maps[cpu] = b.Kernel.AddMap(mapwatch.Shape{Target: fmt.Sprintf("/nowhere/%s%d", pin[12:], cpu), Type: mapwatch.TypeLRUHash, ValueBytes: valueBytes, MaxEntries: 1000})

@@ -124,11 +124,12 @@ func ConntrackKey(flow, ifindex uint32) []byte {
 	return binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, flow), ifindex)
 }
 
-// FieldHost is a host on which programs see an uptime and interface indexes of their own.
+// FieldHost is a member whose host has its own uptime and interface indexes. So the agent must translate the times and the
+// indexes in the elements that it replicates.
 type FieldHost struct {
 	*Member
 	booted     time.Time
-	Interfaces atomic.Value // Interfaces holds HostFacts.Interfaces, a map[string]int. Replace the map to change it.
+	Interfaces atomic.Value // Interfaces holds a map[string]int from interface names to indexes. Store another map to change them.
 	Second     atomic.Value // Second holds HostFacts.SecondNames in the same way.
 }
 
@@ -146,7 +147,8 @@ func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, opti
 	return h
 }
 
-// NewFieldHost gives c the ConntrackFields and the facts of a new host. The caller starts the member, and sets Member.
+// NewFieldHost sets the option fields in c to ConntrackFields, and gives c a host with this uptime and these interfaces. The
+// caller starts the member, and sets Member.
 func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]int) *FieldHost {
 	h := &FieldHost{booted: time.Now().Add(-uptime)}
 	h.Interfaces.Store(interfaces)

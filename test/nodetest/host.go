@@ -47,7 +47,8 @@ func (r *Rig) HostOf(c node.Config, kernel *fake.Kernel, m *fake.Map) *Host {
 	return &Host{Member: &Member{Kernel: kernel, Map: m}, Rig: r, Config: c, Disk: fakefs.New()}
 }
 
-// Down ends the agent and waits for it: as kill -9 does if kill is set, and otherwise in order.
+// Down ends the agent, and waits until it has ended. If kill is set, the agent dies as by kill -9; otherwise it shuts down
+// cleanly.
 func (l *Host) Down(kill bool) {
 	if kill {
 		l.Kernel.Kill()

@@ -10,7 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// UseOf returns a program's use of the 8 bytes at an offset of the value.
+// UseOf describes, as the analysis of a program's code would, that the program does something with the 8 bytes at an offset of
+// the value.
 func UseOf(at int, does code.Doing) code.Use {
 	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }

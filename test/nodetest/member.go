@@ -21,8 +21,9 @@ func (r *Rig) AddWith(change func(*node.Config)) *Member {
 	return r.Start(c, kernel, m)
 }
 
-// ReplaceMap puts another map under the same pin, as a restarted loader does. It first waits for an odd time, because the Node
-// checks its pins at whole milliseconds. So what the test writes next is in the map before the Node binds it.
+// ReplaceMap puts another map under the same pin, as a restarted loader does. The Node checks its pins only at whole
+// milliseconds, so ReplaceMap first moves the clock to a time between two of them. What the test writes next is then in the new
+// map before the Node notices the map.
 func (n *Member) ReplaceMap(shape mapwatch.Shape) {
 	Pass(1234567)
 	shape.Target = Pin

@@ -33,14 +33,15 @@ func (h RestartableNAT) Up() {
 	h.NAT.Member = h.Agent.Member
 }
 
-// Restart stops the agent in order, and starts it again a second later.
+// Restart shuts the agent down cleanly, and starts it again a second later.
 func (h RestartableNAT) Restart() {
 	h.Agent.Down(false)
 	Pass(time.Second)
 	h.Up()
 }
 
-// WantHalves fails the test unless each host has exactly these halves of connection 1. when goes into the message.
+// WantHalves fails the test unless each host has or lacks the forward and the reverse element of connection 1, as the two flags
+// say. The string when names the step of the test in the failure message.
 func WantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*NAT) {
 	t.Helper()
 	for _, h := range hosts {
@@ -93,7 +94,7 @@ func NATKeys(id uint32) (forward, reverse []byte) {
 	return forward, append([]byte(natAddress), binary.NativeEndian.AppendUint32(nil, 40000+id)...)
 }
 
-// Has reports which halves of a connection a host has.
+// Has reports whether the host has the forward and the reverse element of a connection.
 func (h *NAT) Has(id uint32) (forward, reverse bool) {
 	f, r := NATKeys(id)
 	_, forward = h.Map.Get(f)
@@ -145,7 +146,7 @@ func (h *NAT) Collect(t *testing.T, own bool) {
 	}
 }
 
-// WantBothHalves fails the test unless the host has both halves of these connections.
+// WantBothHalves fails the test unless the host has the forward and the reverse element of each of these connections.
 func (h *NAT) WantBothHalves(t *testing.T, when string, ids ...uint32) {
 	t.Helper()
 	for _, id := range ids {
@@ -203,7 +204,8 @@ func (h *NAT) BecomeActive(t *testing.T) {
 	}
 }
 
-// Connect begins the connection id with the port that Packet would give to the connection portOf.
+// Connect begins a connection on another connection's port. id names the new connection, and portOf the connection to which
+// Packet would give that port.
 func (h *NAT) Connect(t *testing.T, id, portOf uint32) {
 	t.Helper()
 	forward, _ := NATKeys(id)

@@ -122,7 +122,7 @@ func Pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// differ says how the members differ. It returns "" if their kernel maps and stores are equal, and no key is unsettled.
+// differ says how the members differ. It returns "" if their kernel maps and stores are equal, and no key waits for a lookup.
 func (r *Rig) differ(t *testing.T) string {
 	first := r.Members[0]
 	want, digest := first.Map.Content(), first.MapStatus(t).Digest
@@ -147,7 +147,8 @@ func (r *Rig) differ(t *testing.T) string {
 	return ""
 }
 
-// Converge lets time pass until all members are equal, and returns how long that took. It fails the test after within.
+// Converge lets time pass until all members have equal kernel maps and stores, and returns how long that took. It fails the test
+// if that takes longer than the given limit.
 func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 	t.Helper()
 	for begin := time.Now(); ; Pass(10 * time.Millisecond) {
@@ -164,7 +165,7 @@ func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 // LAN is a link with the delay of a local network, and no loss.
 var LAN = simnet.Link{Delay: 200 * time.Microsecond, Jitter: 100 * time.Microsecond}
 
-// Until lets time pass until ok returns true. It fails the test after a minute, with what in the message.
+// Until lets time pass until ok returns true. After a minute it fails the test, and quotes the given description.
 func Until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for range 600 {

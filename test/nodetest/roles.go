@@ -52,8 +52,8 @@ func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
 	return reports[0]
 }
 
-// WaitInSync waits until both hosts have the same entries, and A is healthy. A must also report that it is in sync, or, if both hosts
-// have the same role, that it is not.
+// WaitInSync waits until both hosts have the same entries, and A is healthy. If the hosts have different roles or none, A must
+// also report that it is in sync. If both are active or both on standby, A must report that it is not.
 func (p Pair) WaitInSync(t *testing.T) {
 	t.Helper()
 	Pass(5 * time.Second) // An earlier status could date from before the last write.

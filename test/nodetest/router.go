@@ -12,9 +12,13 @@ import (
 
 const (
 	// PortsPin is the pin of a Router's list of free ports.
-	PortsPin              = portlist.Pin
-	ConnectionsToValidate = 20 // ConnectionsToValidate is how many local connections package ports needs for a validation.
-	UnlistedPortsToWarn   = 20 // UnlistedPortsToWarn is how many new elements must have a port that the list never had, before the status says so.
+	PortsPin = portlist.Pin
+	// ConnectionsToValidate is how many local connections package ports needs to check that the options name the right bytes as
+	// the port.
+	ConnectionsToValidate = 20
+	// UnlistedPortsToWarn is how many new elements must use a port that was never in the list of free ports, before the status
+	// warns.
+	UnlistedPortsToWarn = 20
 )
 
 // Router is a host with a NAT: it takes the port of each new connection out of a list, and puts it back
