@@ -204,8 +204,8 @@ func (h *NAT) BecomeActive(t *testing.T) {
 	}
 }
 
-// Connect begins a connection on another connection's port. id names the new connection, and portOf the connection to which
-// Packet would give that port.
+// Connect begins a connection with a chosen port. id names the new connection, and portOf the connection to which Packet would
+// give that port. The two may be the same.
 func (h *NAT) Connect(t *testing.T, id, portOf uint32) {
 	t.Helper()
 	forward, _ := NATKeys(id)

@@ -5,10 +5,10 @@ import (
 	"github.com/mapgossip/mapgossip/internal/scan"
 )
 
-// onlyChanged returns a function that takes the chunks of one read of a kernel map, and passes on only the elements that have
-// changed since the previous read. Polls, quick scans and use scans all work this way. The hostmap.Changes remembers the previous
-// read, and defines what counts as a change. handle is called for each chunk that has changed elements, and gets them in shared
-// form (as the store has them).
+// onlyChanged begins one read of a kernel map, and returns the function that takes its chunks. That function passes on only the
+// elements that have changed since the previous read. Polls, quick scans and use scans all work this way. The hostmap.Changes
+// remembers the previous read, and defines what counts as a change. handle is called for each chunk that has changed elements,
+// and gets them in shared form (as the store has them).
 func onlyChanged(changes *hostmap.Changes, handle func(elements) error) func(scan.Chunk) error {
 	changes.Begin()
 	return func(c scan.Chunk) error {

@@ -13,8 +13,8 @@ import (
 // flushTimeout limits how long Flush blocks.
 const flushTimeout = 3 * time.Second
 
-// Flush blocks until the stores of the selected maps have every change that programs have made so far. It waits for the records
-// of the kernel hooks, and scans the maps whose records may be incomplete.
+// Flush blocks until the stores of the selected maps have every change that programs have made so far, or for flushTimeout at
+// most. It waits for the records of the kernel hooks, and scans the maps whose records may be incomplete.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()

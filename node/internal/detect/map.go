@@ -11,8 +11,8 @@ import (
 type Map struct {
 	*feature.Map
 
-	// Lost means that changes may have gone unnoticed, because records of the kernel hooks were lost or a scan has failed. A scan
-	// is then due as soon as none is running.
+	// Lost means that changes may have gone unnoticed, for example because records of the kernel hooks were lost, a scan has
+	// failed, or this host has taken over. A scan is then due as soon as none is running.
 	Lost bool
 	// Drained means that a process has deleted keys with BPF_MAP_LOOKUP_AND_DELETE_BATCH. The kernel hook reports that call but
 	// not its keys, so the next full scan must find them.

@@ -50,7 +50,7 @@ type recentKey struct {
 // rereadSchedule schedules the reads of recently inserted keys: soon after the insert, and then less and less often. The zero
 // value is ready to use.
 type rereadSchedule struct {
-	queues [reads][]recentKey // queues[i] has the keys that have had i reads, the oldest key first.
+	queues [reads][]recentKey // queues[i] has the keys that wait for read number i, the oldest key first.
 	len    int
 
 	// unchanged counts the scheduled keys, minus changeWorth for each key that has changed. At backOffAfter, the schedule backs

@@ -104,8 +104,8 @@ func (f *rereads) round() {
 	}
 }
 
-// reread looks the due keys up in the kernel map, and reports whether any has changed. A plain hash map is read in one batch, by
-// a BPF program. Other maps are read key by key, because a BPF program's lookup would mark the element of an LRU map as used.
+// reread looks the due keys up in the kernel map, and reports whether any has changed. Only a plain hash map can be read in
+// batches, by a BPF program. In an LRU map, that program's lookups would mark the elements as used.
 func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
 	keys, living := make([]string, 0, len(due)), due[:0]
 	for _, k := range due {

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hurryShare limits the cost of Hurry: between the starts of two scans, about hurryShare times the duration of a scan must pass.
-// So early scans take about 1 % of the time.
+// hurryShare limits the cost of Hurry: an early scan starts no sooner than about hurryShare times the duration of a scan after
+// the previous one began. So early scans take about 1 % of the time.
 const hurryShare = 100
 
 // StartDue starts the scans that are due.

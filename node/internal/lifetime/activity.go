@@ -69,8 +69,9 @@ func (a *activity) findTimer(m *feature.Map) {
 	}
 }
 
-// areBeside reports whether two maps may hold parts of the same connection. That is assumed if they have the same option group,
-// or have no group and both have the option expire. Two ungrouped lists of rules (see isList) are an exception.
+// areBeside reports whether two maps may hold parts of the same connection. That is assumed if they are in the same named group
+// and at least one of them expires by itself, or if they have no group and both expire by themselves (see
+// option.Set.AreBeside). Two ungrouped lists of rules (see isList) are an exception.
 func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
@@ -119,7 +120,7 @@ func (a *activity) expireProblem(m *feature.Map) string {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		// The options refresh and fields are set but reveal no packets, so the advice is worded as if they were missing.
+		// The options refresh and fields, if set, reveal no packets, so the advice is worded as if they were missing.
 		if m.State.Conns.Activity.HidesUse() {
 			declared.Refresh, declared.FieldList = 0, nil
 		}

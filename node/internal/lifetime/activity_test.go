@@ -270,7 +270,7 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 }
 
 // TestKeptElementComesLate checks that a dependent expires if the agent learns of it after its parent, and no further packet
-// comes. The status must not report it as an element without a parent.
+// comes. The agent must not take the dependent for an element without a parent, which would not expire.
 func TestKeptElementComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -293,7 +293,8 @@ func TestKeptElementComesLate(t *testing.T) {
 }
 
 // TestShortConnection checks that a dependent that the program leaves behind expires, even if its parent begins and ends within
-// one iteration of the event loop. The status must not report it as an element without a parent.
+// one iteration of the event loop. The agent must not take the dependent for an element without a parent, which would not
+// expire.
 func TestShortConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -38,8 +38,8 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// lookUp reads a key from the kernel map that belongs to state, for the Restorer. It returns false unless it finds exactly one
-// element.
+// lookUp reads a key from the kernel map that belongs to state, for the Restorer. The result may say that the key is absent.
+// lookUp returns false if the map cannot be read, or the key has several values, such as one for each CPU.
 func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content, bool) {
 	f.host.Loop.Step()
 	for _, m := range f.host.Maps() {

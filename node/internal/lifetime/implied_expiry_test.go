@@ -94,8 +94,8 @@ func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	})
 }
 
-// TestBindingOutlivesMovedConnection checks that a NAT binding (the dependent that holds a connection's port) stays if the
-// program deletes only the connection, after the connection has moved to that program's host.
+// TestBindingOutlivesMovedConnection checks that a binding (a dependent that a NAT's connections share) stays if the program
+// deletes only the connection, after the connection has moved to that program's host.
 func TestBindingOutlivesMovedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -161,8 +161,8 @@ func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// noteTimerUses keeps the dependents of the scanned parents alive in a map where packets change nothing but timers. Such a parent
-// counts as in use for as long as its timer has not deleted it.
+// noteTimerUses keeps the dependents of the scanned parents alive in a map where packets may change nothing but timers. Such a
+// parent counts as in use for as long as its timer has not deleted it.
 func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
 	linked := k.asParent(m)
 	if linked == nil {

@@ -21,9 +21,9 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address: either the address that the hosts
-// share, or the host's own. Only flows of the shared address are replicated; the others are private. Each flow has a dependent
-// with the same key, its track, which does not show the address.
+// egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address: either the address that the
+// hosts share, or the host's own. Only flows of the shared address are replicated; the others are private. Each flow has a
+// dependent with the same key, its track, which is replicated only together with the flow.
 type egress struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -435,8 +435,9 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyDeleteWaitsAtRestart restarts an agent while it delays the delete of a dependent's copy. The next run must not mistake
-// the copy for an unreplicated element of this host, nor replicate such an element that has taken the key since.
+// TestOnlyDeleteWaitsAtRestart restarts or reloads an agent while it delays the delete of a dependent's copy. Afterwards the
+// agent must not mistake the copy for an unreplicated element of this host, nor replicate such an element that has taken the
+// key since.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -31,8 +31,8 @@ type timers struct {
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
-		// Polling a timer marks the element of an LRU map as used, which delays its eviction. That does no harm for these keys,
-		// because the lookup deletes them unless they are in use.
+		// Polling a timer marks the element of an LRU map as used, which delays its eviction. That does no harm here: of these
+		// keys, only those that wait for their delete are polled, and they are deleted unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
@@ -138,9 +138,9 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// poll finds out which of the given elements have a running timer, and reports those to the map as in use on this host. The
-// function armed is a filter: it gets a key in host form, as programs see it, and returns false if the element need not be
-// checked.
+// poll finds out which of the given elements have a running timer, and reports those to the map as in use on this host. It
+// checks only the elements that Conns.AsksTimer selects, such as copies of other hosts' elements. The function armed is a
+// further filter: it gets a key in host form, as programs see it, and returns false if the element need not be checked.
 func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
 	fields := m.Translation()
 	t := fields.ManagedTimers()

@@ -137,8 +137,8 @@ func TestEvictedAreBounded(t *testing.T) {
 	})
 }
 
-// TestDrainedLRU checks that the keys of a batch delete, which the kernel hook reports without naming them, count as deleted and
-// not as evicted. Elements evicted earlier stay on other hosts.
+// TestDrainedLRU checks that the keys of a BPF_MAP_LOOKUP_AND_DELETE_BATCH, which the kernel hook reports without naming them,
+// count as deleted and not as evicted. Elements evicted earlier stay on other hosts.
 func TestDrainedLRU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})

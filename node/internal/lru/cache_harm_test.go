@@ -125,7 +125,7 @@ func TestUnrecordedDeleteStays(t *testing.T) {
 }
 
 // TestReturnToNewHost checks that a host keeps the flows whose entries the others dropped from their stores while its agent was
-// down. The agent then meets only a new member, which knows nothing of those drops, and whose map is not full.
+// down. The agent then meets only a new member, which has joined after those drops, and whose map is not full.
 func TestReturnToNewHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
