@@ -18,7 +18,8 @@ type Census struct {
 	own        *localMaps // own has this member's maps.
 	living     []*member
 	configured map[*member]map[string]bool // configured caches the result of configure for each member.
-	// limits is the union of all Part.Members, by map name. A map without an entry is meant for all members.
+	// limits says which members are meant to have each map: the union of the node ID patterns that members have configured for
+	// it (Part.Members), by map name. A map without patterns is meant for all members.
 	limits  map[string][]string
 	holders map[string]holders
 	// without lists the maps that other members expect a member to have, but that it has not configured.
@@ -27,10 +28,12 @@ type Census struct {
 	misnamed map[string]bool
 }
 
-// holders counts the members that take part in a map.
+// holders counts the members that take part in a map: all of them, those on standby, those that claim its traffic, and those
+// that write other members' entries to their kernel map.
 type holders struct{ all, standby, claiming, keeping int }
 
-// claimsTraffic reports whether a member is active, and not merely prepared by a handover.
+// claimsTraffic reports whether a member has the active role for a map. A member that is active only because of an incomplete
+// handover does not count, because the traffic may not have moved to it yet.
 func claimsTraffic(part Part) bool { return part.Role == wire.RoleActive && !part.Incoming }
 
 // Census counts this member and the other living ones.
@@ -62,7 +65,8 @@ func (h holders) with(part Part) holders {
 	return h
 }
 
-// limit computes Census.limits. If members disagree about who should have a map, the result is the union of their lists.
+// limit returns, by map name, the node ID patterns of the members that are meant to have the map. If members disagree about who
+// should have a map, the result is the union of their lists.
 func (n *Census) limit() map[string][]string {
 	limits, all := make(map[string][]string), make(map[string]bool)
 	for _, r := range n.living {
@@ -90,7 +94,8 @@ func (n *Census) isFor(name string, r *member) bool {
 		return true
 	}
 	part := n.parts(r)[name]
-	meant := part.LeftOut && !part.Deaf // With Deaf, the omission is involuntary: the kernel map accepts no entries.
+	// A member that leaves the map out because its kernel map accepts no entries (Deaf) is still expected to have it.
+	meant := part.LeftOut && !part.Deaf
 	limit, limited := n.limits[name]
 	return !meant && (!limited || slices.ContainsFunc(limit, func(pattern string) bool {
 		matches, _ := path.Match(pattern, r.Node)

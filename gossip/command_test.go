@@ -151,7 +151,7 @@ func TestCommandsRunOnce(t *testing.T) {
 				within(t, time.Minute, "ready", ready(m))
 				d := w.start("d", addrD, withFirstKey(addrA))
 				within(t, time.Minute, "d joins", func() bool { return stateOf(m, "d") == StateAlive })
-				if name == "at once" { // This replay comes before the tickets would have expired.
+				if name == "at once" { // This replay comes while the command's single-use nonce (ticket) would still be valid.
 					w.play(m.addr, streams...)
 				}
 				w.kill(d)
@@ -193,7 +193,8 @@ func TestWithheldCommandExpires(t *testing.T) {
 	})
 }
 
-// releasedMember imitates an earlier release: it sends commands without tickets, and answers every query.
+// releasedMember imitates an earlier release: it sends commands without first fetching a single-use nonce (a ticket), and
+// answers every query.
 type releasedMember struct {
 	meta wire.Meta
 	list atomic.Pointer[memberlist.Memberlist]

@@ -12,8 +12,9 @@ import (
 
 // This file compensates for the map information that members of earlier releases do not report.
 
-// Unheld filters entries in place. It keeps an entry only if every living member of an earlier release has the entry in its
-// store but not in its kernel map. Values are ignored. Unheld fails if such a member does not answer.
+// Unheld selects the entries of an LRU map that can leave the store without harm to members of earlier releases, which would
+// mistake that for a delete. It filters entries in place, and keeps an entry only if every such living member has the entry in
+// its store but not in its kernel map. Values are ignored. Unheld fails if such a member does not answer.
 func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
 	m := c.maps.find(mapName)
 	if m == nil {
@@ -80,8 +81,8 @@ func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []
 	return theirs.Kernel.Read && !theirs.Kernel.Present && !theirs.Pending, err
 }
 
-// noteRooms replaces noteRoster for a member of the first release, which answers no polls. It takes the number of entries
-// that wait for each kernel map from the member's last capacity report.
+// noteRooms records how many entries are missing from the kernel maps of a member of the first release. That release answers no
+// polls, so the numbers come from its last capacity report. asked is the Config.Boot time of the attempted poll.
 func (pr *proofs) noteRooms(p *peer, asked int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()

@@ -118,8 +118,8 @@ type introducer struct {
 	due map[string]bool // due has the targets of running push/pulls. True forces one even with a known member.
 }
 
-// introduce starts a push/pull with the named member. It skips a member that is already known, unless again is set. It does
-// not block, and may be called with any lock held except in.mu.
+// introduce starts a push/pull with the named member. It skips a member that is already known, unless the argument again forces
+// the push/pull. It does not block, and may be called with any lock held except in.mu.
 func (in *introducer) introduce(name string, ip []byte, port uint16, again bool) {
 	if !in.life.running.Load() || name == in.net.me().name { // Before Run, net.me may still be nil.
 		return

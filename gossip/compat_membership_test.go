@@ -220,7 +220,8 @@ func TestListOfNothing(t *testing.T) {
 	}
 }
 
-// A starved member may close a stream before writing anything. That must not be reported as traffic from another cluster.
+// A member that is short of CPU may close a stream before writing anything. That must not be reported as traffic from another
+// cluster.
 func TestNothingSaid(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)

@@ -31,7 +31,7 @@ type crowd struct {
 	real         []*agent
 	neighbours   []*agent
 	extras       []*extra
-	predecessors []*extra // predecessors send the agent all changes of the extras.
+	predecessors []*extra // predecessors are the stubs before the agent on the rumor ring. They send it the changes of all stubs.
 }
 
 // extra is a stub member that only answers probes. The crowd generates its summaries, watermarks and changes.
@@ -176,8 +176,8 @@ func (c *crowd) redirectStreams() {
 	c.t.Error(err)
 }
 
-// publish gives the agent's neighbours a new summary of the named member. The summary's digests never match, so only a chain
-// of comparisons can show that member to be in sync.
+// publish gives the agent's neighbours a new summary of the named member. The summary's digests never match, so that member can
+// be shown in sync only indirectly, by a chain of comparisons between neighbours.
 func (c *crowd) publish(name string) {
 	version := uint64(time.Now().UnixNano())
 	s := wire.Summary{State: wire.State{Ready: true, Order: version, Capabilities: wire.AllCapabilities}, Roster: wire.Roster{Clock: time.Now().UnixNano()}}
@@ -247,7 +247,8 @@ func (c *crowd) live(agent netip.AddrPort, writeEvery time.Duration) {
 			for _, e := range entries {
 				batch.AddEntry(0, e, rumor.FrameBytes)
 			}
-			_, _ = from.conn.WriteToUDPAddrPort(swim.PacketWith(batch.Encode(wire.AllCapabilities, uint64(round+1), false, 0), crowdCluster, nil), agent) // Sessions repair a loss.
+			// Anti-entropy repairs a lost packet.
+			_, _ = from.conn.WriteToUDPAddrPort(swim.PacketWith(batch.Encode(wire.AllCapabilities, uint64(round+1), false, 0), crowdCluster, nil), agent)
 		}
 	})
 }

@@ -21,8 +21,8 @@ type digester struct {
 	proofs    *proofs
 }
 
-// unseen appends to differ the shared maps that the other member did not find equal to the report mine. theirs is that
-// member's reply.
+// unseen appends to differ each shared map whose digest in the other member's reply (theirs) is not equal to the digest that
+// this member sent in its query (mine). For such a map, the other member has not seen the two sides agree.
 func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 	for _, t := range theirs.Maps {
 		saw := slices.ContainsFunc(mine.Maps, func(m wire.MapState) bool {
@@ -36,8 +36,8 @@ func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 }
 
 // compareDigests compares a member's report with the local maps, and records the result. differ names the shared maps whose
-// digests differ, or whose tombstone floors differ, which makes digests incomparable. ours has the local states that were
-// compared. The member's Progress is merged first, which may raise the local floor.
+// digests differ, or whose floors (the time up to which tombstones were collected) differ, which makes digests incomparable.
+// ours has the local states that were compared. The member's Progress is merged first, which may raise the local floor.
 //
 // asked is a Config.Boot time before the member computed its digests, or 0 if unknown. compareDigests fails if either side
 // has no digest, or if a map's field layouts have not been compared yet.

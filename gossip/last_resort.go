@@ -44,8 +44,8 @@ func (c *Cluster) Replaceable(mapName string) bool {
 	return m != nil && len(c.members.peersWhere(func(r *member) bool { return r.evidence.polled >= m.shortSince && r.replaces(m) })) > 0
 }
 
-// pollReplacementsLocked queries the members on which Replaceable relies, because load balancers probe readiness more often
-// than proofLoop polls.
+// pollReplacementsLocked refreshes what is known about the members that could take this host's traffic for the map. Load
+// balancers probe readiness more often than the periodic polls run, so those polls alone would leave the answer outdated.
 func (c *Cluster) pollReplacementsLocked(m *localMap) {
 	now := c.cfg.Boot()
 	if now < c.readiness.nextPoll || !c.life.running.Load() || c.life.closed {

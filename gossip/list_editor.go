@@ -11,8 +11,8 @@ import (
 // maxListed limits the members in one push/pull, which lists both the living and the recently departed members.
 const maxListed = 2 * (maxMembers + maxMembers)
 
-// listEditor is the swim.Editor of one stream. It translates member lists for earlier releases, and adds the wire.Card to a
-// join.
+// listEditor is the swim.Editor of one stream. It translates member lists for earlier releases, and adds a description of this
+// member's seeds (wire.Card) to a join.
 type listEditor struct {
 	*env
 	net        *endpoint

@@ -11,7 +11,7 @@ import (
 )
 
 // A member that is gone stays relevant for as long as it is awaited, that is, expected back. Until then it is reported as
-// missing, named in rosters, and redialled. members.awaits implements the rule:
+// missing, named in this member's answers to polls (rosters), and redialled. members.awaits implements the rule:
 //
 //	state  removed  what happened                                      awaited
 //	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
@@ -86,8 +86,9 @@ func (m *members) shown() map[string]*member {
 	return shown
 }
 
-// forgetGone drops the record of each departed member that is not reported as missing, after the reapTime for which roomFor
-// needs the record. Above goneLimit it also drops the oldest records, and those of missing members last.
+// forgetGone drops the record of each departed member that is not reported as missing. A record stays for at least reapTime,
+// because roomFor counts recent departures to limit new members. If there are more records than goneLimit, forgetGone also drops
+// the oldest ones, and those of missing members last.
 func (m *members) forgetGone() {
 	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
 	var gone []*member

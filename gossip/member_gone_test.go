@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// The roster of an earlier release names every member that ever departed, and expects a dead member back until it is
-// corrected. Such a roster must not revive a forgotten member here, unless it names a later instance or a member that is
-// still expected back.
+// An earlier release answers polls with a list (its roster) that names every member that ever departed, and expects a dead
+// member back until it is corrected. Such a roster must not revive a forgotten member here, unless it names a later instance or
+// a member that is still expected back.
 func TestReleasedRosterRevivesNone(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)

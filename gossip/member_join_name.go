@@ -21,8 +21,8 @@ const joinPatience = time.Second
 // isLong reports whether the seed has more addresses than one round would try.
 func (d *seed) isLong() bool { return len(d.addrs) > triesAtOnce }
 
-// ofLongNames yields the addresses in w.first that come from a long DNS answer (w.listed). If listed is false, it yields the
-// other addresses.
+// ofLongNames splits the join addresses in w.first by origin. If listed is true, it yields those from a DNS answer with
+// too many addresses to dial them all. Otherwise it yields the rest.
 func (w wanted) ofLongNames(listed bool) iter.Seq[netip.AddrPort] {
 	return func(yield func(netip.AddrPort) bool) {
 		for addr := range w.first {
@@ -33,7 +33,8 @@ func (w wanted) ofLongNames(listed bool) iter.Seq[netip.AddrPort] {
 	}
 }
 
-// quotaLocked returns how many of the addresses in w.listed this round of joining may dial.
+// quotaLocked returns how many addresses this round of joining may dial, of those from DNS answers that are too long to dial in
+// full.
 func (j *joiner) quotaLocked(w wanted) int {
 	listed, fruitless, pending := 0, 0, 0
 	for addr := range w.ofLongNames(true) {

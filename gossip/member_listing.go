@@ -56,8 +56,8 @@ func (ro *roster) listingsLocked() listings {
 	return ls
 }
 
-// authority returns the seed whose DNS name listed r along with all long-standing members, so that dropping r proves its
-// departure. It returns "" if there is no such seed.
+// authority returns the seed whose DNS name can be trusted to list all hosts, because its answer listed r together with all
+// long-standing members. If that name stops listing r, then r is gone for good. The result is "" if there is no such seed.
 func (ls listings) authority(r *member) string {
 	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start+int64(retryMax) {
 		return ""

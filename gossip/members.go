@@ -21,7 +21,9 @@ type members struct {
 	arrivals chan struct{} // A new member has arrived, and the other members must learn of it.
 	grown    chan struct{} // The cluster has become large.
 
-	large atomic.Bool // large is explained in neighbours.go. Reading it needs no lock.
+	// large means that the cluster has so many members that each polls only a few neighbours (neighbours.go). Reading it needs
+	// no lock.
+	large atomic.Bool
 
 	self       string             // self is this member's name in memberlist.
 	former     []string           // former lists this member's most recent earlier names.
@@ -30,7 +32,7 @@ type members struct {
 	askedPast  bool               // Another member has sent its forgotten members; see askPast.
 	met        time.Time          // met is when the first other member was met.
 	peak       int                // peak is the highest number of members that were alive at once.
-	retiring   bool               // See Cluster.Retire.
+	retiring   bool               // The next Leave is for good, so other members will not expect this one back.
 	duplicates map[string]string  // duplicates says, by node ID, why the ID counts as used twice.
 }
 

@@ -24,8 +24,9 @@ type place struct {
 	neighbour bool // neighbour stays set when the member is lost, so that only its last neighbours check the path to it.
 }
 
-// relays reports whether the named member publishes and relays summaries. Every release with optional wire fields does.
-// The name implies that capability, whereas announcing one would need an exchange with every member.
+// relays reports whether the named member publishes and relays summaries. Every release with optional wire fields does. A
+// member's name shows whether it runs such a release. An announced capability would not do, because learning it takes an
+// exchange with every member.
 func relays(name string) bool {
 	return wire.ImpliedCapabilities(wire.Protocol, name).Has(wire.CapOptionalFields)
 }

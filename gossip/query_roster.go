@@ -21,7 +21,7 @@ type pollState struct {
 	legacy      atomic.Bool  // The member's release does not know wire.AskRoster.
 	queriedPast atomic.Bool  // The member was queried for the members that it has forgotten.
 
-	renewing atomic.Bool // See queries.renew.
+	renewing atomic.Bool // A comparison to renew the evidence of being in sync is running; see queries.renew.
 
 	relaying   atomic.Bool // The relay is polling the member. That goroutine owns the following fields.
 	cursor     overlay.Cursor
@@ -65,8 +65,9 @@ func (q *queries) askHoldings(p *peer) error {
 	return nil
 }
 
-// holdings returns the digest of each local map, and the number of entries that its kernel map is missing. The digests are
-// read first, because an entry that is in a digest is already counted if it is missing.
+// holdings returns the digest of each local map, and the number of entries that its kernel map is missing. The digests are read
+// first. In the other order, an entry that arrives between the two reads could be in the digest without being counted as
+// missing.
 func (q *queries) holdings(ctx context.Context) (wire.Holdings, error) {
 	digests, err := q.digests(ctx)
 	if err != nil {
@@ -85,8 +86,8 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 	return all, err
 }
 
-// askRoster queries a member for its wire.Roster. A release without wire.AskRoster returns only the Holdings, and the first
-// release fails with rpc.ErrUnknownKind.
+// askRoster queries a member for the state of its maps and the departed members that it knows. A release without wire.AskRoster
+// returns only the state of its maps, and the first release fails with rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	stream := q.proofs.isOverdue(p)
 	if !p.poll.legacy.Load() {

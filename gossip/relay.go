@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// ticksPerRound is the number of ticks in a round of polls. See members.pollRounds.
+	// ticksPerRound is the number of relay ticks in one round of polls. Polling all neighbours can take several rounds; see
+	// members.pollRounds.
 	ticksPerRound = 3
 	// repairsPerTick is how many repairs a healthy host may start in a tick. Each point of memberlist's health score
 	// halves the number, up to maxHalvings times.
@@ -46,7 +47,8 @@ type relay struct {
 	grown     <-chan struct{} // grown signals that the cluster has become large.
 
 	topology atomic.Pointer[topology]
-	// wanted is the latest argument of Cluster.Outdated for which the evidence about a distant member was too old.
+	// wanted is the latest Config.Boot time after which a caller of Cluster.Outdated needed evidence of being in sync, and found
+	// only older evidence about a member that is not a neighbour.
 	wanted atomic.Int64
 	// hurryUntil is the Config.Boot time until which polls run faster, to collect the answers to a renewal request.
 	hurryUntil atomic.Int64
@@ -166,10 +168,10 @@ func (re *relay) summarize() {
 		re.asked, served = now, true
 		re.hurry(now)
 	}
-	// The flag stays set for a while, because this summary may overtake the first one that carried the request.
+	// The request for renewal is repeated for a while, because this summary may overtake the first one that carried it.
 	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod()
 	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
-		// Every chain of comparisons to another member begins with this member's own links.
+		// If this member's comparisons with its neighbours have changed, so may the evidence about all distant members.
 		re.news = re.news || urgent != last.urgent
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())

@@ -99,7 +99,7 @@ func (re *reports) learn(p *peer, s wire.State) {
 	case !re.members.relayed(r):
 		re.readiness.reviewLocked()
 	case first || !maps.EqualFunc(before, r.report.maps, same) || slices.ContainsFunc(s.Maps, outlined):
-		re.maps.forgetRoutes() // The relay reviews readiness once for many reports.
+		re.maps.forgetRoutes() // Readiness is not reviewed here: in a large cluster, the relay does that once for many reports.
 	}
 }
 
@@ -239,8 +239,8 @@ func (re *reports) routeOf(m *localMap) *rumor.Route {
 // A crdt.Progress has a watermark (crdt.Mark) for each member that ever replicated the map. Reports omit the marks that the
 // receiver already has (crdt.Report.Since), so that past members cost no traffic.
 
-// MarkStep returns the argument for crdt.Progress.SetStep. The step grows with the cluster, so that watermarks cost the same
-// traffic at any size. It is 0 in a small cluster.
+// MarkStep returns the granularity at which members' watermarks advance in progress reports (crdt.Progress.SetStep). The step
+// grows with the cluster, so that watermarks cost the same traffic at any size. It is 0 in a small cluster.
 func (c *Cluster) MarkStep() time.Duration {
 	if t := c.relay.topology.Load(); t != nil {
 		return t.proofAge
@@ -259,8 +259,8 @@ func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Rep
 }
 
 // abridgeForAll prepares s for a push/pull, whose receiver memberlist does not reveal. It omits only the watermarks that all
-// living members have. The receiver of a join is a stranger that may be missing the omitted marks, so a join's report is
-// capped at the floor (crdt.Report.UpToFloor). A full exchange follows the join.
+// living members have. The receiver of a join is a stranger that may be missing the omitted marks, so a join's report claims
+// nothing beyond the time up to which tombstones are collected (crdt.Report.UpToFloor). A full exchange follows the join.
 func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	re.mu.Lock()
 	defer re.mu.Unlock()

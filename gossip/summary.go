@@ -100,7 +100,9 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 // urgentPart encodes the fields of a summary whose changes must be published at once. It omits the fields that change
 // with every write.
 func (su *summaries) urgentPart(s wire.Summary) string {
-	var linked []byte // The first link is urgent, because other members need it to find a new member in sync.
+	// A map's first comparison with a neighbour is published at once, because other members need it to find a new member in
+	// sync.
+	var linked []byte
 	for _, links := range s.Links {
 		linked = append(linked, byte(min(len(links), 1)))
 	}

@@ -8,15 +8,19 @@ type Capabilities uint64
 const (
 	// CapMapTypes says that the member speaks Protocol and not Protocol2: its messages name the type of a map.
 	CapMapTypes Capabilities = 1 << iota
-	// CapGuests says that the member admits members that speak Protocol2.
+	// CapGuests says that the member admits members of the first release, which speak Protocol2.
 	CapGuests
-	// CapDrops says that the member distinguishes the drop of an LRU map's entry from a delete.
+	// CapDrops says that the member distinguishes a delete from a drop, which removes an old entry of an LRU map from the stores
+	// and leaves its element in the kernel maps.
 	CapDrops
-	// CapPast says that the member answers AskPast, and accepts a Gone that is Dead and Removed.
+	// CapPast says that the member answers queries for its forgotten members (AskPast), and accepts a report that a dead member
+	// is not expected back (a Gone that is Dead and Removed).
 	CapPast
-	// CapTickets says that the member sends and accepts commands only with a ticket.
+	// CapTickets says that the member sends and accepts commands only with a ticket: a single-use nonce from the receiver, which
+	// prevents replays.
 	CapTickets
-	// CapUnresolved says that the member accepts Missing.Unresolved.
+	// CapUnresolved says that the member accepts Missing.Unresolved, the count of entries that refer to a table row which a host
+	// does not have.
 	CapUnresolved
 	// CapOptionalFields says that the member skips unknown fields at the end of any message or record.
 	CapOptionalFields

@@ -8,7 +8,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Report.Origin survives encoding. It travels as a special watermark, which must not appear among the members' watermarks.
+// Report.Origin, the time at which a store began, survives encoding. It travels as a special watermark, which must not appear
+// among the members' watermarks.
 func TestOriginTravels(t *testing.T) {
 	for _, origin := range []int64{0, 1e9, 1_800_000_000e9} {
 		sent := crdt.Report{Floor: 4, Origin: origin, Marks: []crdt.Mark{{Member: "host-a", Has: 5}}}

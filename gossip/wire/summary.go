@@ -8,15 +8,15 @@ import (
 const (
 	// MaxSummaries bounds the summaries in one query or answer.
 	MaxSummaries = 8192
-	// MaxLinks bounds the links of one map in a Summary.
+	// MaxLinks limits how many comparisons with neighbours a Summary lists for one map.
 	MaxLinks = 16
 )
 
 // Summary is what a member of a large cluster publishes about itself. Neighbours relay its bytes unchanged.
 type Summary struct {
 	State  State    // State has neither digests nor progress.
-	Roster Roster   // Roster omits the departed members.
-	Links  [][]Link // Links has one list for each of Roster.Holdings.Maps.
+	Roster Roster   // Roster is the publisher's answer to a poll, without the departed members.
+	Links  [][]Link // Links lists the publisher's comparisons with its neighbours, for each map in Roster.Holdings.Maps.
 	Renew  bool     // Renew asks all members for new comparisons and a new Summary.
 }
 

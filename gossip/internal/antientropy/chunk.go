@@ -13,7 +13,7 @@ import (
 type chunk struct {
 	number  int
 	buckets []int
-	parts   int    // parts is the number of parts in each bucket.
+	parts   int    // parts is the number of parts into which each bucket is split, to narrow down a difference.
 	differ  []bool // differ marks the parts whose sums differ, bucket by bucket.
 	// candidates lists the local entries that the other side may be missing. They are kept as slots, so that the
 	// newest version is sent.

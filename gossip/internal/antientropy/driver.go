@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// idleTimeout is how long a session may go without progress. A slow member's Slack is added to it.
+	// idleTimeout is how long a session may go without progress. A slow member gets extra time (Slack) on top.
 	idleTimeout = 30 * time.Second
 	// inboxLength limits a session's unhandled messages. The longest valid burst is the fingerprints of one chunk.
 	inboxLength = wire.MaxPrints/wire.FramePrints + 8
@@ -204,7 +204,8 @@ func (p *Peer) serve(start wire.SyncStart) {
 		return
 	case !inbound.TryAcquire(1):
 		refuse("too many sessions")
-		// If the other member wins the tie, it has ignored the session that we started at the same time.
+		// Both members have started a session about this map at once. If the other member's session takes precedence, that
+		// member has ignored ours.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
 			d.cancel(errors.New("the member began one itself, and there are too many"))
 		}

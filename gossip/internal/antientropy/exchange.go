@@ -64,8 +64,8 @@ func (p *Peer) Exchange(ctx context.Context, mode Mode) error {
 	return err
 }
 
-// exchange runs the steps of Exchange. missed means that rumors were lost: a difference is then real, and the
-// repair stays due if any map is skipped.
+// exchange runs the steps of Exchange. The argument missed says that rumors were lost. A difference then cannot be explained by
+// rumors in flight, and another exchange stays due if this one skips a map.
 func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	differ, joined, err := p.CompareDigests(ctx)
 	if err != nil {
@@ -97,7 +97,8 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 		return err
 	}
 	if mode == Background && len(repair) > 0 && p.member.Evidence.Stale() {
-		// A session proves equality only to its initiator, and the other member's session may have replaced ours.
+		// Only the initiator of a session gains evidence of being in sync. The evidence is still stale, perhaps because the
+		// other member's session replaced ours, so run the sessions once more.
 		if err := p.syncMaps(ctx, repair); err != nil {
 			return err
 		}
@@ -108,7 +109,7 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 		}
 	}
 	p.scheduler.cfg.Host.SetReady()
-	if p.member.Evidence.Stale() { // Equal digests say nothing about the member's kernel maps.
+	if p.member.Evidence.Stale() { // Equal digests cover only the stores, so also query what the member's kernel maps are missing.
 		if err := p.member.Evidence.Poll(); err != nil {
 			p.scheduler.cfg.Log.Debug("member does not say what its maps hold", "member", p.member.Node, "error", err)
 		}

@@ -47,7 +47,7 @@ type Config struct {
 
 // Scheduler starts and limits the background work of anti-entropy. Safe for concurrent use.
 type Scheduler struct {
-	// Inbound has MaxInbound units, and each served session holds one. Without a free unit, a session is refused.
+	// Inbound limits the sessions that this member serves to MaxInbound. Any further session is refused.
 	Inbound *semaphore.Weighted
 
 	cfg      Config

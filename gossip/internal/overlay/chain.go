@@ -14,8 +14,9 @@ type Edge struct {
 	Overdue bool
 }
 
-// Chains finds, for each member that self can reach, the chain of edges whose oldest edge is newest. It returns the time of
-// that oldest edge, by member. Chains sorts edges in place.
+// Chains derives indirect evidence of being in sync. If self was equal to B, and B to C, these two edges are evidence about C,
+// and that evidence is as old as the older edge. Chains returns the time of the newest such evidence for each member that self
+// can reach through edges. It sorts edges in place.
 func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(b.At, a.At) })
 	reached := map[uint64]int64{self: math.MaxInt64}

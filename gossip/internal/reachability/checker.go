@@ -270,7 +270,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	p.busy = false
 	if conclusive {
 		p.packets.update(packets, now)
-		// With Mute, the remote kernel has acknowledged all bytes and only the agent is silent, so the path works.
+		// The result Mute means that the remote kernel has acknowledged all bytes and only the agent is silent, so the path
+		// works.
 		p.streams.update(tcp.Streams == transport.Pass || tcp.Streams == transport.Mute, now)
 		p.checked, p.tcp = true, tcp
 	}

@@ -86,7 +86,7 @@ func (e evidence) diagnose() Diagnosis {
 		return Diagnosis{Fault: NoStreams, Lost: FromIt}
 	case e.packets && passes && e.segment > 0:
 		return Diagnosis{Fault: SmallOnly, Segment: e.segment}
-	case e.packets && (passes || e.streams == transport.Mute): // Mute with working pings means that the agent is only busy.
+	case e.packets && (passes || e.streams == transport.Mute): // An agent that answers pings but not TCP (Mute) is only busy.
 		return Diagnosis{}
 	case e.packets && unreached:
 		return Diagnosis{Fault: NoStreams, Lost: Both}

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// maxLegacyNonces limits the remembered nonces of commands that came without a ticket, for all senders together.
+// maxLegacyNonces limits the remembered nonces of commands that came without a ticket (a single-use nonce issued by the
+// receiver), for all senders together.
 const maxLegacyNonces = 4096
 
 // legacyNonces holds the nonces of the latest commands from releases without tickets, to detect replays. Safe for concurrent

@@ -20,13 +20,15 @@ const (
 
 // flight is a batch that was sent and is not acknowledged yet.
 type flight struct {
-	sent     time.Time
-	m        Map
-	lane     int
-	slots    []crdt.Slot // slots is set for a packet, so that its entries can be resent.
-	bypassed bool        // The packet's entries were also queued for the receiver's stand-ins. Only the flusher uses this field.
-	release  func()      // release returns a stream frame's share of its window.
-	transfer *Transfer   // transfer is nil for rumors.
+	sent  time.Time
+	m     Map
+	lane  int
+	slots []crdt.Slot // slots is set for a packet, so that its entries can be resent.
+	// bypassed means that the packet's entries were also queued for the members that forward in place of a silent receiver. Only
+	// the flusher uses this field.
+	bypassed bool
+	release  func()    // release returns a stream frame's share of its window.
+	transfer *Transfer // transfer is nil for rumors.
 }
 
 // flights tracks the unacknowledged batches to one member, by sequence number. Safe for concurrent use.

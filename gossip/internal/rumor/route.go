@@ -17,8 +17,9 @@ const (
 	maxImmediate = 8
 	// maxStandIns is how many members in a row can take the place of a silent receiver.
 	maxStandIns = 4
-	// farthest is the distance to the last successor, as a share of the ring. Neighbouring names often fail together, so
-	// this distance crosses a third of the ring in either direction. As the golden section, its multiples spread evenly.
+	// farthest is the distance to the last successor, as a share of the ring. Hosts with adjacent names often fail together, as
+	// in one rack, so this distance jumps over a third of the ring in either direction. The value is the golden section, so
+	// repeated jumps spread evenly over the ring.
 	farthest = 0.382
 )
 

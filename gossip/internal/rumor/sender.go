@@ -44,8 +44,9 @@ type Sender struct {
 	flights flights
 	window  *semaphore.Weighted
 	stalled atomic.Bool
-	pace    atomic.Uint32 // pace is the pace of the hop that queued rumors last.
-	moves   atomic.Uint64 // moves is a seqlock for Idle. It is odd while slots may be in neither out nor flights.
+	// pace says how much latency this queue may trade for fewer frames. The latest route to queue rumors sets it.
+	pace  atomic.Uint32
+	moves atomic.Uint64 // moves is a seqlock for Idle. It is odd while slots may be in neither out nor flights.
 
 	flusher   worker.Worker
 	timer     *time.Timer // timer wakes the flusher to expire flights.
