@@ -15,9 +15,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Unsaid compares the configuration with what the loaded programs do, and returns where they differ: fields that a
-// map lacks, and maps with state that these programs use and no member replicates. A new release of a program can
-// have both. Call it before Run. The error wraps mapwatch.ErrPermission if this process may not read programs.
+// Unsaid compares the configuration with what the loaded BPF programs do, and describes what the configuration omits: fields
+// that a map needs but does not declare, and maps with state that these programs use but no member replicates. A new release of
+// a program can introduce both. Call Unsaid before Run. The error wraps mapwatch.ErrPermission if this process may not read
+// programs.
 func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
 	r, err := audit.Run(ctx, n.auditor.setup())
 	return r.Findings.Lines(), err
@@ -31,8 +32,10 @@ type auditor struct {
 	kernel   mapwatch.Kernel
 	sampling *sampling
 
-	constants audit.Constants          // constants are read during New, because an agent drops the capability afterwards.
-	unshared  atomic.Pointer[[]string] // unshared is the result of auditUnshared, or nil if unknown.
+	// constants are read during New, because the agent afterwards drops the Linux capability that reading them needs.
+	constants audit.Constants
+	// unshared describes what the programs need and the configuration omits, such as unreplicated maps. It is nil if unknown.
+	unshared atomic.Pointer[[]string]
 }
 
 func (au *auditor) Subscribe(on *feature.Hooks) {
@@ -68,27 +71,29 @@ func (au *auditor) setup() audit.Setup {
 	for b := range au.maps.withKernel() {
 		if b.Stage != feature.Leaving {
 			c := b.Parsed
-			c.Timer = b.Translation().TimerIdle() // The option may be implied.
+			// The map can have a timer although its option is not set, because idle-timeout can imply it.
+			c.Timer = b.Translation().TimerIdle()
 			s.Maps = append(s.Maps, audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView()))
 		}
 	}
 	return s
 }
 
-// current is setup for other goroutines than the event loop.
+// current returns the input of an audit, like setup, but may be called outside the event loop.
 func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
 	err = au.loop.Call(ctx, func() { s = au.setup() })
 	return s, err
 }
 
-// settled reports whether b has just become the last live map to reach advisor.SampledScans scans. The audit waits for that,
-// because loaders load programs after their maps.
+// settled reports whether the audit is due: b has just completed its first advisor.SampledScans scans, as the last live map to
+// do so. The audit waits that long because a loader creates the maps first, and loads the programs afterwards.
 func (au *auditor) settled(b *feature.Map) bool {
 	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
-// auditPrograms audits the programs for the status. The status can then name missing fields even in an idle map, whose
-// samples show nothing. An agent that may not read programs has only the samples.
+// auditPrograms analyzes the code of the loaded programs for fields that the configuration omits. The status can then name such
+// fields even for an idle map, in which sampling the elements reveals nothing. An agent that may not read programs relies on
+// sampling alone.
 func (au *auditor) auditPrograms(ctx context.Context) {
 	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {
@@ -109,7 +114,8 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 			return nil
 		}
 		r, _ := audit.Run(ctx, setup)
-		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable) // An agent drops that privilege on purpose.
+		// Unreadable programs are not reported, because the agent drops the privilege to read them on purpose.
+		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable)
 		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
 			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
 		}).Lines()

@@ -91,7 +91,8 @@ func (k byNumber) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestUnsaidInto checks that Unsaid also covers a map with the option into, and counts the target of into as configured.
+// TestUnsaidInto checks that Unsaid also covers a map whose entries are written to a fallback map (the option into), and counts
+// the fallback map as configured.
 func TestUnsaidInto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

@@ -23,8 +23,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// binder keeps the table equal to the configuration and to what the targets lead to: it opens kernel maps, binds
-// them, announces maps to the cluster, and drops them (reload.go). After New, only the event loop uses it.
+// binder keeps this member's table of maps in line with the configuration and with the kernel. It opens the kernel map at each
+// configured target, such as a pin path, and attaches (binds) it to the replicated map. It also announces maps to the cluster,
+// and ends their replication (reload.go). After New, only the event loop uses it.
 type binder struct {
 	loop     *loop.Loop
 	log      *slog.Logger
@@ -52,7 +53,7 @@ type binder struct {
 	seed   maphash.Seed // shared by all maps
 	random *rand.Rand
 
-	fault func(*binding) string // health.fault
+	fault func(*binding) string // fault returns why the agent cannot serve a map as configured, or "".
 }
 
 // openMaps opens every configured map, those of patterns last. A map that is not there yet is
@@ -121,8 +122,8 @@ func oneKernelMap(a, b string, id uint32) error {
 	return fmt.Errorf("%w: maps %s and %s are one and the same kernel map %d: replicate it under one name", ErrConfig, a, b, id)
 }
 
-// addMap adds the binding of a map of that shape. kernel is nil if there is no kernel map
-// yet.
+// addMap creates the state of a replicated map (its binding) for the given type and sizes, and adds it to the table. kernel is
+// nil if there is no kernel map yet.
 func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.Map) *binding {
 	b := &binding{Map: feature.Map{Parsed: c, Shape: shape, Kernel: kernel, State: reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)},
 		capture: capture{index: -1}, entries: bd.entriesName(c.MapConfig)}
@@ -158,8 +159,8 @@ func (bd *binder) entriesName(c MapConfig) string {
 	return fmt.Sprintf("%s %016x", c.Name, bd.random.Uint64())
 }
 
-// addSaved adds bindings for absent maps that an earlier run had, also those of patterns: the saved state tells
-// their type and sizes.
+// addSaved prepares the maps that an earlier run replicated and whose kernel maps do not exist yet, including maps that a
+// pattern found. Their type and sizes come from the saved state.
 func (bd *binder) addSaved(saved map[string]mapMeta) {
 	for _, c := range bd.patterns.expected(saved) {
 		bd.maps.targets, bd.maps.absent = append(bd.maps.targets, c), append(bd.maps.absent, absentMap{c, errWaiting})
@@ -178,8 +179,8 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 	bd.maps.absent = absent
 }
 
-// bindDue checks where all targets lead, and binds new kernel maps. While another Watch is
-// being opened, every kernel map stays open, because that Watch reads them.
+// bindDue checks which kernel map is at each configured target, and binds those that are new. While a new capture (Watch) is
+// being opened, bindDue closes no kernel map, because the opening Watch reads them.
 func (bd *binder) bindDue(ctx context.Context) {
 	if bd.capture.Reopening() {
 		bd.ignoreReplaced()
@@ -225,7 +226,8 @@ func (bd *binder) bindDue(ctx context.Context) {
 			if b.setGone(err); m != nil {
 				bd.bindTo(ctx, b, m, nil)
 			}
-			if b.State.Standby.On() && !b.frozen { // on standby, no refused write shows that a loader has frozen the map since
+			// A standby writes nothing, so no refused write would reveal that a loader has frozen the map.
+			if b.State.Standby.On() && !b.frozen {
 				d, err := bd.kernel.Describe(b.Target)
 				b.frozen = err == nil && d.Frozen
 			}
@@ -238,7 +240,8 @@ func (bd *binder) bindDue(ctx context.Context) {
 	bd.importDue(ctx)
 }
 
-// ignoreReplaced makes takeBatches and scans ignore what happens to kernel maps that were replaced.
+// ignoreReplaced stops capturing and scanning the kernel maps that a loader has replaced, so that emptying an old map deletes
+// nothing in the cluster.
 func (bd *binder) ignoreReplaced() {
 	for _, b := range bd.maps.all {
 		if b.Kernel == nil {
@@ -309,8 +312,8 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	}
 }
 
-// setOutline records and announces the field layout (package outline) that fits the entries of b. The store of counts has the
-// map's keys, so it gets the same outline.
+// setOutline records and announces the field layout (package outline) that fits the entries of b. The second store, which holds
+// the map's counters, uses the same keys and so gets the same layout.
 func (bd *binder) setOutline(b *binding, text string) {
 	b.outline = text
 	bd.cluster.SetOutline(b.Name, text)
@@ -325,7 +328,8 @@ func (bd *binder) rebind(b *binding) {
 	now := bd.clock.now()
 	b.saved = nil
 	b.scan.Rebind()
-	// Keys that only the new kernel map has get the oldest time: the cluster may know better.
+	// Keys that only the new kernel map has get the oldest possible version, because the cluster may have an entry for them that
+	// has not arrived yet.
 	importTime := crdt.Found(bd.clock.wall(now))
 	if filled, _ := bd.cluster.Filled(b.Name); filled {
 		// The store has all that the cluster knows, so these keys are new.
@@ -336,7 +340,7 @@ func (bd *binder) rebind(b *binding) {
 	b.State.Rebind(importTime)
 }
 
-// With ignoreAll as capture.validFrom, every record is ignored.
+// ignoreAll is the value of capture.validFrom that discards all captured changes of a map.
 const ignoreAll = math.MaxInt64
 
 // importDue starts the first scan of each kernel map that was bound after the start and is captured by now. It also
@@ -373,7 +377,7 @@ func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	}
 }
 
-// announce adds a map to the cluster that was not there at the start.
+// announce offers a map to the other members, in the background. It is for maps that appeared after the agent's start.
 func (bd *binder) announce(ctx context.Context, b *binding) {
 	b.announcement = announcing
 	shapes := []gossip.Map{gossipMap(b)}
@@ -394,8 +398,8 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 	})
 }
 
-// reportLacking tells the cluster which of the configured maps this host lacks, and how it takes part
-// in them.
+// reportLacking reports to the cluster which configured maps have no kernel map on this host, and this member's role and
+// settings for each map.
 func (bd *binder) reportLacking() {
 	var names []string
 	for _, a := range bd.maps.absent {
@@ -412,8 +416,8 @@ func (bd *binder) reportLacking() {
 	bd.cluster.SetParts(bd.parts())
 }
 
-// parts returns how this member takes part in the maps of its configuration. The pins that it leaves out come last, because they
-// can be many. It omits those whose names are not valid for a map.
+// parts returns this member's role and settings for each configured map, as other members get to see them. The pins that
+// patterns skip on purpose come last, because they can be many. A skipped pin is omitted if its name is not a valid map name.
 func (bd *binder) parts() (parts []gossip.Part) {
 	for _, c := range bd.maps.elsewhere {
 		if !option.IsPattern(c.MapConfig) {

@@ -53,8 +53,8 @@ func TestReplacedBeforeFilled(t *testing.T) {
 	})
 }
 
-// TestAbsentMapForgets checks that a member whose only map is absent does not delay the collection of tombstones, because it has
-// no changes to stamp. That member keeps only the tombstones of keys that the map may still hold when it returns.
+// TestAbsentMapForgets checks that a member whose only map is absent does not delay the collection of tombstones, because it can
+// make no changes to that map. That member keeps only the tombstones of keys that the map may still hold when it returns.
 func TestAbsentMapForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +97,8 @@ func TestAbsentMapForgets(t *testing.T) {
 	})
 }
 
-// TestLateMapThatNobodyTakes checks that a late map that cannot join the cluster is not reported as bound and ready.
+// TestLateMapThatNobodyTakes checks that a map that appears after the start, and that the cluster refuses, is not reported as
+// bound and ready.
 func TestLateMapThatNobodyTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 6, simnet.Link{Delay: time.Millisecond})
@@ -149,8 +150,8 @@ func TestSendForgets(t *testing.T) {
 	})
 }
 
-// TestAwayAfterFill checks that a late map that was filled from saved state restarts like any other map: writes and deletes
-// during the downtime are replicated.
+// TestAwayAfterFill checks that a map that appeared after the start and was filled from saved state restarts like any other map:
+// writes and deletes during the downtime are replicated.
 func TestAwayAfterFill(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill %t", kill), func(t *testing.T) {

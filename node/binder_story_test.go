@@ -34,7 +34,7 @@ func TestKilledWhileBinding(t *testing.T) {
 				r.Converge(t, 20*time.Second)
 				nodetest.Pass(7 * time.Second)
 				b.Member.ReplaceMap(mapwatch.Shape{})
-				b.Write(t, 7, 1) // this element has no known age
+				b.Write(t, 7, 1) // This write precedes the capture of the new map, so its age is unknown.
 				nodetest.Pass(after * time.Millisecond)
 				m := b.Map
 				b.Down(true)

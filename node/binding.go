@@ -17,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// announcement says whether the cluster knows of a binding.
+// announcement says whether a map has been offered to the other members.
 type announcement uint8
 
 const (
@@ -36,27 +36,32 @@ type binding struct {
 	fields       string           // as hostmap.Translated.String describes them
 	outline      string           // of the latest kernel map, see package outline
 	announcement announcement
-	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
-	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
-	staleBy      uint32      // the kernel map that programs use in place of this one, see stalePins; 0: none
-	forgotten    bool        // the log has the warning of progress.warnOfForgotten
-	frozen       bool        // the kernel map takes no writes from agents
-	moving       bool        // its elements are being given other numbers, so that no saved names fit all of them
-	refusal      error       // why the cluster refused the map when it was announced; nil: it did not
-	gone         error       // why the target does not lead to the kernel map; nil: it does
-	loggedError  string      // the latest error in the log, without digits
-	retryAt      int64       // boot: do not open the target earlier
-	forgotAt     int64       // boot: when Forget was last called
-	entries      string      // name of the entries in the state directory
-	saved        *mapMeta    // what the state directory had, until the first scan is over
+	// since is the wall time at which this map replaced a map of another type or size, or 0 if it replaced none.
+	since int64
+	next  hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
+	// staleBy is the ID of the kernel map that programs use instead of the replicated one, or 0. See stalePins.
+	staleBy uint32
+	// forgotten means that the log has warned that other members collected tombstones which this agent missed.
+	forgotten bool
+	frozen    bool // the kernel map takes no writes from agents
+	// moving is set while elements are rewritten because this host's interface indexes or table rows were renumbered. Neither
+	// the old nor the new numbering fits all elements meanwhile.
+	moving      bool
+	refusal     error    // why the cluster refused the map when it was announced; nil: it did not
+	gone        error    // why the target does not lead to the kernel map; nil: it does
+	loggedError string   // the latest error in the log, without digits
+	retryAt     int64    // retryAt is the boot time before which the target is not opened again.
+	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
+	entries     string   // name of the entries in the state directory
+	saved       *mapMeta // what the state directory had, until the first scan is over
 
 	counts *counts // nil: the map has no count fields
 
 	capture  capture
-	scan     *detect.Map // scan is nil for the store of counts.
+	scan     *detect.Map // scan is nil for the second store that holds a map's counters, which has no kernel map.
 	survey   hostmap.Survey
 	futures  clock.Futures
-	reported gossip.Missing // to the cluster
+	reported gossip.Missing // reported is the count of missing entries that the cluster was last given.
 }
 
 // absentMap is a configured map of unknown type and sizes: its target has never led to a
@@ -106,8 +111,8 @@ func (b *binding) setGone(err error) {
 	}
 }
 
-// localReason says why a program can lose changes of local fields while this member writes
-// the kernel map; empty: it cannot.
+// localReason says why this member's writes to the kernel map can overwrite a program's concurrent change of local fields, which
+// each host keeps for itself. It returns "" if that cannot happen.
 func (b *binding) localReason() string {
 	if err := b.Translation().InPlaceError(); err != nil {
 		return err.Error()
@@ -126,8 +131,8 @@ func typeWithFields(mapType, fields string) string {
 	return fmt.Sprintf("%s with fields %08x", mapType, sum.Sum32())
 }
 
-// wasStandby reports whether the last run had the same kernel map, and was on standby for it. A standby does not vouch for
-// its kernel map, so this run compares that map like a new one.
+// wasStandby reports whether the last run had the same kernel map, and was on standby for it. A standby's kernel map need not
+// match the store, so this run treats that map like a new one.
 func (b *binding) wasStandby() bool {
 	return b.saved != nil && b.saved.ID == b.Shape.ID && b.saved.Standby != (crdt.Timestamp{})
 }

@@ -33,8 +33,8 @@ func (bd *binder) measure(b *binding) gossip.Room {
 	return r
 }
 
-// discountEvicted corrects the report of a takeover into an LRU map. Such a map accepts every write and evicts
-// another element for it, so only a read shows how many of the held entries it has. b may be nil.
+// discountEvicted corrects the report of a takeover into an LRU map. Such a map accepts every write and evicts another element
+// for it, so only a read shows how many of the entries that waited on standby (held) it still has. b may be nil.
 func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport) error {
 	ctx := context.Background()
 	var m feature.Lease
@@ -63,7 +63,7 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 		err = m.Call(ctx, func() {
 			report.Written = min(report.Written, present)
 			entries, _ := b.State.Store.Len()
-			// Entries beyond the largest map of all members are old, and no host has them.
+			// Entries beyond the capacity of the largest map in the cluster are old and on no host, so they are not needed.
 			if needed := min(len(held), entries, b.State.LRU.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
 				report.Error = fmt.Sprintf("the kernel evicted %d of %d entries: %s", needed-present, needed, b.tooSmall())
 			}

@@ -43,10 +43,10 @@ type capturer struct {
 	watch       mapwatch.Watch        // nil: no kernel map is captured
 	batches     <-chan mapwatch.Batch // of watch; nil once it is closed
 	watched     []*binding            // the maps of watch, by mapwatch.Change.Map
-	upto        int64                 // see Watermark
+	upto        int64                 // upto is the boot time before which every record was processed.
 	translation []byte                // memory for the keys and values of one batch
-	naming      bool                  // see nameWriters
-	replaying   bool                  // see awaitReplay; only New sets it
+	naming      bool                  // naming makes the Watch record which process made each change.
+	replaying   bool                  // replaying means that a pinned capture has records from before this run. Only New sets it.
 
 	outdated   bool   // watch does not capture the present kernel maps: open another one
 	stale      string // why else another Watch takes the place of watch; see mapwatch.Watch.Stale
@@ -100,8 +100,9 @@ func (cp *capturer) renewIfDue(ctx context.Context) {
 	}
 }
 
-// advance keeps the watermark near the present: an idle host has no records. Whoever waits for a
-// batch gets it at once. needed reports whether a map needs a batch each second.
+// advance keeps the watermark, the time up to which all changes are processed, near the present. An idle host produces no
+// records, so advance requests an empty batch once the watermark is older than lag. It requests one at once if a map has just
+// been bound, or if needed reports that a map needs a batch each second.
 func (cp *capturer) advance(lag time.Duration, needed func(*feature.Map) bool) {
 	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(&b.Map) }) {
 		cp.Barrier()
@@ -124,8 +125,8 @@ func (cp *capturer) describe() (mode, reason string) {
 	return "", ""
 }
 
-// close ends the capture, after the event loop has ended. With drain, it processes the last records if capture
-// is pinned and goes on without this Node. Else the next run would get those again that were not released, and scan.
+// close ends the capture, after the event loop has ended. If drain is set and the capture is pinned, so that it outlives this
+// Node, close processes the last records. Otherwise the next run would get the unreleased records again, and would have to scan.
 func (cp *capturer) close(drain bool) error {
 	if cp.watch == nil {
 		return nil
@@ -133,13 +134,13 @@ func (cp *capturer) close(drain bool) error {
 	err := cp.watch.Close()
 	if drain && cp.pins != "" {
 		for batch := range cp.watch.Batches() {
-			cp.take(0, batch) // a write to the kernel would be captured as a program's
+			cp.take(0, batch) // Write nothing to the kernel: the pinned capture would record that as a program's change.
 		}
 	}
 	return err
 }
 
-// capture is about the capture of one binding.
+// capture holds the state of the capture for one map.
 type capture struct {
 	index      int             // in capturer.watched, the first one; -1: the map is not captured
 	validFrom  int64           // boot: earlier records are of another kernel map
@@ -164,9 +165,9 @@ func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	return w, nil
 }
 
-// firstWatch starts capture. On an overloaded host the kernel can take minutes to attach
-// the hooks. Then firstWatch returns earlier, and scans find changes until the Watch is
-// open; but see awaitReplay. A missing privilege then ends Run instead of New.
+// firstWatch starts capture. On an overloaded host the kernel can take minutes to attach the hooks. Then firstWatch returns
+// before the Watch is open, and scans find the changes meanwhile, unless a pinned capture has old records that must be handled
+// first (awaitReplay). A missing privilege then ends Run instead of New.
 func (cp *capturer) firstWatch(replaying bool) error {
 	cp.replaying = replaying
 	maps := slices.Collect(cp.maps.withKernel())
@@ -442,8 +443,9 @@ func addCounts(a, b mapwatch.Counts) mapwatch.Counts {
 		Dropped: a.Dropped + b.Dropped, Missed: a.Missed + b.Missed, Caught: a.Caught + b.Caught}
 }
 
-// queued appends the batches that wait for the event loop, until all have about recordLimit changes. Only the goroutine
-// of replicator.run may call it: during an iteration on another one, run can hold an earlier batch.
+// queued appends the batches of records that wait for the event loop, until the result has about recordLimit changes. Only the
+// goroutine of replicator.run may call it. That goroutine may already hold an earlier batch, which a caller on another goroutine
+// would overtake.
 func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
 	changes := 0
 	for _, batch := range batches {
@@ -492,8 +494,8 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	}
 }
 
-// translateBatch brings the records of maps with fields into shared form, and leaves out those
-// that stay on this host.
+// translateBatch converts the records of maps with fields from this host's form, such as its own uptime, to the form that all
+// hosts share. It removes the records of changes that are not replicated.
 func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
 	if !slices.ContainsFunc(cp.watched, func(b *binding) bool { return b.TranslatesRecords() }) {
 		return

@@ -37,8 +37,8 @@ const (
 // operations holds a test's own count of map operations, which the agent's counters must match.
 type operations struct{ written, refused uint64 }
 
-// startCounting pauses the agent's probe of its hooks, see tappedKernel.counting. addsUp ends the
-// pause, and checks that every operation on the map is in exactly one counter.
+// startCounting pauses the agent's self-test of its hooks, whose writes could distort the counters (see tappedKernel.counting).
+// The returned function ends the pause, and checks that every operation on the map is in exactly one counter.
 func (p *kernelPair) startCounting() (addsUp func(operations) Counters) {
 	p.records.counting.Lock()
 	return func(by operations) Counters {

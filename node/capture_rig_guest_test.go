@@ -261,8 +261,8 @@ type tappedKernel struct {
 
 	watch mapwatch.Watch // set when a Node was made
 
-	// A test holds counting while it makes operations that the counters must add up to. Watch.Stale
-	// writes private maps, and Counts.Missed would count these writes if the kernel skipped their hooks.
+	// A test holds counting while it makes operations that the counters must add up to. Watch.Stale tests the hooks by writing
+	// to maps of its own, and Counts.Missed would count these writes if the kernel skipped their hooks.
 	counting sync.Mutex
 
 	mu   sync.Mutex

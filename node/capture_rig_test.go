@@ -105,7 +105,8 @@ func (m *moodyMap) Apply(ops []mapwatch.Op) {
 
 const latePin = "/sys/fs/bpf/late"
 
-// addMoody starts another node on a moody kernel. If late is set, the node has a second map that does not exist yet.
+// addMoody starts another node on a moody kernel. If late is true, the node is also configured with a second map that does not
+// exist yet.
 func addMoody(r *nodetest.Rig, late bool) (*nodetest.Member, *moody) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	k := &moody{Kernel: kernel}

@@ -45,9 +45,9 @@ func (c *clocks) compare(cluster *gossip.Cluster, log *slog.Logger) {
 	c.keeper.LogChange(log)
 }
 
-// futureWindow returns how long a refused entry is reported, in nanoseconds: until
-// anti-entropy should have offered it again. On average, it meets each member once in half
-// as many rounds as there are others.
+// futureWindow returns for how many nanoseconds the status reports an entry that was refused because its timestamp is in the
+// future. The window lasts until anti-entropy should have offered the entry again. With n other members, this member exchanges
+// with a given one about every n/2 rounds.
 func (c *clocks) futureWindow() int64 {
 	return int64(c.syncInterval) * int64(max(3, 2*c.keeper.Others()))
 }

@@ -15,17 +15,18 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A map with count fields has a second store: see reconcile.Counts. It is a binding without a
-// kernel map, counts.store, which the other members know as a map of its own. Users see none of
-// that: their elements have the sums.
+// A map with count fields has a second store, which holds what each host has added to each counter (reconcile.Counts). That
+// store, counts.store, has no kernel map, and the other members replicate it like a map of its own. Users do not see it: the
+// counters in their elements hold the sums over all hosts.
 //
-// The kernel map has the sums because of Translated.Exchange. It runs when others have counted, in
-// the same iteration, and once a detect.PollInterval where programs of this host have.
+// Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have added. It runs in the
+// iteration in which another member's counts arrive, and once per detect.PollInterval for the elements in which local programs
+// count.
 
-// The counters of so many elements are exchanged at a time.
+// exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
 const exchangeLimit = 4096
 
-// counts is the second store of one map. A nil *counts answers questions: it has nothing.
+// counts holds the replicated counters of one map. A nil *counts stands for a map without counters, and may be queried.
 type counts struct {
 	of    *binding          // the map
 	store *binding          // what the cluster and the state directory know
@@ -54,7 +55,7 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	b.counts.setAuthor()
 }
 
-// setAuthor tells the counts which kernel map there is.
+// setAuthor sets the ID under which this host's share of the counters is published. The ID comes from the current kernel map.
 func (c *counts) setAuthor() {
 	if t := c.of.Translation(); t != nil {
 		c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
@@ -108,15 +109,15 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// exchange gives the kernel map what others have counted, and the others what programs of
-// this host have.
+// exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs have counted.
 func (x *countsFeature) exchange(c *counts) {
 	x.execute(c.store) // entries go to disk first
 	b, t := c.of, c.of.Translation()
 	if t == nil {
 		return
 	}
-	if c.known = c.known || x.host.Filled(c.store.Name); !c.known { // the kernel map would lose for a moment what others have counted
+	// Until the other hosts' counts are known, an exchange would briefly remove them from the sums in the kernel map.
+	if c.known = c.known || x.host.Filled(c.store.Name); !c.known {
 		return
 	}
 	for ops := c.sums.Due(exchangeLimit); len(ops) > 0; ops = c.sums.Due(exchangeLimit) {
@@ -126,7 +127,8 @@ func (x *countsFeature) exchange(c *counts) {
 				clear(ops[i].Others)
 			}
 		}
-		wall := x.host.Wall(x.host.Now()) // before the read: what an entry lacks is counted after its time
+		// The clock is read before the counters, so that whatever an entry omits was counted after the entry's time.
+		wall := x.host.Wall(x.host.Now())
 		t.Exchange(ops)
 		c.err = nil
 		idle := b.State.Conns.Stale.Applies() && t.Windows() == nil && x.isIdle()
@@ -152,7 +154,7 @@ func (x *countsFeature) exchange(c *counts) {
 	}
 }
 
-// isIdle reports whether programs of this host have written or used no element of any map.
+// isIdle reports whether this host's programs have neither written nor used any element of any map.
 func (x *countsFeature) isIdle() bool {
 	for b := range x.maps.withKernel() {
 		if b.State.Conns.Uses.Latest() != 0 {
@@ -162,7 +164,7 @@ func (x *countsFeature) isIdle() bool {
 	return true
 }
 
-// errKept: what programs of this host have counted stays here.
+// errKept marks counts of this host's programs that are not published, because the map only receives.
 var errKept = errors.New("direction=receive")
 
 // end deletes the counts of elements whose entry is a tombstone now. If a program has deleted
@@ -184,7 +186,7 @@ func (c *counts) end(r reconcile.Ready) {
 	}
 }
 
-// prepare runs before r.Write goes to the kernel map.
+// prepare brings the counters up to date before the elements in r.Write are written to or deleted from the kernel map.
 func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	if c.of.Shape.IsArray() {
 		return
@@ -192,7 +194,9 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	t := c.of.Translation()
 	for i := range r.Write {
 		key, gone := r.Write[i].Key, r.Write[i].Delete
-		if !gone && !c.known { // no exchange runs yet, and a stale note would make the new element look like a reset
+		// No exchange runs yet that would notice a deleted element. With the old element's counts still on record, the new
+		// element would look like a counter that a program has reset.
+		if !gone && !c.known {
 			_, err := t.Lookup(key)
 			gone = errors.Is(err, mapwatch.ErrNotFound)
 		}
@@ -294,8 +298,8 @@ func (x *countsFeature) flush(ctx context.Context, some func(*feature.Map) bool)
 	return nil
 }
 
-// AddSum puts the sum of what all hosts have counted into the value of a copy, which owns its
-// memory.
+// AddSum writes the sums over all hosts into the counters of to.Value. It modifies that slice in place, so the slice must not
+// alias the store.
 func (c *counts) AddSum(to *reconcile.Copy) {
 	if c == nil || c.of.Kernel == nil || to.Deleted {
 		return
@@ -315,7 +319,7 @@ func (c *counts) hasNoEntry(element []byte) bool {
 	return !known || e.Deleted
 }
 
-// Entryless returns copyOf each such element.
+// Entryless returns a synthetic entry for each array element that has counts but no entry of its own.
 func (c *counts) Entryless() (copies []reconcile.Copy) {
 	if c == nil {
 		return nil
@@ -328,7 +332,7 @@ func (c *counts) Entryless() (copies []reconcile.Copy) {
 	return copies
 }
 
-// withoutEntry returns how many such elements there were when they were last read.
+// withoutEntry returns how many array elements had counts but no entry when the counters were last read.
 func (c *counts) withoutEntry() int {
 	if c == nil {
 		return 0
@@ -336,7 +340,7 @@ func (c *counts) withoutEntry() int {
 	return c.only
 }
 
-// copyOf returns an entry for such an element: the sum, with the version of the latest count.
+// copyOf returns a synthetic entry for an array element that has only counts: their sum, with the version of the latest count.
 func (c *counts) copyOf(element []byte) reconcile.Copy {
 	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.Shape.ValueBytes), Version: c.sums.Latest(element)}}
 	c.AddSum(&made)

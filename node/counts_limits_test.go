@@ -80,10 +80,10 @@ func (p limiter) packet(t *testing.T, l *nodetest.Host, client int) (before, aft
 	return before, read()
 }
 
-// TestNeverCountedTwice is the law of shared limits: no counter on any host exceeds the packets that the client
-// has sent to all hosts during that counter's window. So a client that stays under a limit in every interval of
-// the window's length is never over the limit. The law also covers a window that has ended, because some
-// programs judge a window when they start the next one.
+// TestNeverCountedTwice checks the invariant of a rate limit that hosts share: no counter on any host exceeds the packets that
+// the client has sent to all hosts during that counter's window. So a client that stays under a limit in every interval of the
+// window's length is never over the limit. The law also covers a window that has ended, because some programs judge a window
+// when they start the next one.
 func TestNeverCountedTwice(t *testing.T) {
 	need.Long(t)
 	var programs []limiter
@@ -99,7 +99,7 @@ func TestNeverCountedTwice(t *testing.T) {
 	}
 }
 
-// countThroughFaults checks the law in one story, while clients move and hosts fail.
+// countThroughFaults checks the invariant of TestNeverCountedTwice in one random scenario, while clients move and hosts fail.
 func countThroughFaults(t *testing.T, p limiter, s uint64) {
 	random := rand.New(rand.NewPCG(s, 0))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }

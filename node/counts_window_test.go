@@ -88,7 +88,7 @@ func TestCountWindows(t *testing.T) {
 				r.Net.Partition([]string{hosts[0].Config.Bind.String()}, []string{hosts[1].Config.Bind.String(), hosts[2].Config.Bind.String()})
 				flood(30)
 				r.Net.Heal()
-				for range 5 { // nothing is made up for
+				for range 5 { // The packets of the partition must not count against later windows.
 					if passed := flood(1); passed < 25 {
 						t.Errorf("after a partition, only %d packets pass in a second", passed)
 					}
@@ -100,7 +100,8 @@ func TestCountWindows(t *testing.T) {
 	}
 }
 
-// TestClockBoundsBeforeProbes shows that windows need not wait for memberlist, which probes one member a second.
+// TestClockBoundsBeforeProbes checks that the offsets between clocks, which counting windows need, are known without waiting for
+// memberlist, which probes only one member a second.
 func TestClockBoundsBeforeProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -75,7 +75,7 @@ func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 	d.dir.Flush()
 }
 
-// write writes an entry, and what the kernel holds instead if that is older.
+// write saves an entry, and whether the kernel map has it. If the kernel map holds older content instead, write saves that too.
 func (d *stateDir) write(to func(string, crdt.Entry, state.Standing), entries string, e crdt.Entry, s reconcile.Standing) {
 	switch {
 	case s.Waiting:
@@ -90,8 +90,8 @@ func (d *stateDir) write(to func(string, crdt.Entry, state.Standing), entries st
 	}
 }
 
-// markApplied writes that the kernel has all entries written so far, but for those that
-// wait. It does nothing before all maps are live: the earlier run may have ended during an apply.
+// markApplied records on disk that the kernel maps have all entries saved so far, except those saved as waiting. It does nothing
+// until each map's first scan is over, because the earlier run may have ended in the middle of a write to the kernel.
 func (d *stateDir) markApplied() {
 	if d.maps.allLive() {
 		d.dir.AllApplied()
@@ -163,10 +163,12 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 	return true
 }
 
-// standing returns what a snapshot says of the kernel's element for an entry.
+// standing returns what a snapshot records about an entry: whether the kernel map has it, still waits for it, or holds older
+// content.
 func (b *binding) standing(slot crdt.Slot, e crdt.Entry) reconcile.Standing {
 	if b.Stage != feature.Live { // every entry waits until the first scan; that is not worth saving
-		return reconcile.Standing{Outlived: reconcile.Dropped(e)} // the kernel map may keep the element
+		// A tombstone that only trims an LRU map's store leaves the element in the kernel map.
+		return reconcile.Standing{Outlived: reconcile.Dropped(e)}
 	}
 	s := b.State.Backlog.Standing(slot, e)
 	if pending, _ := b.State.Backlog.Lacks(slot); pending && !s.Outlived {
@@ -257,8 +259,8 @@ func (d *stateDir) appendMeta() {
 // meta returns what the next run must know of a map. boot is the kernel's boot ID.
 func (b *binding) meta(boot string) mapMeta {
 	if b.Kernel != nil && b.Stage != feature.Live && b.saved != nil {
-		// The first scan of this kernel map is not over. If the entries were saved as
-		// its own, the next run would take what it lacks for deleted.
+		// The first scan of this kernel map is not over, so keep the old description. If the saved entries were attributed to
+		// this kernel map, the next run would mistake the keys not yet written to it for deleted ones.
 		return *b.saved
 	}
 	if b.Stage != feature.Live || b.moving || !b.State.Standby.TrustsRemovals() && !b.State.Standby.Outgoing() {

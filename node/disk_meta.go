@@ -20,51 +20,59 @@ const metaVersion = 2
 // plainMetaVersion is written unless the marks are packed, so that earlier releases can open the state.
 const plainMetaVersion = 1
 
-// stateMeta is what the state directory has besides entries (state.Dir.Meta). Every field that it
-// reaches names its key, and released keys stay: see stateKeys in package test.
+// stateMeta is what the state directory stores besides entries (state.Dir.Meta). Each of its fields, also in nested structs,
+// needs an explicit JSON key, and a released key must never change. stateKeys in package test lists them.
 type stateMeta struct {
 	Version int `json:"version"` // 0: as version 1, from a release up to 7e80a18
 
 	Known   []string           `json:"known"`             // addresses of members
 	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; releases before 7e80a18 have none
 	Maps    map[string]mapMeta `json:"maps"`
-	Host    *host.Saved        `json:"host,omitempty"`     // nil: no map has fields
-	NamesAt int64              `json:"names_at,omitempty"` // table.namesAt
-	Roles   roles              `json:"roles,omitzero"`
-	Rollout savedRollout       `json:"rollout,omitzero"`
-	Members []string           `json:"members,omitempty"` // of mapMeta.Marks
+	Host    *host.Saved        `json:"host,omitempty"` // nil: no map has fields
+	// NamesAt is the wall time at which the saved interface indexes and table rows were last confirmed.
+	NamesAt int64        `json:"names_at,omitempty"`
+	Roles   roles        `json:"roles,omitzero"`
+	Rollout savedRollout `json:"rollout,omitzero"`
+	// Members has the node IDs to which the packed watermarks (mapMeta.Marks) refer by index.
+	Members []string `json:"members,omitempty"`
 }
 
 type mapMeta struct {
 	Type       string      `json:"type"`
 	KeyBytes   int         `json:"key_bytes"`
 	ValueBytes int         `json:"value_bytes"`
-	Since      int64       `json:"since"` // binding.since
+	Since      int64       `json:"since"` // when the map replaced one of another type or size; 0: it did not
 	Target     string      `json:"target"`
 	Entries    *string     `json:"entries"` // name of the map's entries in the directory; see entriesOf
 	Boot       string      `json:"boot"`    // the kernel's boot ID while it had this map; empty: the map was not read
 	ID         uint32      `json:"id"`      // of the kernel map
 	Progress   crdt.Report `json:"progress"`
 	Marks      []byte      `json:"marks,omitempty"`      // Progress.Marks in version 2, see packMarks
-	Fields     string      `json:"fields,omitempty"`     // binding.fields
-	Configured string      `json:"configured,omitempty"` // MapOptions.Fields
-	Types      string      `json:"types,omitempty"`      // MapOptions.Types
+	Fields     string      `json:"fields,omitempty"`     // the resolved fields, as hostmap.Translated.String describes them
+	Configured string      `json:"configured,omitempty"` // the option fields, as configured
+	Types      string      `json:"types,omitempty"`      // the option types, as configured
 	Counters   int         `json:"counters,omitempty"`   // count fields
-	Outline    string      `json:"outline,omitempty"`    // binding.outline; releases up to 54675af2 have none
+	Outline    string      `json:"outline,omitempty"`    // the field layout; releases up to 54675af2 have none
 
-	Tables []hostmap.SavedTable `json:"tables,omitempty"` // by which the kernel map was read
+	// Tables has the lookup tables by which row numbers in the kernel map were translated.
+	Tables []hostmap.SavedTable `json:"tables,omitempty"`
 
-	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Standby.From
+	// Standby is when this host went on standby for the map, or zero if the map is active.
+	Standby crdt.Timestamp `json:"standby,omitzero"`
 
 	// EvictedNone means that an LRU map held all entries. Without it, the next run cannot tell earlier evictions from the deletes
 	// that programs made while the agent was down. Earlier releases do not write it.
-	EvictedNone bool  `json:"evicted_none,omitempty"`
-	Horizon     int64 `json:"horizon,omitempty"` // reconcile.Cache.Horizon
+	EvictedNone bool `json:"evicted_none,omitempty"`
+	// Horizon is the wall time up to which members may have trimmed an LRU map's entries from their stores, or 0.
+	Horizon int64 `json:"horizon,omitempty"`
 
-	ShowedUse string `json:"showed_use,omitempty"` // the option.ActivityOptions with which elements have shown activity; empty: none has
-	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
+	// ShowedUse is set once packets were seen to change the map's elements. It holds the options under which that was observed
+	// (option.ActivityOptions).
+	ShowedUse string `json:"showed_use,omitempty"`
+	Changing  bool   `json:"changing,omitempty"` // a program changed an element within Expire before this was saved
 
-	AgentTimers bool `json:"agent_timers,omitempty"` // reconcile.ImpliedExpiry.Adopts
+	// AgentTimers means that the agent has set a timer on an element of this kernel map.
+	AgentTimers bool `json:"agent_timers,omitempty"`
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow

@@ -165,8 +165,8 @@ func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	}
 }
 
-// TestRestartAmidToldDelete checks that a restart applies a saved delete if the agent was killed before applying it. The delete
-// came from other members, and has the version of this member's own write.
+// TestRestartAmidToldDelete checks that a restart applies a saved delete if the agent was killed before applying it. Other
+// members sent the tombstone in reply to a write of this member that they had already deleted, so it has that write's version.
 func TestRestartAmidToldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hostDrift corrects the maps with fields when this host's interfaces or rows get other numbers, or its clocks move against
-// each other. Only the event loop uses it.
+// hostDrift rewrites elements whose host-specific fields have become wrong. That happens when this host's interfaces or the rows
+// of a lookup table are renumbered, or when its wall clock moves against its boot clock. Only the event loop uses it.
 type hostDrift struct {
 	self     string
 	log      *slog.Logger
@@ -24,10 +24,11 @@ type hostDrift struct {
 	loop     *loop.Loop
 	carryOut func(writes int) // replicator.carryOut
 
-	missedAt int64 // Until this boot time, this host may have missed remote changes, see writeMoved.
+	// missedAt is the boot time until which this host may have missed remote changes, as during a pause. See writeMoved.
+	missedAt int64
 }
 
-// begin is called once the maps that were there at the start have been read.
+// begin makes the first correction of clocks and numbers. Call it after the first scan of the maps that existed at the start.
 func (hd *hostDrift) begin() {
 	hd.missedAt = hd.clock.now()
 	hd.disk.writeMeta() // the saved entries belong to these kernel maps now
@@ -35,7 +36,8 @@ func (hd *hostDrift) begin() {
 	hd.followNames()
 }
 
-// followNames reads the interfaces and tables that fields name, and rewrites the elements whose numbers have moved.
+// followNames rereads this host's interfaces and the lookup tables that fields refer to. It rewrites the elements that hold an
+// interface index or a row number that has changed.
 func (hd *hostDrift) followNames() {
 	began, named := hd.clock.wall(hd.clock.now()), make(map[*binding]*schema.Host)
 	interfaces, importing := false, false
@@ -48,7 +50,7 @@ func (hd *hostDrift) followNames() {
 	if interfaces {
 		hd.view.ReadInterfaces()
 	}
-	// The first scan of a kernel map uses the earlier names.
+	// Renumbering waits during the first scan of a kernel map, which must read the elements by the earlier numbering.
 	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
 	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
@@ -75,7 +77,8 @@ func (hd *hostDrift) followNames() {
 		hd.maps.namesAt = began
 	}
 	if save {
-		hd.carryOut(applyLimit) // the next run reads the elements by the saved names
+		// Finish the writes before the new numbering is saved, because the next run reads the elements by the saved one.
+		hd.carryOut(applyLimit)
 		for b := range named {
 			b.moving = false
 		}
@@ -83,8 +86,8 @@ func (hd *hostDrift) followNames() {
 	}
 }
 
-// followClocks corrects times if the clocks of this host have moved against each other, see
-// reconcile.Map.ClocksMoved. Call it before records are translated.
+// followClocks corrects the time fields if this host's wall clock has moved against its boot clock, as after a clock step (see
+// reconcile.Map.ClocksMoved). Call it before captured records are translated.
 func (hd *hostDrift) followClocks() {
 	if !hd.maps.imported { // the first scan reads the kernel maps as the last run did
 		return
@@ -98,8 +101,8 @@ func (hd *hostDrift) followClocks() {
 	if by > 0 {
 		hd.missedAt = now
 	}
-	// If the agent is killed before all entries are on disk, the next run takes the rest for changes of
-	// programs. Without this, it would correct some of them twice.
+	// Save the new clock offset before the corrected entries. After a kill in between, the next run treats the uncorrected rest
+	// as changes by programs. In the other order, it would correct some entries twice.
 	hd.disk.writeMeta()
 	var names []string
 	for _, b := range hd.maps.all {

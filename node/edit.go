@@ -105,7 +105,8 @@ func (n *Node) memberAddrs() (members []edit.Member) {
 	return members
 }
 
-// editable returns a map as package edit writes it. It waits for the first scan of a new kernel map.
+// editable returns the handle through which Put, Delete and Load write to a map. It waits for the first scan of a new kernel
+// map.
 func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		b := n.maps.byName[mapName]
@@ -146,7 +147,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	return m, nil
 }
 
-// edit implements edit.Map.Call.
+// edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if the map is no longer live.
+// It implements edit.Map.Call.
 func (rp *replicator) edit(ctx context.Context, m feature.Lease, f func(edit.Iteration)) error {
 	isLive := false
 	err := m.Call(ctx, func() {

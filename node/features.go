@@ -43,7 +43,7 @@ func (n *Node) features() []feature.Feature {
 		&portsFeature{host: host, watermark: n.scanner.Watermark},
 		n.lifetime.References,
 		feature.Func(func(on *feature.Hooks) {
-			on.Fault.Add(portsProblem) // The status prefers a fault of References.
+			on.Fault.Add(portsProblem) // This follows References, so that the status shows a fault of the links between maps first.
 			on.Maintain.Add(retryRefused)
 			on.Maintain.Add(n.health.survey)
 		}),

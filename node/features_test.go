@@ -131,7 +131,8 @@ func TestKeepsInPattern(t *testing.T) {
 	})
 }
 
-// TestKeepsRemoved checks that a reload that removes the last link of a map also clears the link's error.
+// TestKeepsRemoved checks that a reload that removes a map's last link to dependent elements (the option keeps) also clears the
+// error about that link.
 func TestKeepsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const wrong = "reverse=value[8:12]+0xc0000201"

@@ -35,12 +35,13 @@ type HandoverReport struct {
 	DurationMS float64  `json:"duration_ms"`
 }
 
-// Handover makes another member active in place of this one, for all maps with ApplyTakeover. It returns when the
-// kernel maps of that member have all that programs of this host have written so far, so that the address may move.
+// Handover makes another member active in place of this one, for all maps with ApplyTakeover. It returns when the kernel maps of
+// that member have all that programs of this host have written so far, so that the traffic may move, for example with a virtual
+// IP address.
 //
-// This host may go on carrying the traffic: its changes still spread, and the other member's deletes count only for
-// what that member has used. SetRole(RoleActive) on the other member completes the handover, and on this member undoes
-// it. A second call for the same member is harmless.
+// This host may go on carrying the traffic: its changes still spread, and the other member's deletes count only for elements
+// that its own programs have used. SetRole(RoleActive) on the other member completes the handover, and on this member undoes it.
+// A second call for the same member is harmless.
 //
 // Each error says which host is active. Errors wrap ErrUnknownMember, ErrNoTakeover, ErrStopped or the cause of the end
 // of ctx, where one of these is the cause.
@@ -69,12 +70,12 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	return report, nil
 }
 
-// offer is one call of Node.Handover.
+// offer holds the state of one call of Node.Handover, on the outgoing host.
 type offer struct {
 	to       string
 	maps     []string // maps has the maps with a role.
 	all      []string // all also has the maps without a role, which may hold parts of the same connections.
-	changes  uint64   // changes is handover.changes when the offer began.
+	changes  uint64   // changes is how often the roles had been set when the call began. A later change of roles voids the call.
 	repeated bool     // this host was outgoing already
 	filling  bool     // the other member was asked to fill its maps
 }
@@ -167,9 +168,10 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 	return written, interrupted(err)
 }
 
-// publish merges the last changes of this host, and has the other member take a step, which begins with an exchange.
+// publish merges this host's latest changes, and then requests a step of the handover from the other member. That member begins
+// the step with anti-entropy, and so receives these changes.
 func (h *handover) publish(ctx context.Context, o *offer, ask wire.HandoverAsk) (wire.HandoverState, error) {
-	// Under load, some keys are always unsettled. They follow, as all later changes do.
+	// A timeout is no error: under load, some keys always wait to be read back. They replicate later, like any other change.
 	if err := h.n.lastChanges(ctx, o.all); err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded)) {
 		return wire.HandoverState{}, interrupted(err)
 	}
@@ -256,18 +258,21 @@ func (h *handover) notifyAll() {
 	})
 }
 
-// undo deletes the connections that have ended during a handover, if the traffic has stayed on this host. After an error, the
-// takeover restores those connections. For incoming, see reconcile.Undo.
+// undo runs when a handover is undone. If the traffic has stayed on this host, it deletes the connections that ended here during
+// the handover. After an error, the takeover restores those connections instead. incoming says that the takeover is part of a
+// handover back to this host, so the other host may still carry the traffic.
 func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
 	undo := reconcile.Undo{Incoming: incoming}
 	if h.transfer(ctx, undo.Review, names...) == nil {
 		names = slices.Clone(names)
-		slices.Reverse(names) // Delete in reverse order, as a group does, or a parent would still keep its deleted dependents.
+		// Delete parents first, in the reverse of the order of updates. A remaining parent would keep its dependents alive.
+		slices.Reverse(names)
 		_ = h.transfer(ctx, undo.Delete, names...)
 	}
 }
 
-// transfer runs a reconcile.Transfer for each of some maps, step by step.
+// transfer walks the entries of each named map, to give them another owner or to delete them. The function of creates the walk
+// for one map. Each step runs in its own iteration of the event loop.
 func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Links) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer

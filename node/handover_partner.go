@@ -150,7 +150,9 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 	case wire.HandoverPoll, wire.HandoverNotify:
 		return nil
 	case wire.HandoverAwait:
-		// This agent has lost its state, or got 'standby' before the other agent got 'takeover'. This host may have the traffic.
+		// The other member is waiting for a handover from this host, which is not recorded here: this agent has lost its state,
+		// or got 'standby' before the other agent got 'takeover'. This host may still have the traffic, so it resumes the
+		// outgoing side.
 		if active || r.To != "" || h.step.Busy {
 			return nil
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestIncomingAgentReturnsToTraffic checks that a connection continues on the new host if the address moves while that host's
-// agent is down, and the old host flushes its map.
+// TestIncomingAgentReturnsToTraffic checks that a connection continues on the new host if the virtual IP address moves while
+// that host's agent is down, and the old host flushes its map.
 func TestIncomingAgentReturnsToTraffic(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {

@@ -57,8 +57,8 @@ func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	}
 }
 
-// TestHandover moves the traffic to the other host and back. Until the address moves, the new host's cleanup must not delete
-// flows, even those that it wrote when it was last active. Afterwards its cleanup counts.
+// TestHandover moves the traffic to the other host and back. Until the virtual IP address moves, the new host's cleanup must not
+// delete flows, even those that it wrote when it was last active. Afterwards its cleanup counts.
 func TestHandover(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -128,7 +128,7 @@ func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	})
 }
 
-// TestHandoverLasts checks that an open handover survives restarts of both agents before the address moves, while programs keep
+// TestHandoverLasts checks that an open handover survives restarts of both agents before the traffic moves, while programs keep
 // changing the maps.
 func TestHandoverLasts(t *testing.T) {
 	need.Long(t)
@@ -148,7 +148,7 @@ func TestHandoverLasts(t *testing.T) {
 			p.A.WantContent(t, flows)
 			p.B.WantContent(t, flows)
 		}
-		p.A.GiveRole(t, node.RoleStandby) // says nothing of the address
+		p.A.GiveRole(t, node.RoleStandby) // A change of role does not show that the traffic has moved.
 		nodetest.Pass(3 * time.Second)
 		rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
 	})
@@ -179,7 +179,7 @@ func TestHandoverUndone(t *testing.T) {
 	})
 }
 
-// TestHandoverInterrupted cancels the command at each possible moment. Either the handover has succeeded, or the old host is
+// TestHandoverInterrupted cancels Node.Handover at each possible moment. Either the handover has succeeded, or the old host is
 // still active.
 func TestHandoverInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -261,8 +261,9 @@ func TestUnjoined(t *testing.T) {
 	})
 }
 
-// TestHandoverOfTimedFlows delays the move of the address after the command for longer than flows take to expire. The flow in use
-// must stay on both hosts and look recent on the new host. It must end without a further command when its packets stop.
+// TestHandoverOfTimedFlows lets more time pass between Node.Handover and the move of the traffic than flows take to expire. The
+// flow in use must stay on both hosts and look recent on the new host. It must end without a further command when its packets
+// stop.
 func TestHandoverOfTimedFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -334,7 +335,7 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 	})
 }
 
-// TestHandoverStraightBack checks that two handovers in a row, without a takeover between them, lose no flow. The address may be
+// TestHandoverStraightBack checks that two handovers in a row, without a takeover between them, lose no flow. The traffic may be
 // on either host.
 func TestHandoverStraightBack(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -353,7 +354,7 @@ func TestHandoverStraightBack(t *testing.T) {
 	})
 }
 
-// TestHandoverBesideThirdHost checks that the cleanup of the incoming host does not count if the address moves to a third host.
+// TestHandoverBesideThirdHost checks that the cleanup of the incoming host does not count if the traffic moves to a third host.
 func TestHandoverBesideThirdHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.ScanInterval = 3 * time.Second })
@@ -478,8 +479,8 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	}
 }
 
-// TestHandoverOfRewrittenSharedElement checks that connections survive if, after the flush, a late packet gives their shared
-// dependent another value. That write must not count as the reuse of a port.
+// TestHandoverOfRewrittenSharedElement checks that connections survive if, after the old host has flushed its maps, a late
+// packet gives their shared dependent another value. That write must not count as the reuse of a port.
 func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -601,8 +602,8 @@ func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestHandoverBackAfterFlush checks that no flow is lost if the first host has flushed its map, and gets the flows back while the
-// address is still on the other host.
+// TestHandoverBackAfterFlush checks that no flow is lost if the first host has flushed its map, and gets the flows back while
+// the traffic is still on the other host.
 func TestHandoverBackAfterFlush(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)

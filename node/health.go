@@ -54,7 +54,7 @@ func (h *health) problem(b *binding) string {
 	return h.expireProblem(&b.Map)
 }
 
-// survey takes the next step of a map's hostmap.Survey.
+// survey continues the walk over a map's entries that counts those which cannot be written to the kernel (hostmap.Survey).
 func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
 	if b := h.maps.bindingOf(m); b.Stage == feature.Live {
 		b.survey.Step(hostmap.Bound{Map: b.Kernel, State: b.State}, now)
@@ -77,7 +77,8 @@ func (h *health) fault(b *binding) string {
 	return ""
 }
 
-// readiness returns which probes wait for a map that has a problem, or is not read yet.
+// readiness returns which health checks fail because a map has a problem, or has not had its first scan. The result 0 fails
+// none.
 func (h *health) readiness(b *binding) finding.Severity {
 	switch problem := h.problem(b); {
 	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
@@ -98,8 +99,9 @@ func (h *health) onlyFull(b *binding) bool {
 	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.State.Standby.On()
 }
 
-// onlyEntriesWait reports whether the agent serves the map as configured, and no write has
-// failed for another reason than a full map, a missing name or a private element.
+// onlyEntriesWait reports whether the agent serves the map as configured, and writes are refused only for reasons that no
+// restart fixes. These are a full map, an interface or table row that this host does not have, and a local element with the same
+// key that the option only excludes from replication.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
 	return b.Stage == feature.Live && h.fault(b) == "" &&
@@ -117,7 +119,8 @@ func (h *health) missing(b *binding) gossip.Missing {
 	}
 	o := b.survey.Obstacles(b.State)
 	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Conns.Stale.Withheld()}
-	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() { // The map would evict the excess at a takeover.
+	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover would evict them.
+	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {
 		m.Evicted = max(recent, excess)

@@ -133,7 +133,8 @@ func (n *Node) Held(ctx context.Context, mapName string, key []byte) ([]Copy, er
 	return n.Copies(ctx, mapName, key)
 }
 
-// lookUpHostKey is copyOf for a key that a user gave in host form. The error wraps ErrKey if the key has the wrong size.
+// lookUpHostKey returns the entry and the kernel's element for a key, given as this host's kernel map stores it. The error wraps
+// ErrKey if the key has the wrong size.
 func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
 	var shared []byte
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
@@ -245,7 +246,7 @@ func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Differe
 	return inspect.Diff(ctx, source{n, mapName}, x, member, fn)
 }
 
-// wordedError is an offered error, such as ErrUnknownMember, with a text of its own.
+// wordedError matches an exported error, such as ErrUnknownMember, in errors.Is, but has a message of its own.
 type wordedError struct{ text, offered error }
 
 func (e wordedError) Error() string   { return e.text.Error() }

@@ -265,8 +265,8 @@ func (n *Node) importMaps(ctx context.Context) error {
 	})
 }
 
-// UntilBeat returns how long to wait, instead of d, before a program asks this Node again that does so
-// all the time: the host's CPUs then wake up once for both. It does not block.
+// UntilBeat rounds the delay d so that it ends when the Node's own periodic work runs. A program that polls the Node can wait
+// that long, so that an idle host wakes up once for both. UntilBeat does not block.
 func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.UntilBeat(d) }
 
 // Retire makes this member leave for good when Run ends: the other members do not expect it back. It

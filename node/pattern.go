@@ -44,7 +44,7 @@ func (mt *matcher) hasEnded(name string) bool { return mt.found.ended[name] }
 // whySkipped returns why a pin that a pattern matches is not replicated, or "".
 func (mt *matcher) whySkipped(pin string) string { return mt.found.skipped[pin] }
 
-// leftOutParts returns how this member takes part in the maps that these pins would be.
+// leftOutParts describes, for the other members, the pins that patterns skip on purpose.
 func (mt *matcher) leftOutParts() []gossip.Part { return mt.found.unshared }
 
 // unmatched returns the patterns that match no replicated map.
@@ -64,7 +64,7 @@ type patterns struct {
 	unpinned map[string]int64  // boot: since when there is no pin at the target of a map that a pattern found
 	skipped  map[string]string // why a pin that a pattern matches is not replicated, by path
 	intended map[string]bool   // those of skipped that were left out on purpose: see leaveOut
-	unshared []gossip.Part     // how this member takes part in the maps that the intended ones would be
+	unshared []gossip.Part     // unshared describes the pins in intended for the other members.
 	bound    map[string]uint32 // the kernel map that each map was last bound to, by name
 	former   map[uint32]string // pinned kernel maps that another one took the place of: the name of the map
 	ended    map[string]bool   // maps without a pin here that no other living member has, by name
@@ -246,7 +246,8 @@ func (x *expansion) leaveOut(c option.Parsed, known profile.Profile, pin string,
 	return ""
 }
 
-// replaced returns bound as of now, and former with what was bound before.
+// replaced returns the new values of p.bound and p.former: the ID of each map's current kernel map, and the kernel maps that a
+// loader has replaced, each with the name of its map.
 func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[uint32]string) {
 	bound, former = make(map[string]uint32), maps.Clone(p.former)
 	if former == nil {
@@ -367,7 +368,8 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	return m.Shape(), nil
 }
 
-// examineBound is called for each kernel map that is bound.
+// examineBound notes whether a newly bound kernel map is frozen or read-only, and warns if it holds a program's global
+// variables.
 func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := bd.kernel.Describe(c.Target)

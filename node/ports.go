@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// portsFeature connects package ports to the event loop.
+// portsFeature keeps programs from allocating the ports that replicated connections use. It connects package ports to the event
+// loop.
 type portsFeature struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // see ports.Replica
@@ -29,7 +30,8 @@ func (f *portsFeature) Subscribe(on *feature.Hooks) {
 			a.Maintain(portsReplica{f, b, a})
 		}
 	}
-	on.Imported.Add(maintain) // This must precede any delete, whose tombstone does not say which port a restored entry had.
+	// This must run before any delete: a tombstone has no value, so the port of a restored entry would be unknown afterwards.
+	on.Imported.Add(maintain)
 	on.Checked.Add(maintain)
 	on.TakenOver.Add(func(b *feature.Map) {
 		if a := hostmap.Allocators(b.Kernel); a != nil {
@@ -42,7 +44,8 @@ func (f *portsFeature) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// sweepsPorts reports whether ports in use are still leaving the pools of b, after a takeover. b may be nil.
+// sweepsPorts reports whether, after a takeover, the agent is still removing the ports in use from the program's pools of free
+// ports. b may be nil.
 func sweepsPorts(b *binding) bool {
 	if b == nil {
 		return false

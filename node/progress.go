@@ -16,22 +16,24 @@ import (
 )
 
 const (
-	// promiseLag is how far this host's clock can be set back before changes get a later
-	// stamp than the time at which they were made.
+	// Each member promises the others a watermark: it will give no change an older timestamp. promiseLag is how far that promise
+	// trails the clock. The clock can be set back that far before changes get later timestamps than the time at which they were
+	// made.
 	promiseLag = 5 * time.Second
-	// Until another member's clock confirms this host's, an earlier run's promise is cut to
-	// this far ahead of it.
+	// maxPromise limits how far ahead of this host's clock the watermark of an earlier run is believed, until another member's
+	// clock confirms this host's.
 	maxPromise = 24 * time.Hour
-	// The store drops old tombstones in steps, because each one searches the whole store. A
-	// step is this part of a tombstone's least age, or maxFloorStep if that is shorter.
+	// The store collects old tombstones in steps, because each collection searches the whole store. A step is
+	// Config.TombstoneMinAge divided by floorSteps, or maxFloorStep if that is shorter.
 	floorSteps   = 16
 	maxFloorStep = time.Minute
-	// In a large cluster, the progress of other members arrives in steps, at least markSteps in a tombstone's least age.
+	// In a large cluster, the watermarks of other members advance in steps. There are at least markSteps steps in
+	// Config.TombstoneMinAge.
 	markSteps = 4
 	// An update of a map's progress visits every member. So it runs at most updatesPerStep times a step, and at most once a tick.
 	updatesPerStep = 300
-	// Where there are too many tombstones, each is kept for crowdedAge only, for the sake of members that may return.
-	// If there are none, churnAge will do.
+	// A map with too many tombstones keeps each only for crowdedAge, which still serves a member that returns soon. If no absent
+	// member may return, a map with many deletes keeps each for churnAge.
 	crowdedAge = time.Minute
 	churnAge   = 10 * time.Second
 )
@@ -53,20 +55,21 @@ type progress struct {
 	forgetAfter time.Duration
 	stateless   bool // there is no state directory
 
-	promise        int64    // wall: this member stamps nothing older any more
+	promise        int64    // promise is this member's watermark, a wall time: no further change gets an older timestamp.
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
 	ticks          int
 	returning      bool // this member is stopping, and is expected back
 }
 
-// resume keeps the promise that the earlier run has made for a map.
+// resume restores the watermark that the earlier run published for a map, so that this run gives no change an older timestamp.
 func (pr *progress) resume(b *binding) {
 	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
 	b.State.Stamps.SetWatermark(pr.promise)
 }
 
-// leave notes that this member blocks no tombstone any more, except as askToWait says. Every change must have been merged.
+// leave records that the other members need no longer keep tombstones for this member, except for the maps that askToWait
+// selects. Every local change must have been merged before the call.
 func (pr *progress) leave(forGood bool) {
 	pr.returning = !forGood
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
@@ -86,12 +89,12 @@ func (pr *progress) askToWait(b *binding) {
 	}
 }
 
-// update promises the other members to stamp nothing older than some time, and
-// collects the tombstones that all members have.
+// update advances this member's watermark, its promise to give no change an older timestamp. It then collects the tombstones
+// that all members have.
 func (pr *progress) update() {
 	wall, boot := pr.clock.wall(pr.clock.now()), pr.clock.now()
-	// A promise holds even if this host's clock turns out to be wrong. So until another clock
-	// confirms it, promise no more than the floor needs.
+	// A published watermark cannot be taken back, even if this host's clock turns out to be wrong. So until another clock
+	// confirms this one, the watermark advances only as far as the collection of tombstones needs.
 	lag := pr.minAge
 	// Right after the start, every other member seems absent.
 	mayDrop := boot-pr.clock.openedAt >= int64(crowdedAge)
@@ -145,8 +148,9 @@ func (b *binding) churns() bool {
 	return tombstones > feature.TombstoneLimit(b.Shape.MaxEntries)
 }
 
-// updateMap updates the Progress of one map and drops the tombstones that all members
-// have. waits: seeds that never answered block them. crowded: absent members do not.
+// updateMap updates the watermarks of one map, and collects the tombstones that all members have. If waits is set, seeds that
+// have never answered block the collection. If crowded is set, the map has too many tombstones, and neither seeds nor absent
+// members block it.
 func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	alive, left := pr.cluster.Taking(b.Name)
 	p := b.State.Store.Progress()
@@ -201,14 +205,15 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	b.State.Store.Collect(pr.busy(&b.Map))
 }
 
-// busy returns which tombstones of a map must stay although they are below the floor. The end of a connection has the time of its
-// last use, so it can be there at once, before its rumor has left.
+// busy returns a test for the tombstones that must stay although they are old enough to be collected. For example, the tombstone
+// of a connection has the time of the connection's last use, so it can be old enough before it was even sent.
 func (pr *progress) busy(b *feature.Map) func(crdt.Slot) bool {
 	sent := pr.clock.now() - int64(feature.Tick)
 	return func(slot crdt.Slot) bool { return b.State.Backlog.ChangedSince(slot, sent) || b.State.Busy(slot) }
 }
 
-// raiseFloorToDropped forgets the entries that were dropped from an LRU map, as far as all members have them.
+// raiseFloorToDropped collects the tombstones by which old entries were trimmed from an LRU map's store, as far as all members
+// have these tombstones. It does not wait for Config.TombstoneMinAge.
 func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
 	p := b.State.Store.Progress()
 	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
@@ -240,9 +245,9 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 		believed = wall + int64(pr.clock.maxSkew)
 	}
 	for _, m := range r.Marks {
-		// Another member knows a later promise of this one: an earlier run made it, and its
-		// state is lost. Adopt it. If this host's clock is behind, both runs stamp changes
-		// just after it; the random part keeps their versions apart.
+		// Another member knows a later watermark of this member, which an earlier run published before its state was lost. Adopt
+		// that watermark. If this host's clock is behind, both runs stamp their changes just after it, so a random offset keeps
+		// their versions apart.
 		if has := min(m.Has, believed); m.Member == pr.self && has > pr.promise {
 			pr.promise = has + 1 + pr.random.Int64N(int64(time.Millisecond))
 		}
@@ -252,8 +257,8 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 	b.State.Stamps.SetWatermark(pr.promise)
 }
 
-// warnOfForgotten warns once if this run began with elements and without state, and a report's floor has passed the
-// last promise of the earlier run. The floor does that only when no member waits for this one.
+// warnOfForgotten warns once if deleted entries may come back. That is the case if this run began with elements but without
+// saved state, and the report shows that the cluster has collected tombstones from after the earlier run's last watermark.
 func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
 	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.HasPreexisting() {
 		return

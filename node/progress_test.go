@@ -227,7 +227,7 @@ func TestRemoveElsewhereDead(t *testing.T) {
 }
 
 // inSyncSoon waits until n is in sync with all members, and then checks the state of the member other. An exchange shows sync
-// only if no floor is being raised at that moment.
+// only if no member is collecting tombstones at that moment.
 func inSyncSoon(t *testing.T, n *nodetest.Member, other, state string) {
 	t.Helper()
 	for range 30 {

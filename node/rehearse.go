@@ -31,8 +31,9 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }
 
-// Survey asks a living member for the digest of its kernel map with this pin or name or, without both, which
-// maps it replicates and which of their bytes are suspect. It blocks while the member reads the map.
+// Survey audits the kernel maps of another living member. With a pin or a name, it returns the digest of that kernel map. With
+// neither, it returns the maps that the member replicates, and the bytes in them that seem to be valid only on that host. It
+// blocks while the member reads the map.
 func (n *Node) Survey(ctx context.Context, member, pin, name string) (Survey, error) {
 	return rehearsal.AskMember(ctx, n.cluster, member, pin, name)
 }
@@ -177,7 +178,8 @@ func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
 
 func (r *mapReader) Idle(e crdt.Entry) (idle time.Duration, known bool) {
 	last, hasDeadline := r.b.Translation().LatestTime(e.Value)
-	// With refresh, each use leads to a new version, also if packets change only a counter.
+	// With the option refresh, use of an element renews its version, even if packets change only a counter. The version's time
+	// then counts as the last use, unless it belongs to a pre-existing element.
 	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && reconcile.ShowsUse(e.Version) && written.After(last) {
 		last = written
 	}

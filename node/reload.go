@@ -248,7 +248,7 @@ func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) 
 	}
 }
 
-// reread makes another first scan of the kernel map due, after the options of b have changed.
+// reread schedules a new initial scan of the kernel map, after the options of b have changed. before has the old options.
 func (bd *binder) reread(b *binding, before *option.Parsed) {
 	imported := b.Stage == feature.Live
 	if imported {

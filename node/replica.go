@@ -29,7 +29,8 @@ func (r replica) with(name string, f func(*binding)) error {
 	return nil
 }
 
-// visit runs f with the map of that name on the event loop. f must leave nothing to carry out.
+// visit runs f with the map of that name on the event loop. f must cause nothing that would have to be saved, sent or written to
+// the kernel.
 func (r replica) visit(ctx context.Context, name string, f func(*binding)) (err error) {
 	if r.onLoop {
 		return r.with(name, f)
@@ -43,9 +44,9 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 	return r.rp.loop.Visit(ctx, func() { fn(replica{rp: r.rp, onLoop: true}) })
 }
 
-// Merge merges entries of another member. It returns when those that won are on disk,
-// spread and applied; this slows down a member that sends too fast. It releases the event loop after each
-// feature.MergeLimit entries. Merge keeps no memory of entries. It returns tombstones for entries that had been deleted.
+// Merge merges entries of another member. It returns when those that won are on disk, spread and applied; this slows down a
+// member that sends too fast. It releases the event loop after each feature.MergeLimit entries. Merge does not retain the slice
+// or its bytes. For each entry whose key the cluster has deleted and forgotten, it returns a tombstone for the sender.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), feature.MergeLimit)]
@@ -57,9 +58,9 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 	}
 }
 
-// catchUp takes the records that are queued, before entries of other members are merged. Else an older
-// entry could be written over what a program has written since, and only its record would be left of that:
-// without pins, a kill loses the record. Records that are still in the ring do not hold a merge back.
+// catchUp processes the queued records of local changes before another member's entries are merged. Otherwise an older remote
+// entry could overwrite a program's newer write, which would then exist only as a record. Unless the capture is pinned, a kill
+// would lose that record. catchUp does not wait for records that are still in the kernel's ring buffer.
 func (rp *replicator) catchUp() { rp.takeBatches(applyLimit, rp.capture.queued()...) }
 
 // Idle reports whether the event loop is between two iterations.

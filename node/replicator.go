@@ -97,7 +97,9 @@ func (rp *replicator) run(ctx context.Context) {
 		case <-housekeeping.C:
 			event = func() {
 				rp.housekeep(ctx)
-				housekeeping.Reset(rp.cluster.UntilBeat(feature.Tick)) // afterwards: if it were always due, each call would wait for it
+				// The timer restarts after the work. Otherwise slow housekeeping would always be due, and would delay every
+				// call.
+				housekeeping.Reset(rp.cluster.UntilBeat(feature.Tick))
 			}
 		case <-scanning.C:
 			scanning.Reset(rp.cluster.UntilBeat(rp.scanTick))
@@ -128,9 +130,8 @@ func (rp *replicator) finishIteration() {
 	}
 }
 
-// carryOut does what the maps ask for, whatever the event was, in this order: entries go to
-// disk, then to the other members, then to the kernel, then to followers. See
-// reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
+// carryOut executes the pending output of all maps, in this order: entries go to disk, then to the other members, then to the
+// kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
 func (rp *replicator) carryOut(writes int) {
 	for _, b := range rp.maps.all {
 		rp.carryOutMap(b, writes)
@@ -201,14 +202,14 @@ func (rp *replicator) apply(b *binding, r reconcile.Ready) {
 	b.State.Written(start, end, rp.clock.wall(end))
 }
 
-// takeBatches passes batches of records to the maps, carries out what they ask for, see
-// carryOut, and releases the batches.
+// takeBatches passes batches of captured changes to the maps, and then saves, sends and applies the results. Afterwards it
+// releases the batches. writes limits how many writes go to the kernel at a time, as in carryOut.
 func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	if len(batches) == 0 {
 		return
 	}
 	rp.clock.read()
-	if !rp.slowHost { // If Config.Host may be slow, the call in housekeep must do.
+	if !rp.slowHost { // If reading the host's clocks may be slow, they are checked only once a second, in housekeep.
 		rp.drift.followClocks()
 	}
 	now, first := rp.clock.now(), int64(0)
@@ -227,7 +228,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	}
 }
 
-// settle lets the maps settle keys, now that they have every change from before the boot time upto.
+// settle resolves the keys whose order of writes was unknown, now that the maps have every change from before the boot time
+// upto.
 func (rp *replicator) settle(upto, now int64) {
 	for _, b := range rp.maps.all {
 		b.State.Settle(upto, now, rp.clock.wall)
@@ -250,14 +252,16 @@ func retryRefused(_ context.Context, b *feature.Map, now int64) {
 	}
 }
 
-// lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
-// this moment; takeBatches settles the keys with it.
+// lookUpDue reads from the kernel the unsettled keys that are due: keys whose order of writes is unknown. It then requests a
+// batch of records that covers the time of these reads. When that batch arrives, takeBatches settles the keys.
 func (rp *replicator) lookUpDue() {
 	for b := range rp.maps.withKernel() {
 		b.State.Conns.LastLookups.Admit(feature.LookupLimit)
 		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
-		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come
+		// The clock is read once, after all lookups. With an earlier time, a key could be settled before its records have
+		// arrived.
+		at := rp.clock.now()
 		for i, key := range due {
 			if found := all[i]; found != nil {
 				b.State.Unsettled.LookedUp(key, found[0], at, found[1:]...)
@@ -289,10 +293,10 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 	return all
 }
 
-// lookUp reads a key until two reads in a row are equal, see the hazard of mapwatch.Map.Lookup. What the kernel map is known to
-// have held counts as a read before the first. lookUp returns false after four reads without a match, or if the kernel returns an
-// error. If the CPUs of a per-CPU map have different values, it returns the value of each. last is a read that the caller has
-// just made.
+// lookUp reads a key until two reads in a row are equal, because a read that races with a write can return wrong bytes (see
+// mapwatch.Map.Lookup). One read suffices if it returns what the kernel map is expected to hold, or equals last, an optional
+// read that the caller has just made. If the CPUs of a per-CPU map have different values, lookUp returns the value of each. It
+// returns false after four reads without a match, or if the kernel returns an error.
 func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
 	for range 4 {

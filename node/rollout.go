@@ -26,13 +26,15 @@ func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
 }
 
-// rolloutHold stops a roll-out with a misspelled target at its first host. A map that is merely absent cannot stop a
-// roll-out, because agents often start before programs. Only the event loop uses it after New.
+// rolloutHold stops a roll-out at its first host if the new configuration seems to misspell a target: it has dropped a map of
+// the earlier run, and has a new target that no member has found. An absent map alone cannot stop a roll-out, because agents
+// often start before programs. Only the event loop uses a rolloutHold after New.
 type rolloutHold struct {
 	savedRollout
 	reason string // reason is empty unless the roll-out is held.
 
-	// parked has the dropped maps that have no binding, by name. Their state stays on disk for a rollback.
+	// parked has, by name, the saved maps that the configuration has dropped and that are not replicated. Their state stays on
+	// disk for a rollback.
 	parked  map[string]mapMeta
 	entries *state.Saved
 }
@@ -48,7 +50,8 @@ func standsFor(target string) func(option.Parsed) bool {
 	return func(c option.Parsed) bool { return c.Target == target || option.Matches(c, target) }
 }
 
-// targetSum returns the gossip.Part.Target of a configured target.
+// targetSum returns the checksum by which members report to each other that they have found a map at a target
+// (gossip.Part.Target).
 func targetSum(target string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(target))) }
 
 // resume takes over what the earlier run has saved. Call review next.

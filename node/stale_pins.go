@@ -15,7 +15,9 @@ import (
 
 const (
 	staleCheckInterval = 5 * time.Second
-	staleCheckRetry    = 10 * time.Minute // A refusal tends to last, and security modules log each one.
+	// staleCheckRetry is the delay after the kernel has refused to list programs. A refusal tends to last, and security modules
+	// log each one.
+	staleCheckRetry = 10 * time.Minute
 )
 
 // stalePins is the feature that notices when a program was reloaded with a new map, while the pin keeps the old one.
@@ -32,7 +34,9 @@ type stalePins struct {
 }
 
 func (sp *stalePins) Subscribe(on *feature.Hooks) {
-	if sp.capture == mapwatch.ModeScan { // Such an agent drops CAP_PERFMON after New, and only the first listing needs it.
+	// An agent that captures by scan drops CAP_PERFMON after New. Only the first listing of programs needs that capability, so
+	// it runs here.
+	if sp.capture == mapwatch.ModeScan {
 		_, _ = sp.kernel.Programs() // The first check logs the error.
 	}
 	on.Rebound.Add(func(m *feature.Map) { sp.maps.bindingOf(m).staleBy = 0 })
@@ -69,7 +73,8 @@ func (sp *stalePins) check(now int64) {
 	})
 }
 
-// mark sets binding.staleBy, which the binder reports to the cluster.
+// mark records for each map which other kernel map the programs use in its place, if any. The binder reports that to the
+// cluster.
 func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	for b := range sp.maps.withKernel() {
 		if option.HasInner(b.MapConfig) {
@@ -84,7 +89,8 @@ func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	}
 }
 
-// writtenShape returns the shape of the kernel map at the target. With the option into, HostShape has an ID that no kernel knows.
+// writtenShape returns the shape of the kernel map at the target, with that map's real ID. If the option into adds fallback
+// maps, HostShape describes them all as one map, under an ID that the kernel does not know.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.HostShape()
 	s.ID, s.Target = b.Kernel.IDs()[0], b.Target

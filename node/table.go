@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// table is the maps of this member. It is plain data, which every part reads on the event loop. The binder changes it.
+// table holds the maps of this member. It is plain data, which every component of the Node reads on the event loop. The binder
+// changes it.
 type table struct {
 	loop *loop.Loop
 
@@ -26,8 +27,9 @@ type table struct {
 	counts     map[*feature.Map]*counts // counts has the maps with count fields, so that other maps skip the hooks of counts cheaply.
 	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
-	namesAt    int64 // wall: when the interfaces and tables in force were last found to be right; 0: not known
-	imported   bool  // every map that was there at the start has been read
+	// namesAt is the wall time at which the known interface indexes and table rows were last confirmed, or 0 if unknown.
+	namesAt  int64
+	imported bool // every map that was there at the start has been read
 }
 
 func (tb *table) add(b *binding) {

@@ -54,7 +54,7 @@ func (tb *table) hostRole() Role {
 	return role
 }
 
-// setHandover passes this host's part in a handover to a map that has just got its role.
+// setHandover notifies a map that has just got its role whether this host is the outgoing or the incoming side of a handover.
 func (bd *binder) setHandover(b *binding) {
 	r := bd.maps.roles
 	if b.Apply != ApplyTakeover || r.of(b.Name) != r.of("") {
@@ -126,7 +126,7 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 type roleChange struct {
 	role      Role
 	names     []string // none: all maps
-	to, from  string   // see roles
+	to, from  string   // the member to which this host hands over, or from which it takes over
 	since     *uint64  // unless nil: fail if handover.changes is no longer this
 	successor *string  // unless nil: gets roles.To as it was before
 }
@@ -213,7 +213,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 			return nil, err
 		}
 	}
-	// All maps come before the first look at one of them, which can take a scan: a connection needs all.
+	// Fill all maps before checking any of them. A check can take a whole scan, and a connection needs its elements in all maps.
 	for i, b := range maps {
 		if role == RoleActive && b != nil {
 			if err := n.fill(b, held[i]); err != nil {
@@ -281,7 +281,7 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	})
 }
 
-// awaitPorts waits until the ports in use have left the pools of some maps.
+// awaitPorts waits until the ports that the maps' connections use are removed from the programs' pools of free ports.
 func (n *Node) awaitPorts(maps ...*binding) error {
 	return n.loop.WaitUntil(context.Background(), func() bool { return !slices.ContainsFunc(maps, sweepsPorts) })
 }

@@ -66,9 +66,10 @@ type MapOptions struct {
 	Deletes   Deletes   // Deletes selects the local deletes that count; the agent undoes the others.
 	Apply     Apply     // Apply says whether remote entries are written at once, or at a takeover.
 
-	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies DeletesNewest, Refresh
-	// if Fields can show a use, and Timer if a bpf_timer deletes its element. Entries whose owner is gone expire when no
-	// host has used them for this long. Options that are set override what is implied. 0: nothing is implied.
+	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies DeletesNewest. It also implies
+	// Refresh if Fields reveal when an element is used, as a last-seen time does, and Timer if a bpf_timer deletes the element.
+	// Entries whose owner is gone expire when no host has used them for this long. Options that are set override what is
+	// implied. 0: nothing is implied.
 	IdleTimeout time.Duration
 	// Refresh is for maps with Fields. If programs change nothing but Time and Local fields of
 	// an element, it gets a new version at most this often. 0: with each change of a Time field.
@@ -98,9 +99,10 @@ type MapOptions struct {
 	// docs/maps.md has examples. Empty: there are none.
 	Free string
 
-	// Only restricts the map to the elements that match, and to those that a shared element keeps. The agent neither sends,
-	// overwrites nor deletes the others. A condition is such as key.protocol=6, value.type!=LOCAL or value[0:4]=10.0.0.0/24.
-	// "and" joins conditions; "or" and new lines join alternatives. With "kept", no element matches. Empty: all do.
+	// Only restricts the map to the elements that match, and to the dependents (see Keeps) of replicated elements. The agent
+	// neither sends, overwrites nor deletes the others. A condition is such as key.protocol=6, value.type!=LOCAL or
+	// value[0:4]=10.0.0.0/24. "and" joins conditions; "or" and new lines join alternatives. With "kept", no element matches.
+	// Empty: all do.
 	Only string
 
 	// Key says what the map's keys are: ipv4, ipv4-host-order, ipv6, prefix, port, port-host-order or mac. It changes only

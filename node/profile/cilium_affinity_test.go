@@ -51,7 +51,8 @@ func (h affinityHost) stick(t *testing.T, client, service, backend byte) {
 	nodetest.WritePadded(t, h.affinity, append(key, 0, service), []byte{8: backend})
 }
 
-// wantRows checks that the verdicts miss no row, or that all of them miss one.
+// wantRows checks what the status reports about the service and backend rows that entries refer to. If complete is true, no
+// health check may report a missing row. Otherwise all of them must.
 func (h affinityHost) wantRows(t *testing.T, when string, complete bool) {
 	t.Helper()
 	s, _ := h.agent.Status(t.Context())
@@ -92,8 +93,8 @@ func TestAffinityOfNodePort(t *testing.T) {
 	})
 }
 
-// TestAffinityOutlivesRows checks that affinity entries stop counting as missing once their owner lacks the row, too. Cilium
-// never collects them.
+// TestAffinityOutlivesRows checks that affinity entries stop counting as missing once the host that wrote them has also removed
+// the table row that they refer to. Cilium never collects them.
 func TestAffinityOutlivesRows(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -246,7 +246,7 @@ func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	})
 }
 
-// wantVerdicts checks that all verdicts of the standby say yes, or no if its maps are too small.
+// wantVerdicts checks that all health checks of the standby pass, or that all fail if its maps are too small.
 func (s *steadyRun) wantVerdicts() {
 	s.t.Helper()
 	standby := s.hosts[1]
