@@ -129,8 +129,8 @@ func TestDirectionOfAll(t *testing.T) {
 	}
 }
 
-// TestRolesOfAll checks that exactly one of two hosts has to be active. Two active hosts stay fit, because one of them must keep
-// the address.
+// TestRolesOfAll checks that exactly one of two hosts has to be active. Two active hosts still count as fit to carry traffic,
+// because one of them must keep the virtual IP address.
 func TestRolesOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, nil)
@@ -319,7 +319,7 @@ func TestDeadStaysKnown(t *testing.T) {
 			l.Up()
 			nodetest.Pass(10 * time.Second)
 		}
-		nodetest.Pass(61 * time.Minute) // what is forgotten after an hour is not this
+		nodetest.Pass(61 * time.Minute) // Other records expire after an hour, but that of a dead member must not.
 		fresh := start(5)               // has never seen them
 		for _, l := range []*nodetest.Host{hosts[0], hosts[1], fresh} {
 			saysOf(t, l, "n2", "is dead")

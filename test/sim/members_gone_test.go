@@ -212,7 +212,8 @@ func TestSampleProvesNoDeparture(t *testing.T) {
 	}
 }
 
-// TestFirstSampleProvesNoDeparture covers hosts that start together, when the only answers with the older one omit the younger one.
+// TestFirstSampleProvesNoDeparture covers two hosts that start together, behind a name server that answers with a sample. Every
+// answer that lists the older host omits the younger one, so the name must not count as a complete list.
 func TestFirstSampleProvesNoDeparture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h := newFleet(t, 2)
@@ -270,8 +271,8 @@ func TestShortRunCountsAsListed(t *testing.T) {
 	})
 }
 
-// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if the seed name
-// gives no verdict.
+// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if DNS does not
+// show that the member is gone for good.
 func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestUnmatchedPattern checks that a pattern without a map is always reported, and decides the verdicts while no map is
+// TestUnmatchedPattern checks that a pattern without a map is always reported, and decides the health checks while no map is
 // replicated.
 func TestUnmatchedPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
