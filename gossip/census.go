@@ -19,7 +19,8 @@ type Census struct {
 	living     []*member
 	configured map[*member]map[string]bool // configured caches the result of configure for each member.
 	// limits says which members are meant to have each map: the union of the node ID patterns that members have configured for
-	// it (Part.Members), by map name. A map without patterns is meant for all members.
+	// it (Part.Members), by map name. A map that any member replicates without patterns is meant for all members, and has no
+	// entry.
 	limits  map[string][]string
 	holders map[string]holders
 	// without lists the maps that other members expect a member to have, but that it has not configured.
@@ -29,7 +30,7 @@ type Census struct {
 }
 
 // holders counts the members that take part in a map: all of them, those on standby, those that claim its traffic, and those
-// that write other members' entries to their kernel map.
+// whose kernel map accepts other members' entries, at once or at a takeover.
 type holders struct{ all, standby, claiming, keeping int }
 
 // claimsTraffic reports whether a member has the active role for a map. A member that is active only because of an incomplete

@@ -151,7 +151,7 @@ func TestCommandsRunOnce(t *testing.T) {
 				within(t, time.Minute, "ready", ready(m))
 				d := w.start("d", addrD, withFirstKey(addrA))
 				within(t, time.Minute, "d joins", func() bool { return stateOf(m, "d") == StateAlive })
-				if name == "at once" { // This replay comes while the command's single-use nonce (ticket) would still be valid.
+				if name == "at once" { // This replay comes before the commands' single-use nonces (tickets) would have expired.
 					w.play(m.addr, streams...)
 				}
 				w.kill(d)

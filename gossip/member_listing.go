@@ -57,7 +57,7 @@ func (ro *roster) listingsLocked() listings {
 }
 
 // authority returns the seed whose DNS name can be trusted to list all hosts, because its answer listed r together with all
-// long-standing members. If that name stops listing r, then r is gone for good. The result is "" if there is no such seed.
+// long-standing members. If that name stops listing r, a dead r is not expected back. The result is "" if there is no such seed.
 func (ls listings) authority(r *member) string {
 	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start+int64(retryMax) {
 		return ""

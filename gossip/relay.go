@@ -171,7 +171,8 @@ func (re *relay) summarize() {
 	// The request for renewal is repeated for a while, because this summary may overtake the first one that carried it.
 	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod()
 	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
-		// If this member's comparisons with its neighbours have changed, so may the evidence about all distant members.
+		// Every chain of comparisons to a distant member begins with this member's own comparisons. If those may have changed,
+		// the chains must be evaluated again.
 		re.news = re.news || urgent != last.urgent
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())

@@ -240,8 +240,8 @@ func (bd *binder) bindDue(ctx context.Context) {
 	bd.importDue(ctx)
 }
 
-// ignoreReplaced stops capturing and scanning the kernel maps that a loader has replaced, so that emptying an old map deletes
-// nothing in the cluster.
+// ignoreReplaced discards the captured changes and ends the scans of the kernel maps that a loader has replaced, so that
+// emptying an old map deletes nothing in the cluster.
 func (bd *binder) ignoreReplaced() {
 	for _, b := range bd.maps.all {
 		if b.Kernel == nil {
@@ -328,8 +328,8 @@ func (bd *binder) rebind(b *binding) {
 	now := bd.clock.now()
 	b.saved = nil
 	b.scan.Rebind()
-	// Keys that only the new kernel map has get the oldest possible version, because the cluster may have an entry for them that
-	// has not arrived yet.
+	// Keys that only the new kernel map has get a version that loses to every write, because the cluster may have an entry for
+	// them that has not arrived yet.
 	importTime := crdt.Found(bd.clock.wall(now))
 	if filled, _ := bd.cluster.Filled(b.Name); filled {
 		// The store has all that the cluster knows, so these keys are new.

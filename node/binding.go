@@ -36,7 +36,8 @@ type binding struct {
 	fields       string           // as hostmap.Translated.String describes them
 	outline      string           // of the latest kernel map, see package outline
 	announcement announcement
-	// since is the wall time at which this map replaced a map of another type or size, or 0 if it replaced none.
+	// since is the wall time at which this map replaced one with another type, key size, value size or fields, or 0 if it
+	// replaced none.
 	since int64
 	next  hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
 	// staleBy is the ID of the kernel map that programs use instead of the replicated one, or 0. See stalePins.

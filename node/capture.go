@@ -101,8 +101,8 @@ func (cp *capturer) renewIfDue(ctx context.Context) {
 }
 
 // advance keeps the watermark, the time up to which all changes are processed, near the present. An idle host produces no
-// records, so advance requests an empty batch once the watermark is older than lag. It requests one at once if a map has just
-// been bound, or if needed reports that a map needs a batch each second.
+// records, so advance requests a batch, which may be empty, once the watermark is older than lag. It requests one at once if a
+// map has just been bound, or if needed reports that a map needs a batch each second.
 func (cp *capturer) advance(lag time.Duration, needed func(*feature.Map) bool) {
 	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(&b.Map) }) {
 		cp.Barrier()

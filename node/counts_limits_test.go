@@ -82,8 +82,8 @@ func (p limiter) packet(t *testing.T, l *nodetest.Host, client int) (before, aft
 
 // TestNeverCountedTwice checks the invariant of a rate limit that hosts share: no counter on any host exceeds the packets that
 // the client has sent to all hosts during that counter's window. So a client that stays under a limit in every interval of the
-// window's length is never over the limit. The law also covers a window that has ended, because some programs judge a window
-// when they start the next one.
+// window's length is never over the limit. The invariant also covers a window that has ended, because some programs judge a
+// window when they start the next one.
 func TestNeverCountedTwice(t *testing.T) {
 	need.Long(t)
 	var programs []limiter

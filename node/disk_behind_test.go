@@ -207,7 +207,7 @@ func TestStallKeepsSavedVersions(t *testing.T) {
 }
 
 // TestStallKeepsLaterChanges checks that changes during the agent's downtime survive, unless another host has changed the same
-// key. The disk stalls for so long that the cluster collects tombstones that are newer than the saved state.
+// key. During the longer stall, the cluster collects tombstones that are newer than the saved state.
 func TestStallKeepsLaterChanges(t *testing.T) {
 	need.Long(t)
 	for _, stall := range []time.Duration{time.Second, 5 * time.Minute} {

@@ -41,7 +41,7 @@ type mapMeta struct {
 	Type       string      `json:"type"`
 	KeyBytes   int         `json:"key_bytes"`
 	ValueBytes int         `json:"value_bytes"`
-	Since      int64       `json:"since"` // when the map replaced one of another type or size; 0: it did not
+	Since      int64       `json:"since"` // when the map replaced one with another type or layout; 0: it did not
 	Target     string      `json:"target"`
 	Entries    *string     `json:"entries"` // name of the map's entries in the directory; see entriesOf
 	Boot       string      `json:"boot"`    // the kernel's boot ID while it had this map; empty: the map was not read
@@ -49,8 +49,8 @@ type mapMeta struct {
 	Progress   crdt.Report `json:"progress"`
 	Marks      []byte      `json:"marks,omitempty"`      // Progress.Marks in version 2, see packMarks
 	Fields     string      `json:"fields,omitempty"`     // the resolved fields, as hostmap.Translated.String describes them
-	Configured string      `json:"configured,omitempty"` // the option fields, as configured
-	Types      string      `json:"types,omitempty"`      // the option types, as configured
+	Configured string      `json:"configured,omitempty"` // MapOptions.Fields, as configured
+	Types      string      `json:"types,omitempty"`      // MapOptions.Types, as configured
 	Counters   int         `json:"counters,omitempty"`   // count fields
 	Outline    string      `json:"outline,omitempty"`    // the field layout; releases up to 54675af2 have none
 

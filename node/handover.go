@@ -271,8 +271,8 @@ func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
 	}
 }
 
-// transfer walks the entries of each named map, to give them another owner or to delete them. The function of creates the walk
-// for one map. Each step runs in its own iteration of the event loop.
+// transfer walks the entries of each named map, for example to give them another owner or to delete them. The argument "of"
+// creates the walk for one map. Each step runs in its own iteration of the event loop.
 func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Links) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer

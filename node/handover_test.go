@@ -148,7 +148,7 @@ func TestHandoverLasts(t *testing.T) {
 			p.A.WantContent(t, flows)
 			p.B.WantContent(t, flows)
 		}
-		p.A.GiveRole(t, node.RoleStandby) // A change of role does not show that the traffic has moved.
+		p.A.GiveRole(t, node.RoleStandby) // Going on standby does not show that the traffic has moved.
 		nodetest.Pass(3 * time.Second)
 		rolesOf(t, p, node.RoleStandby, node.RoleActive, true)
 	})

@@ -77,8 +77,8 @@ func (h *health) fault(b *binding) string {
 	return ""
 }
 
-// readiness returns which health checks fail because a map has a problem, or has not had its first scan. The result 0 fails
-// none.
+// readiness returns which verdicts, such as ready or in sync, fail because a map has a problem, or has not had its first scan.
+// The result 0 fails none.
 func (h *health) readiness(b *binding) finding.Severity {
 	switch problem := h.problem(b); {
 	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
@@ -101,7 +101,7 @@ func (h *health) onlyFull(b *binding) bool {
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and writes are refused only for reasons that no
 // restart fixes. These are a full map, an interface or table row that this host does not have, and a local element with the same
-// key that the option only excludes from replication.
+// key that MapOptions.Only excludes from replication.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
 	return b.Stage == feature.Live && h.fault(b) == "" &&

@@ -266,7 +266,8 @@ func (n *Node) importMaps(ctx context.Context) error {
 }
 
 // UntilBeat rounds the delay d so that it ends when the Node's own periodic work runs. A program that polls the Node can wait
-// that long, so that an idle host wakes up once for both. UntilBeat does not block.
+// that long, so that an idle host wakes up once for both. A delay that is shorter than the period of that work is returned
+// unchanged. UntilBeat does not block.
 func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.UntilBeat(d) }
 
 // Retire makes this member leave for good when Run ends: the other members do not expect it back. It

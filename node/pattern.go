@@ -368,8 +368,8 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	return m.Shape(), nil
 }
 
-// examineBound notes whether a newly bound kernel map is frozen or read-only, and warns if it holds a program's global
-// variables.
+// examineBound notes whether a newly bound kernel map is frozen or read-only, and warns if it holds a program's global variables
+// and the configuration does not say which of them are local.
 func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := bd.kernel.Describe(c.Target)

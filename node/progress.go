@@ -258,7 +258,8 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 }
 
 // warnOfForgotten warns once if deleted entries may come back. That is the case if this run began with elements but without
-// saved state, and the report shows that the cluster has collected tombstones from after the earlier run's last watermark.
+// saved state, and the report shows that the cluster has collected tombstones from after the earlier run's last watermark. The
+// cluster does that only when no member waits for this one.
 func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
 	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.HasPreexisting() {
 		return

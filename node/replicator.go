@@ -294,9 +294,9 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 }
 
 // lookUp reads a key until two reads in a row are equal, because a read that races with a write can return wrong bytes (see
-// mapwatch.Map.Lookup). One read suffices if it returns what the kernel map is expected to hold, or equals last, an optional
-// read that the caller has just made. If the CPUs of a per-CPU map have different values, lookUp returns the value of each. It
-// returns false after four reads without a match, or if the kernel returns an error.
+// mapwatch.Map.Lookup). last is an optional read that the caller has just made, and counts as the first. Without last, one read
+// suffices if it returns what the kernel map is expected to hold. If the CPUs of a per-CPU map have different values, lookUp
+// returns the value of each. It returns false after four reads without a match, or if the kernel returns an error.
 func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
 	for range 4 {

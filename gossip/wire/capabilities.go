@@ -19,8 +19,8 @@ const (
 	// CapTickets says that the member sends and accepts commands only with a ticket: a single-use nonce from the receiver, which
 	// prevents replays.
 	CapTickets
-	// CapUnresolved says that the member accepts Missing.Unresolved, the count of entries that refer to a table row which a host
-	// does not have.
+	// CapUnresolved says that the member accepts Missing.Unresolved, the count of entries that wait for a missing table row
+	// which no host is known to use.
 	CapUnresolved
 	// CapOptionalFields says that the member skips unknown fields at the end of any message or record.
 	CapOptionalFields

@@ -51,8 +51,8 @@ func (h affinityHost) stick(t *testing.T, client, service, backend byte) {
 	nodetest.WritePadded(t, h.affinity, append(key, 0, service), []byte{8: backend})
 }
 
-// wantRows checks what the status reports about the service and backend rows that entries refer to. If complete is true, no
-// health check may report a missing row. Otherwise all of them must.
+// wantRows checks whether the host has the service and backend rows that entries refer to. If complete is true, the host must be
+// in sync and ready, and pass a rehearsal. Otherwise it must fail all three.
 func (h affinityHost) wantRows(t *testing.T, when string, complete bool) {
 	t.Helper()
 	s, _ := h.agent.Status(t.Context())

@@ -246,7 +246,8 @@ func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	})
 }
 
-// wantVerdicts checks that all health checks of the standby pass, or that all fail if its maps are too small.
+// wantVerdicts checks that the standby is ready, fit and in sync, and that a rehearsal finds no obstacle. If its maps are too
+// small, all but readiness must fail.
 func (s *steadyRun) wantVerdicts() {
 	s.t.Helper()
 	standby := s.hosts[1]

@@ -26,7 +26,7 @@ func Read(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (
 }
 
 // Replace locks a directory whose saved state is incomplete, so that a snapshot can replace that state. Until the snapshot is
-// committed, the old files stay, and Dir.Broken returns the error broken. Replace does not create a missing directory, because
+// committed, the old files stay, and Dir.Broken returns the given error. Replace does not create a missing directory, because
 // its disk may only be unmounted.
 func Replace(fs FS, id Identity, log *slog.Logger, broken error) (*Dir, error) {
 	if _, err := fs.List(); err != nil {

@@ -319,7 +319,7 @@ func TestDeadStaysKnown(t *testing.T) {
 			l.Up()
 			nodetest.Pass(10 * time.Second)
 		}
-		nodetest.Pass(61 * time.Minute) // Other records expire after an hour, but that of a dead member must not.
+		nodetest.Pass(61 * time.Minute) // A dead member must still be known after more than an hour.
 		fresh := start(5)               // has never seen them
 		for _, l := range []*nodetest.Host{hosts[0], hosts[1], fresh} {
 			saysOf(t, l, "n2", "is dead")

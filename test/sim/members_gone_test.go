@@ -271,8 +271,8 @@ func TestShortRunCountsAsListed(t *testing.T) {
 	})
 }
 
-// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if DNS does not
-// show that the member is gone for good.
+// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if the seed's
+// DNS name has not dropped that member.
 func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPairWithDifferentOptions checks that no check reports the pair as in sync if the standby gets none of the active host's
-// entries of a second map. The active host stays fit, and keeps the address.
+// TestPairWithDifferentOptions checks that a rehearsal fails and a handover is refused if the standby gets none of the active
+// host's entries of a second map. The active host stays fit, and keeps the address.
 func TestPairWithDifferentOptions(t *testing.T) {
 	need.Long(t)
 	const pin, local = "/sys/fs/bpf/second", "value[0:4]: local"

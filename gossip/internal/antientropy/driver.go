@@ -204,8 +204,8 @@ func (p *Peer) serve(start wire.SyncStart) {
 		return
 	case !inbound.TryAcquire(1):
 		refuse("too many sessions")
-		// Both members have started a session about this map at once. If the other member's session takes precedence, that
-		// member has ignored ours.
+		// If both members have started a session about this map at once, and the other member's takes precedence, that member
+		// has ignored ours.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
 			d.cancel(errors.New("the member began one itself, and there are too many"))
 		}

@@ -102,7 +102,7 @@ type Maps interface {
 	// sides have finished the map's initial sync. An initial sync needs the full digests to find the buckets that are empty
 	// on one side, which it sends without comparing them.
 	MayFold(m Map) bool
-	// Abridge shortens a progress report, which says up to when this member has whose entries, by what the other member knows.
+	// Abridge returns this member's progress report for a map without the watermarks that the other member already has.
 	Abridge(m Map, ours crdt.Report) crdt.Report
 	// Complete records that the local map has all entries that the remote member had when it sent the given report.
 	Complete(ctx context.Context, m Map, theirs crdt.Report) error

@@ -14,8 +14,8 @@ const (
 	peakHalfLife = 5 * time.Second
 	// maxFlushDelay caps the pause between two flushes to an overloaded member.
 	maxFlushDelay = 500 * time.Millisecond
-	// A distant successor on the ring (one whose pace is shortcut) gets shortcutBurst flushes without delay, and then one flush
-	// per shortcutInterval.
+	// Each successor on the ring except the nearest has the pace shortcut. It gets shortcutBurst flushes without delay, and then
+	// one flush per shortcutInterval.
 	shortcutBurst    = 32
 	shortcutInterval = 100 * time.Millisecond
 )
@@ -35,8 +35,8 @@ const (
 	shortcut
 )
 
-// flushBudget is a token bucket that limits the flushes to a distant successor on the ring, whose pace is shortcut. The zero
-// value is full.
+// flushBudget is a token bucket that limits the flushes to a successor on the ring other than the nearest (see shortcut). The
+// zero value is full.
 type flushBudget struct{ refilled time.Time }
 
 // spend records a flush, and returns the pause that must follow.

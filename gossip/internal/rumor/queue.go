@@ -38,7 +38,7 @@ type lane struct {
 // queueID names a queue of a lane.
 type queueID struct {
 	Map
-	deletes bool // The queue holds deletes, which wait until the changes of the maps that refer to this map are sent.
+	deletes bool // The queue holds deletes, which wait for the group's later maps, because those may refer to this map.
 }
 
 // mustWait reports whether the order within a group requires another queue to be sent first.
