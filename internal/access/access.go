@@ -17,17 +17,20 @@ import (
 // OpenWarning is the warning for an agent that listens on TCP and has no operators.
 const OpenWarning = "every user of this host can read the maps, and stop or command the agent: set --operator root, or make --http a unix socket"
 
-// Level says who may use a route. Root, the agent's user and operators may use every level.
+// Level says who may use a route of the HTTP API. Every level admits root, the agent's user and the operators, who are the
+// users and groups that --operator names. The levels differ in whom else they admit.
 type Level int
 
 const (
-	// Restricted admits nobody else, whatever the settings. It is the zero value, so that a forgotten level denies access.
+	// Restricted admits no further caller, whatever the settings. It guards writes to a map. It is the zero value, so that a
+	// route with a forgotten level denies access.
 	Restricted Level = iota
-	// Keys also admits the users who can read the keyring file, unless operators are set.
+	// Keys guards changes of the encryption keys. If --operator is not set, it also admits the users who can read the keyring
+	// file.
 	Keys
-	// Command also admits every caller on this host, unless operators are set.
+	// Command guards orders to the agent, such as a takeover. If --operator is not set, it admits every caller on this host.
 	Command
-	// Content also admits every caller on any host, unless operators are set.
+	// Content guards reads of map entries. If --operator is not set, it admits every caller on any host.
 	Content
 	// Public admits every caller.
 	Public
