@@ -31,8 +31,8 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 	}
 }
 
-// manyRules is the number of elements from which a map counts as a table of rules or sessions, provided that programs only
-// update timestamps and counters in it.
+// manyRules is the number of elements from which a map is taken for a table of rules or sessions, and not for the settings of
+// one host. This applies only if programs update nothing but timestamps and counters in the map.
 const manyRules = 10
 
 // keepSettings marks the bytes that never changed as local, in a shared map whose elements a loader has written and programs
@@ -56,7 +56,8 @@ func (c *candidate) keepSettings() {
 	}
 }
 
-// keepAllSettings applies keepSettings to the shared maps that the option keeps does not link to any map.
+// keepAllSettings protects bytes that may be settings of this host from replication; see keepSettings. It skips the maps that
+// the option keeps links as parent or dependent, because those hold connections.
 func keepAllSettings(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.links) == 0 && !slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {

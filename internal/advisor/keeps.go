@@ -59,7 +59,7 @@ func (c *candidate) linkTo(to *candidate) {
 		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	case len(to.samples.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0:
-		// Connections change nothing in the other map.
+		// The code is unknown, and the other map did not change during sampling. It may hold settings, so the user must decide.
 		c.ask("its elements refer to elements of %s, in which nothing changed. If they are deleted with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	}
@@ -81,8 +81,9 @@ func (c *candidate) linkTo(to *candidate) {
 	}
 }
 
-// proposeKept adjusts the maps that the option keeps leads to: they may have a reference count, and must not have the option
-// timer.
+// proposeKept adjusts the proposals for maps of dependent elements, to which the option keeps of some map links. It declares a
+// field that counts an element's parents, if the samples show one. It also removes the option timer, which would delete
+// elements that their parents still use.
 func proposeKept(all []*candidate) {
 	for _, c := range all {
 		var keepers []sample.Keeper

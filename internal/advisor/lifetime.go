@@ -50,22 +50,25 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.explain("deletes", "only the host that last wrote or used an element may delete it. Elements outlive that host")
 	}
 	if changing && c.looksLikeBans() {
-		// With refresh, a host that gets a banned client's packets would own the ban and undo the daemon's delete.
+		// Bans get no option refresh, which replicates counter updates periodically. With it, a host that still gets a banned
+		// client's packets would become the ban's owner, and would undo the delete by which the daemon lifts the ban.
 		c.used = timer
 		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon deletes elements whose counters stop growing, add idle-timeout (docs/maps.md)")
 	} else if changing {
 		c.proposeRefresh(life)
 	}
 	if timer {
-		c.proposeTimer(longest) // A longer timer would hold the ports of all connections that have moved.
+		// Unlike idle-timeout, the timer trusts any timeout that was observed or is in the code. After a failover, a longer
+		// timer would delay the release of the ports of all connections that have moved.
+		c.proposeTimer(longest)
 	}
 	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
 		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this %s, to read the programs, or for longer", privilege.As(privilege.SysAdmin))
 	}
 }
 
-// endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. known is
-// whether the code or the samples show a timeout.
+// endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. The parameter
+// "known" is true if the code or the samples show a timeout.
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
 	switch {
@@ -76,7 +79,8 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	case !c.used || !byPackets || hintsAtBans(c.Name):
 		return false
 	}
-	// Plain counters, which have the kind local, are no evidence, because bans have them too.
+	// A plain packet counter (a field of the kind local) does not show that idle elements are deleted, because bans have such
+	// counters too.
 	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
 }
 
@@ -87,8 +91,9 @@ func (c *candidate) isWrittenByPeople() bool {
 		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
-// askLists adds a question for each map that may be either an operator's list or a table of logins. Such a map keeps "deletes:
-// newest", which protects logins from another host's cleanup, but also undoes an operator's unban.
+// askLists adds a question for each map that may be either a list that operators edit, such as bans, or a table of logins. The
+// proposal stays at "deletes: newest", under which only the host that last wrote an element may delete it. That protects logins
+// from another host's cleanup, but also undoes an operator's delete of a ban on another host.
 func askLists(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&

@@ -70,8 +70,9 @@ func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
 	return err
 }
 
-// Compare compares the configured fields with the samples and with uses, which may include those of other
-// maps. The results are those of sample.Watched.Compare.
+// Compare checks the configured fields against the samples and against uses, which says what programs do with this map and
+// others. missing has the bytes that may be host-specific and have no field, or a doubtful one. wrong names the fields that are
+// declared as times although programs use them as durations.
 func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []string) {
 	if s.samples.Uses = sample.UsesOf(uses, s.ID); s.add(nil, nil, 0, 0) != nil {
 		return nil, nil
@@ -100,7 +101,8 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
 		return
 	}
-	s.samples.EndRead(c.Len <= sampledElements) // The next scan then shows whether new elements follow the clock.
+	// Ending the read lets the next scan recognize new elements, and test whether their numbers are timestamps of the insert.
+	s.samples.EndRead(c.Len <= sampledElements)
 	s.scans, s.missing = s.scans+1, ""
 	if len(s.fields) == 0 {
 		s.missing = FieldsText(s.samples.Advise().Fields)

@@ -110,8 +110,8 @@ func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 	return t, is
 }
 
-// markBeside returns the bytes of a queue item that t expects to be zero, but that programs write when they release a port. It
-// returns "" if there are none.
+// markBeside looks for data that programs store next to the port when they return the port to a queue. It returns the byte
+// range of that data within a queue item, if t expects zeros there, and otherwise "".
 func (o *observation) markBeside(t sample.Taken) string {
 	for _, u := range o.queueUses {
 		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
@@ -189,7 +189,7 @@ func proposeHostCounters(all []*candidate) {
 // option free. Both are empty unless programs write bytes of its values that go into packets or keys.
 func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy string) {
 	for _, does := range []code.Doing{code.Adds, code.Subtracts, code.StoresOther} {
-		// Counters are the best evidence, so they come first.
+		// The outer loop tries additions and subtractions first, because a counter is better evidence than a plain store.
 		for _, u := range uses {
 			if u.Key || u.Does != does || !slices.ContainsFunc(uses, func(o code.Use) bool {
 				return !o.Key && (o.Does == code.Sends || o.Does == code.MakesKeys) && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)

@@ -27,8 +27,10 @@ type Proposal struct {
 	Withheld map[string]string
 	// Unconfirmed means that sharing could do harm, so Shared is false, but MapConfig says how to share the map.
 	Unconfirmed bool
-	Later       time.Duration // Later is always 0. It belongs to the option expire, which IdleTimeout replaces.
-	Questions   []string      // Questions say what could not be decided, and which observation would decide it.
+	// Later is always 0, and exists for compatibility. It belongs to the option expire, in whose place proposals set
+	// IdleTimeout.
+	Later     time.Duration
+	Questions []string // Questions say what could not be decided, and which observation would decide it.
 
 	unshareable bool
 }
@@ -138,7 +140,9 @@ func proposeRules(all []*candidate) {
 		case c.programsInsert():
 			programsInsert = true
 		case c.samples.Life(c.Advice).Born > 0:
-			return // A daemon inserts connections, so the quiet maps may hold connections too.
+			// This map got new elements that no program inserts, so a daemon inserts connections. Then a map without inserts by
+			// programs may hold connections too, and cannot be taken for rules.
+			return
 		case c.used && c.IdleTimeout == 0:
 			rules = append(rules, c)
 		}

@@ -48,7 +48,8 @@ func (s *Sampler) Locate(f schema.Field) (schema.Place, error) {
 // Samples returns the samples, including the program uses that were passed to the latest call of Compare.
 func (s *Sampler) Samples() *sample.Watched { return s.samples }
 
-// Suspects returns the result of sample.Suspects for the configured fields.
+// Suspects returns the bytes that may be host-specific and have no configured field, or a doubtful one. Unlike Compare, it
+// includes those that the sampled values would clear.
 func (s *Sampler) Suspects() []sample.Advised { return sample.Suspects(s.samples, s.fields) }
 
 // Check returns why Compare cannot compare the configured fields, or nil.
@@ -57,7 +58,8 @@ func (s *Sampler) Check() error {
 	return err
 }
 
-// OtherClock returns the result of sample.Watched.OtherClock for the configured fields.
+// OtherClock returns the name of a configured time field that is over a month in the future in most elements, which reveals a
+// wrong unit. It returns "" if there is none.
 func (s *Sampler) OtherClock() string { return s.samples.OtherClock(s.fields) }
 
 // ZeroedIn returns the name of a local field from which a line of the option keeps builds its key, or "". Such a field is zero

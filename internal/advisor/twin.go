@@ -57,8 +57,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	for _, f := range fields {
 		copied = append(copied, f.Field)
 	}
-	// Bytes that the busy twin's values show to be host-independent get the kind same. Otherwise a rehearsal would ask about
-	// them in the empty map.
+	// The code can make bytes of the empty map look host-specific. If the busy twin's values show that they are not, the bytes
+	// are declared the same on all hosts. Otherwise a rehearsal, which finds no values to check, would ask about them.
 	for _, f := range sample.Suspects(c.samples, copied) {
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name

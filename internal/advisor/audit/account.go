@@ -22,17 +22,22 @@ import (
 // unshared is a map that the programs use and the agent does not replicate.
 type unshared struct {
 	mapwatch.ProgramMap
-	pins    []string
-	uses    []code.Use
-	carried []code.Member // carried is the result of carriedBytes.
+	pins []string
+	uses []code.Use
+	// carried has the bytes of the map's values that programs may copy into packets or keys.
+	carried []code.Member
 
-	local   bool   // local is true if the configuration declares the map local.
-	filled  bool   // filled is true if programs insert elements, which may then be sessions.
-	risky   bool   // risky is true if the map is filled or may be an allocator, so a local declaration must be confirmed.
-	share   string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
-	before  string // before is the step that the operator must take before the agent can open the map.
-	needed  bool   // needed is true if there is evidence that connections need the other host's elements.
-	asked   string // asked is the evidence of Run's finding about the map, which Compare replaces if the map is needed.
+	local  bool // local is true if the configuration declares the map local.
+	filled bool // filled is true if programs insert elements, which may then be sessions.
+	// risky is true if programs insert elements or may allocate ports from the map. Declaring such a map local could break
+	// connections, so the declaration counts only if the user marks it as confirmed.
+	risky  bool
+	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
+	before string // before is the step that the operator must take before the agent can open the map.
+	needed bool   // needed is true if there is evidence that connections need the other host's elements.
+	// asked is the evidence text of the question that Run has raised about the map, or "". Compare uses the text to find and
+	// replace that question after comparing the map with the other host's.
+	asked   string
 	numbers string // numbers names the bytes of a replicated map that programs use as a key into this map.
 	selects bool   // selects is true if the map decides which of two replicated tables programs use.
 }
@@ -76,9 +81,9 @@ func (m unshared) isOutputOrCode() bool {
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
-// question returns a finding that asks the user about the map. The remedy begins with the argument named first, and ends with
-// the line that declares the map local. For a map that connections need, that line is never the first answer, because it could
-// make a rehearsal say yes wrongly.
+// question returns a finding that asks the user whether the map needs replication. The parameter "first" is the opening advice
+// of the remedy, which ends with the configuration line that declares the map local. If connections need the other host's
+// elements, that line is never the first answer: it would silence the question, and a rehearsal would wrongly say yes.
 func (m unshared) question(first, format string, args ...any) finding.Finding {
 	evidence := fmt.Sprintf(format, args...)
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
@@ -163,13 +168,16 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			known = append(known, s.idsAt(named.Target)...)
 		}
 		for _, f := range c.FieldList {
-			if f.Kind == schema.Number { // The table needs no replication, because a rehearsal looks up each entry's row in it.
+			// Such a field holds the number of a row in a table, for example of backends. The table needs no replication,
+			// because a rehearsal checks that this host has each entry's row.
+			if f.Kind == schema.Number {
 				known = append(known, s.idsAt(f.In)...)
 				r.askUntranslated(f, uses)
 			}
 		}
 	}
-	// Built-in profiles were written from the programs' source code.
+	// Built-in profiles were written from the programs' source code. If all maps have one, an unreplicated map was probably
+	// left out on purpose, so it is only a question and does not count as harmful.
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
@@ -234,8 +242,9 @@ func (s Setup) numbersOf(m unshared) string {
 	return ""
 }
 
-// askUntranslated adds a question for each struct member that indexes the same table as a field of the kind number, but has no
-// field itself. That table is not compared between hosts, so nothing else would show that the member is wrong on another host.
+// askUntranslated looks for row numbers that would reach other hosts untranslated. The given field declares that one struct
+// member holds a row number of a table. Each further struct member that indexes the same table, and has no field, gets a
+// question. Nothing else would reveal such a member, because that table is not compared between hosts.
 func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
 	table, err := r.setup.Kernel.Open(number.In)
 	if err != nil { // The status of the map reports this error.
@@ -302,7 +311,8 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	} else {
 		there = s
 	}
-	// weighAll asks about suspect bytes again, with the values of both hosts.
+	// The questions about bytes that may be host-specific rest on this host's values alone. They are removed here, and weighAll
+	// raises them again with the values of both hosts.
 	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" })
 	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
@@ -355,7 +365,9 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if m.local && !m.selects {
 		return f, false
 	}
-	m.needed = m.needed || len(m.carried) > 0 && m.share == "" // Only a comparison can show that these bytes are equal.
+	// Programs put bytes of this map into packets or keys, and the map cannot be replicated. So connections survive only if the
+	// comparison shows that both hosts have the same bytes.
+	m.needed = m.needed || len(m.carried) > 0 && m.share == ""
 	here, means, err := r.setup.read(ctx, m)
 	if err != nil {
 		return m.question("", "is not replicated, and cannot be read: %v", err), m.asked == ""

@@ -33,8 +33,9 @@ type Setup struct {
 	Maps       []Map      // Maps are the maps of Configs that exist in the kernel.
 	Configured option.Set // Configured is the configuration as written, with its patterns.
 	Local      option.Local
-	Constants  Constants         // Constants is the result of ReadConstants.
-	NewView    func() *host.View // NewView is nil to use the real host's clock and interfaces.
+	// Constants has copies of the programs' .rodata sections, made while the process could still open them.
+	Constants Constants
+	NewView   func() *host.View // NewView is nil to use the real host's clock and interfaces.
 }
 
 func (s Setup) view() *host.View {
@@ -53,8 +54,8 @@ type Map struct {
 	sampler  *advisor.Sampler
 }
 
-// NewMap describes a map by its types and the IDs of its kernel maps. The first ID is that of a map that
-// programs write. The Map owns view.
+// NewMap describes a replicated map by its types and the IDs of its kernel maps. There are several IDs if, for example, the
+// target is a map of maps. ids[0] must be a map that programs write. The Map takes ownership of view.
 func NewMap(c option.Parsed, m advisor.TypedMap, ids []uint32, view *host.View) Map {
 	_, value := m.Layouts()
 	return Map{c, ids, m.Shape(), sample.HasTimer(value), advisor.NewSampler(m, ids[0], c.Types, c.FieldList, view)}
@@ -78,7 +79,8 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 		if c.Fields == "" && c.Profile == "" { // An earlier release leaves the fields out of /v1/config.
 			c.Fields = fieldsAt(m.Fields)
 		}
-		// A map that combines several kernel maps has a synthetic ID, which cannot be checked.
+		// The target must lead to the kernel map whose ID the agent reports. That cannot be checked for a replicated map that
+		// combines several kernel maps, because its ID is synthetic.
 		if d, err := kernel.Describe(m.Target); m.Bound && !option.HasCopies(c) && (err != nil || d.ID != m.ID) {
 			return Setup{}, false
 		}
@@ -89,7 +91,8 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 	}
 	s.Configs, _ = option.InForce(configs, "")
 	for i, c := range s.Configs {
-		if !c.AdoptsTimers() { // idle-timeout may imply the option timer.
+		// The agent may have derived the option timer from idle-timeout. Only its status shows that value.
+		if !c.AdoptsTimers() {
 			c.Timer = time.Duration(bound[i].Timer * float64(time.Second))
 		}
 		written := s.idsAt(c.Target)
@@ -272,8 +275,9 @@ func (s Setup) rerun() string {
 	return "run 'mapgossip rehearse' " + cmp.Or(s.RunAs, "as root") + " on this host"
 }
 
-// compare compares the options of a map with what programs do with its elements. kept is whether the option
-// keeps of some map leads to it.
+// compare returns the findings from comparing the options of a map with what programs do with its elements. The parameter
+// "kept" is true if the elements are dependents, to which the option keeps of some map links. rerun is the advice to repeat the
+// audit with more privileges.
 func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
@@ -282,7 +286,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	for _, f := range missing {
 		found := m.missingField(f, sample.Answers(f))
 		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface {
-			// Any small number looks like an interface index.
+			// Without the programs' code, this finding is only a guess, because any small number looks like an interface index.
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
 				rerun, f.Name, schema.Same, found.Setting)
 		}
@@ -300,10 +304,12 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
 			"give the fields with that unit, see 'mapgossip profiles "+m.Profile+"'", "")
 	}
-	if m.HasBuiltInProfile() || !readCode { // Built-in profiles were written from the programs' source code.
+	// The remaining checks need the programs' code. A built-in profile skips them, because it was written from the source.
+	if m.HasBuiltInProfile() || !readCode {
 		return list
 	}
-	// The option timer is wrong for a bpf_timer that deletes nothing, and for elements that other elements refer to.
+	// The option timer makes the agent delete an element when its bpf_timer fires. That is right only if the program's own
+	// timer deletes the element too, and no parent element links to it.
 	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)
 	if m.hasTimer && !m.AdoptsTimers() && (ends || m.IdleTimeout == 0) {
 		var severity finding.Severity

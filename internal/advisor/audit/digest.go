@@ -22,8 +22,9 @@ import (
 // An element has a raw form and a named form. The named form replaces the host's own interface indexes and hardware addresses
 // by the name of their interface. IP addresses are not replaced, because a NAT with another address breaks all connections.
 //
-// Sums has one row for the keys, and one for each column of the values. A row has four sums over all elements, one
-// for each form of the key and of the column.
+// Sums is a table of checksums, each a sum of hashes over all elements. It has one row for the keys, and one for each column of
+// the values, where a column is a 32-bit word. A row has four sums: the raw or named key, combined with the raw or named
+// column.
 type Digest struct {
 	Shape      string   `json:"shape"`
 	Elements   int      `json:"elements"`

@@ -94,7 +94,9 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 // unnamedAllocators returns a finding for each queue or port counter that no option free names, although programs allocate from
 // it for elements of the replicated maps. It also returns the IDs of those maps.
 func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list finding.List, ids []uint32) {
-	sources := make(map[uint32]code.Use) // Only the code shows what a queue is for.
+	// sources has, by map ID, the use that suggests that programs allocate from the map. A queue's type alone does not show
+	// that.
+	sources := make(map[uint32]code.Use)
 	for _, u := range uses {
 		_, replicated := pins[u.Map]
 		switch {
@@ -102,7 +104,8 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 			sources[u.From.Map] = u
 		case u.Does == code.GoesRound && (!replicated || s.isUnconfirmedLocal(u.Member)) && u.First >= sample.LowestPort,
 			u.Does == code.GoesBetween:
-			// Replication does not protect a subscriber's counter, because daemons rewrite their subscribers.
+			// A NAT can keep a port counter in each subscriber's element. That counter needs the option free even if its map is
+			// replicated, because a daemon that rewrites the subscriber also overwrites the counter.
 			sources[u.Map] = u
 		}
 	}
@@ -132,7 +135,8 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 	return list, ids
 }
 
-// isUnconfirmedLocal reports whether a struct member of a replicated map lies in a local field that the user has not confirmed.
+// isUnconfirmedLocal reports whether a struct member of a replicated map is declared local, so that each host keeps its own
+// value, without the word "confirmed" by which the user states that this is intended.
 func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 	return slices.ContainsFunc(s.Maps, func(m Map) bool {
 		return m.ids[0] == member.Map && slices.ContainsFunc(m.FieldList, func(f schema.Field) bool {

@@ -56,7 +56,9 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
-		for _, name := range r.ofDaemons { // Only a host whose programs use the map can tell a daemon's map from an old pin.
+		// No program here uses these maps, so each holds a daemon's own state or is left over from an earlier load. The asking
+		// member decides: if its programs use the map, the pin on this host is a leftover.
+		for _, name := range r.ofDaemons {
 			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
 		}
 	}

@@ -31,8 +31,9 @@ func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 
 const unaccounted = ", and the map's 'fields' do not account for that"
 
-// missingField returns the finding about bytes that may need a field. If answers is nil, the finding recommends no setting and
-// leaves the choice to the user.
+// missingField returns the finding about bytes that may be host-specific, such as a timestamp, and that the option fields does
+// not declare. answers are the configuration lines to offer. If answers is nil, the finding recommends no setting and leaves
+// the choice to the user.
 func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	either := sample.Answers(f)
 	if answers != nil {
@@ -52,9 +53,9 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	return found
 }
 
-// examine tests whether this host's values fit the kind of the field probe. It opens the kernel map, because the sampler of m
-// can have the layout of replicated entries instead of the layout of elements. If watch is true, examine waits to see whether
-// possible timestamps move with the clock.
+// examine tests whether this host's values, in the bytes that probe names, look like probe's kind: timestamps or interface
+// indexes. It samples the kernel map anew, because the sampler of m can have the layout of replicated entries instead of the
+// layout of elements. If watch is true, examine waits to see whether possible timestamps move with the clock.
 func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch bool) sample.Opinion {
 	targets := []string{m.Target}
 	if option.IsInner(m.Target) {
@@ -98,7 +99,8 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
-		// This host's values may be copies of the other member's, so they cannot refute a kind.
+		// The other member gave no usable answer. This host's values may be copies that hold the other host's times and
+		// interface indexes, so their failure to fit this host proves nothing.
 		o.Support = max(o.Support, sample.Silent)
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
 		o, own = there, false
@@ -145,9 +147,9 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 	return list
 }
 
-// offerOneLine prepends a common answer, such as "value: same", to all findings about the key or the value, so that one line
-// resolves them all. It does so only if there are several findings, and the first answer to each is the kind same or confirms a
-// local field.
+// offerOneLine lets the user answer all questions about a map's key, or about its value, with one configuration line such as
+// "value: same". It prepends that line to the answers of each finding. It does so only if there are several findings, and the
+// first answer to each either declares the bytes the same on all hosts or confirms a field that is already local.
 func (m Map) offerOneLine(list finding.List, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
 	var about []*finding.Finding

@@ -19,8 +19,9 @@ type idleness struct {
 	deadlines bool // deadlines is true if some timestamp was in the future, which shows that the map stores deadlines.
 }
 
-// noteIdle records how long the connection in r.path has been idle. An element that others refer to lives as long as they do.
-// So it is measured only together with the elements that it refers to in turn, as with the two directions of a connection.
+// noteIdle records how long the connection that is being counted (r.path) has been idle. A dependent element may stay idle for
+// as long as its parents are in use, so its own idle time says nothing. It is measured only if it links to further elements, as
+// the two directions of a connection link to each other. The most recent use of any of them then counts.
 func (r *run) noteIdle(t *tally) {
 	m, parts := r.path[0].in, r.path
 	kept := r.order.IsKept(m.Name)

@@ -117,7 +117,8 @@ func (r *run) recheck(p *postponed, first element) bool {
 	return p.why.kind == KindLate || time.Since(p.seen) >= steady
 }
 
-// awaitBehind waits for the agents of live members to finish the keys that they were processing.
+// awaitBehind waits for the other live members to work off the keys that they report as pending, because their latest changes
+// may be missing here until then. It records in tally.behind how many keys remain.
 func (r *run) awaitBehind(ctx context.Context) error {
 	_, err := await(ctx, time.Now(), func() (left bool, _ error) {
 		for _, m := range r.view.Members() {
@@ -126,7 +127,8 @@ func (r *run) awaitBehind(ctx context.Context) error {
 				continue
 			}
 			for name := range t.member.Missing {
-				// Entries that do not fit into the member's map are not the ones that its programs use.
+				// Entries that only wait for capacity in the member's kernel map are left out. Its programs cannot have used
+				// them.
 				keys := m.Missing[name].Waiting - m.Room[name].Waiting
 				if before, checked := t.behind[name]; !checked || before > 0 {
 					t.behind[name], left = keys, left || keys > 0

@@ -136,8 +136,8 @@ func (r *run) awaitLate(ctx context.Context) error {
 	return err
 }
 
-// keepOnly removes the entries that the earlier query did not report, because they are merely in flight. It removes nothing if
-// several entries of the earlier query never arrived, because replication is then stalled.
+// keepOnly reduces l to the entries that an earlier query had also reported as not arrived. Newer entries are merely in flight.
+// It removes nothing if several entries of the earlier query never arrived, because replication is then stalled.
 func (l *lateEntries) keepOnly(earlier *lateEntries) {
 	isNew := func(key string, _ crdt.Entry) bool {
 		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil

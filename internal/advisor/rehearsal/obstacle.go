@@ -279,12 +279,12 @@ func (r *run) explain(t *tally, why cause) string {
 	return why.detail
 }
 
-// dangles reports whether line i of the option keeps has never led to an element, although the other map has elements that no
-// link leads to.
+// dangles reports whether line i of the option keeps of m seems to be wrong. That is so if the keys that it builds have
+// repeatedly found no element and never found one, while the dependent map has elements without a parent.
 //
-// In a profile, links with the same key are alternatives, as with one map for TCP and one for UDP, so one of them is
-// enough. A link from a map to itself is also accepted if the same link works in the map for the other version of IP,
-// because a program may translate IPv4, and store only one direction of IPv6.
+// Two cases are excused. In a profile, lines that build the same key are alternatives, for example into one map for TCP and one
+// for UDP, so one working line is enough. And a link from a map to itself is accepted if the same link works in the map for the
+// other version of IP: a program may store both directions of an IPv4 connection, but only one for IPv6.
 func (r *run) dangles(m *Map, i int) bool {
 	link := m.Compiled[i]
 	for _, c := range r.order {

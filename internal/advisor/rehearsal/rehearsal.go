@@ -67,12 +67,14 @@ type tally struct {
 	member    gossip.Member
 	summaries []gossip.MapView
 	findings  finding.List
-	ends      map[cause]int           // ends counts the connections that each cause would break.
-	moot      int                     // moot counts the connections that are ignored; see isMoot.
-	late      map[string]*lateEntries // late is keyed by map name.
-	behind    map[string]int          // behind counts, for each map, the keys that the member's agent is still processing.
-	idle      map[string]idleness     // idle is keyed by map name.
-	unknown   map[string]int          // unknown counts the member's entries in each map that this host has never had.
+	ends      map[cause]int // ends counts the connections that each cause would break.
+	// moot counts the connections that are ignored because they refer to a table row that no failover needs, such as a removed
+	// backend.
+	moot    int
+	late    map[string]*lateEntries // late is keyed by map name.
+	behind  map[string]int          // behind counts, for each map, the keys that the member's agent is still processing.
+	idle    map[string]idleness     // idle is keyed by map name.
+	unknown map[string]int          // unknown counts the member's entries in each map that this host has never had.
 }
 
 // Select returns the members to rehearse for, sorted by node ID: the member with the given name or, if name is empty, all other
@@ -122,7 +124,9 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
 		r.unused[f.Map] = true
 	}
-	for _, m := range view.Members() { // The audit cannot match a kernel map whose shared form has other sizes.
+	// This member also reports the maps that its programs have replaced by another kernel map. The audit misses such a map if
+	// its replicated entries have other sizes than its elements.
+	for _, m := range view.Members() {
 		for name, why := range m.Unbacked {
 			if m.Self && why == gossip.UnbackedStale {
 				r.unused[name] = true

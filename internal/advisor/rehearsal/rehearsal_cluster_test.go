@@ -22,7 +22,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// rehearsed is a host whose ten flows another one is to take over.
+// rehearsed starts two members: a, which has written ten flows, and b, which is to take them over. change and shape apply to b.
 func rehearsed(t *testing.T, change func(*node.Config), shape mapwatch.Shape) (a, b *nodetest.Member) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	a = r.Add()
@@ -54,7 +54,8 @@ func TestRehearse(t *testing.T) {
 		{want: "0 of 10 entries; 10 map flows", happen: func(t *testing.T, _, b *nodetest.Member) { b.Kernel.Unpin(nodetest.Pin) }},
 		{want: "0 of 10 entries; 10 direction flows", config: func(c *node.Config) { c.Maps[0].Direction = node.DirectionSend }},
 		{want: "6 of 10 entries; 4 room flows", shape: mapwatch.Shape{MaxEntries: 6}},
-		{want: "9 of 9 entries; ? host flows", happen: func(t *testing.T, a, b *nodetest.Member) { // a delete is refused: only the status knows
+		// The kernel refuses a delete. No entry is missing, so only the host's status shows the fault.
+		{want: "9 of 9 entries; ? host flows", happen: func(t *testing.T, a, b *nodetest.Member) {
 			b.Map.FailApply(1<<30, mapwatch.ErrPermission)
 			a.RemoveKeys(t, 0, 1)
 		}},
@@ -68,7 +69,8 @@ func TestRehearse(t *testing.T) {
 			b.Map.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Copies, From: code.Member{Map: ports.Shape().ID, Bytes: 4}})
 		}},
 		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *nodetest.Member) { addNumber(b, 1024, 65535) }},
-		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *nodetest.Member) { // a number for each subscriber
+		// Each subscriber's element has a port counter of its own.
+		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *nodetest.Member) {
 			b.Map.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts})
 			b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.PortsPin, KeyBytes: 4, ValueBytes: 8}).
 				SetUses(code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.GoesBetween, From: code.Member{Bytes: 2}, To: code.Member{At: 2, Bytes: 2}})
@@ -147,7 +149,8 @@ func TestRehearseNothing(t *testing.T) {
 				_, b := rehearsed(t, nil, mapwatch.Shape{})
 				happen(t, b)
 				nodetest.Pass(3 * time.Second)
-				if _, err := b.Kernel.Describe(nodetest.PortsPin); err == nil { // nothing shows what the map is for
+				// Nothing shows what this unreplicated map is for, so the rehearsal asks about it until it is declared local.
+				if _, err := b.Kernel.Describe(nodetest.PortsPin); err == nil {
 					nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), "10 of 10 entries; ? unshared ports")
 					c := b.Config()
 					c.Local = []string{nodetest.PortsPin}

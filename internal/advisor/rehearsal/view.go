@@ -20,11 +20,12 @@ type View interface {
 	// Read runs f in one iteration of the event loop. lookup never returns nil, and its results are valid
 	// until f returns.
 	Read(ctx context.Context, f func(lookup func(name string) *Map)) error
-	// Sweep brings Store.IsOver up to date.
+	// Sweep finds the connections whose deadline has passed, so that Store.IsOver reports them.
 	Sweep(ctx context.Context) error
 	// Audit compares the configuration with the loaded programs, as far as this process may read them.
 	Audit(ctx context.Context) (*audit.Result, error)
-	// Survey is an audit.Ask for a member.
+	// Survey queries another member about its map with this pin or name. If both are empty, it asks which maps the member
+	// replicates.
 	Survey(ctx context.Context, member, pin, name string) (audit.Survey, error)
 
 	// Members returns all known members, this one included.
@@ -55,10 +56,12 @@ type Map struct {
 	Elements Elements // Elements is nil if there is no kernel map.
 	Unusable error    // Unusable says why there is no kernel map, or why the target does not lead to it.
 
-	Shape    mapwatch.Shape
-	Frozen   bool
-	Standby  bool
-	Capacity int    // Capacity is how many entries of an LRU map count as recent.
+	Shape   mapwatch.Shape
+	Frozen  bool
+	Standby bool
+	// Capacity is, for an LRU map, how many of the most recent entries should be in the kernel map. Older entries may be
+	// absent.
+	Capacity int
 	Refusal  error  // Refusal says why the kernel has refused the pending entries.
 	Compiled []Link // Compiled has the lines of the option keeps, compiled for this kernel map.
 
@@ -86,15 +89,17 @@ type Link struct {
 	Misfit   error  // Misfit says why the link cannot build a key of that map.
 }
 
-// Store holds the entries of a map, in shared form. The methods match those of crdt.Store.
+// Store holds the entries of a map in shared form, which is the host-independent form that members exchange. Len, Slots, At and
+// Find match the methods of crdt.Store.
 type Store interface {
 	Len() (entries, tombstones int)
 	Slots() crdt.Slot
 	At(crdt.Slot) (crdt.Entry, bool)
 	Find(key []byte) (crdt.Slot, bool)
-	// IsOld reports whether the entry is too old for the LRU map of any member.
+	// IsOld reports whether the entry belongs to an LRU map and is so old that its absence from the kernel map is no loss.
 	IsOld(crdt.Slot, crdt.Entry) bool
-	// IsOver reports whether an entry belongs only to connections that are past their deadline, or were just collected.
+	// IsOver reports whether no failover needs the entry, because its connections are past their deadline or a cleanup has just
+	// deleted them.
 	IsOver(crdt.Slot) bool
 }
 

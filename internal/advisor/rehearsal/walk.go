@@ -61,7 +61,8 @@ func (r *run) measureOverflow(ctx context.Context) error {
 					}
 				}
 				more = next < m.Store.Slots()
-				if m.Shape.Evicts() { // Entries beyond Capacity are old, and need not fit.
+				// An LRU map needs only the most recent entries, and m.Capacity says how many those are.
+				if m.Shape.Evicts() {
 					needed = min(needed, m.Capacity)
 				}
 				r.overflow[c.Name] = max(0, needed-m.limit())
@@ -170,7 +171,8 @@ func (r *run) count(t *tally, first element) {
 		t.moot++
 		return
 	}
-	// A full map under traffic has always evicted some old entries since its last scan.
+	// A full LRU map under traffic has always evicted some old elements since its last scan. That is normal, so these
+	// connections are not counted.
 	if elements := first.in.Elements; why.kind == KindRemoved && elements.MayEvict(first.slot, first.entry) && !elements.Has(first.entry) {
 		return
 	}

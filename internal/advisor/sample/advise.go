@@ -32,14 +32,18 @@ type Advised struct {
 	Sure    bool   // Sure is false if the field is only likely, so the user must check the program's source.
 	ahead   bool   // ahead is true if the number looks like a time, but was never seen to be set to the current time.
 	present bool   // present is true if updates set the number to the current time.
-	instead string // instead is the alternative answer for suspect bytes, if that is not the kind same.
-	window  bool   // window is true if the number may be the start of a rate-limit window instead of a plain time.
+	// instead is the second answer that the user is offered for these bytes, such as "local confirmed". If it is empty, the
+	// second answer is "same", which declares the bytes equal on all hosts.
+	instead string
+	window  bool // window is true if the number may be the start of a rate-limit window instead of a plain time.
 
-	// The following fields describe suspect bytes for Weigh.
-	like       schema.Kind // like is the kind to test the values against, if the code only hints at one.
-	firm       bool        // firm means that no values can refute the suspicion.
-	weak       bool        // weak means that the suspect is dropped unless its values fit the kind.
-	configured string      // configured is the kind of a Time field whose unit is in doubt.
+	// The following fields tell Weigh how to test suspect bytes, which may be host-specific, against their sampled values.
+	like schema.Kind // like is the kind to test the values against, if the code only hints at one.
+	firm bool        // firm means that no values can refute the suspicion.
+	// weak means that the suspicion stands only if the values clearly fit the kind.
+	weak bool
+	// configured is the declared kind and unit of a Time field, as text, if the code suggests another unit.
+	configured string
 }
 
 // FewElements is the number of elements below which a common pattern may be chance.
@@ -110,7 +114,9 @@ func (w *Watched) Advise() (a Advice) {
 		}
 	}
 	w.inferWindows(&a)
-	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 { // If the code was read, Suspects reports such numbers instead.
+	// Numbers that were always 0 get a question only if the programs' code is unknown. Otherwise Suspects judges them by the
+	// code.
+	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 {
 		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 during this run, so the meaning is unknown. Add a field if your program stores a timestamp, an interface index or a counter there. Otherwise do nothing")
 	}
 	return a

@@ -80,8 +80,8 @@ func (w *Watched) evidence(of word) (t evidence) {
 	return t
 }
 
-// sends reports whether programs put this particular number into packets. A use of the whole enclosing value does not count,
-// because a single pointer with an unknown offset attributes that use to all bytes.
+// sends reports whether programs put this particular number into packets. A use that covers the whole enclosing value does not
+// count: when the analysis cannot tell a pointer's offset, it attributes the use to every byte of the value.
 func (w *Watched) sends(of word) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		return u.Does == code.Sends && !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (u.Bytes < w.Value.Bytes || u.Bytes == of.bytes)
@@ -117,8 +117,9 @@ func (w *Watched) IsState() bool {
 	})
 }
 
-// refreshed reports whether programs update an advised Time or Local field in existing elements, as they do for each packet of
-// a connection. Life.Used misses such packets if they also change a sequence number.
+// refreshed reports whether programs update an advised timestamp or local counter in existing elements, as they do for each
+// packet of a connection. It complements Life.Used, which counts only elements in which nothing else changed, and so misses
+// packets that also change, for example, a sequence number.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
 		is := func(kind schema.Kind) bool {
@@ -144,7 +145,8 @@ func unitOf(u code.Unit) (text string, known bool) {
 	return text, known
 }
 
-// hidesClock reports whether programs store only the clock in a number, in a form that samples cannot recognize.
+// hidesClock reports whether programs store only the clock in a number, but in a form that no Time field can describe: in an
+// unsupported unit, or in too few bytes. Sampled values cannot reveal such a timestamp.
 func (t evidence) hidesClock(of word) bool {
 	if len(t.clock) != 1 || t.others {
 		return false
@@ -191,7 +193,8 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	case t.duration:
 		return found, question
 	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen):
-		// An example is the time at which a rate limit lets the next packet pass.
+		// Programs compare the number with the clock, but are not seen to store the clock in it. An example is the time at
+		// which a rate limit lets the next packet pass.
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:

@@ -22,8 +22,9 @@ const (
 	readSkew     = 100 * time.Millisecond // readSkew allows for the maps being read one after the other.
 )
 
-// HandsOut finds port counters in the values of w, by checking that new elements of the other map contain the number that a
-// counter had when they were inserted. rest has Local fields for all other bytes. A counter can also allocate addresses.
+// HandsOut finds the counters in the values of w from which programs allocate ports or addresses for new elements of the other
+// map. It recognizes a counter by new elements that contain the number which the counter had when they were inserted. It
+// returns the counters, and fields that declare all other bytes of the value local to each host.
 func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	if w.CPUs > 0 || other.CPUs > 0 {
 		return nil, nil

@@ -81,10 +81,10 @@ func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bo
 	return last, known
 }
 
-// NoteKeeper makes Life count a use of an element of k as a use of the element of w that it refers to, because programs keep
-// both directions of a connection while either has packets. The Advice has the fields of k. NoteKeeper does nothing if k is a
-// per-CPU map, or if k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but it is public API
-// through node.Study.
+// NoteKeeper tells w about a map k of parent elements. Life then counts a use of a parent as a use of its dependent in w,
+// because programs keep both directions of a connection while either has packets. The Advice has the fields of k. NoteKeeper
+// does nothing if k is a per-CPU map, or if k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but
+// it is public API through node.Study.
 func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
 	s, wrong := k.compile(a.Fields...)
@@ -134,7 +134,8 @@ func GuessTimeout(idle time.Duration) time.Duration {
 // short timeouts, which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) {
-		// The timer's delay counts only without a Time field, because it might merely schedule a check of that field.
+		// The delay of the bpf_timer is the timeout only if the element has no timestamp. With a timestamp, the timer might
+		// merely schedule a periodic check of that timestamp.
 		for _, u := range w.Uses {
 			if u.Does == code.TimesOut && u.Key {
 				if u.After == 0 {
@@ -147,7 +148,8 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	for _, of := range words("value", w.Value) {
 		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
 		if at < 0 || a.Fields[at].present && w.evidence(of).ends {
-			// The offset that programs add is part of their clock, not a timeout.
+			// The number is no timestamp, or it holds the current time although the code adds a constant to the clock. In the
+			// second case, the constant is part of the program's own clock, and not a timeout.
 			continue
 		}
 		for _, u := range w.Uses {

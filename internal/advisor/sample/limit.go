@@ -11,8 +11,9 @@ import (
 )
 
 // inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a timestamp in the same value stays
-// constant, and is reset when the timestamp changes. The timestamp then becomes the counter's Since instead of a Time field.
-// Other numbers next to a timestamp may be the tokens of a token bucket.
+// constant, and is reset when the timestamp changes. In the advice, the timestamp's Time field is replaced by a Count field
+// that names the timestamp as the start of its window (Since). A number that goes both up and down when the timestamp changes
+// gets a question instead, because it may be the tokens of a token bucket.
 func (w *Watched) inferWindows(a *Advice) {
 	all := words("value", w.Value)
 	typed := w.Value.Layout.Known()
@@ -57,7 +58,8 @@ func (w *Watched) inferWindows(a *Advice) {
 			found = append(found, f)
 			a.Doubts = slices.DeleteFunc(a.Doubts, func(question string) bool { return strings.HasPrefix(question, of.name+" ") })
 		}
-		if len(found) > 0 { // All counters of a map must have the same Since.
+		// All counters of a map must name the same start of their window, so the first timestamp that fits is taken.
+		if len(found) > 0 {
 			at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
 			a.Fields = slices.Replace(a.Fields, at, at+1, found...)
 			return

@@ -30,8 +30,11 @@ func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all
 // largestNumber is the highest plausible row number. Larger values are taken for addresses or hashes.
 const largestNumber = 1 << 20
 
-// NumberIn returns the Number field for a Numbering, or reports false if the samples of the table contradict such a field.
-// complete means that the field is safe as it is. Otherwise the user must check it, and its By may be the placeholder BYTES.
+// NumberIn proposes a field of the kind Number for a struct member that holds a row number of a table, such as a backend's
+// index. With that field, the agent translates the number between hosts by the row's content, which Field.By names.
+//
+// The second result is false if the table's names or samples contradict such a field. The third is true if the field is safe as
+// it is. Otherwise the user must check it, and Field.By may be the placeholder BYTES.
 func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advised, is, complete bool) {
 	f = w.suspect(n.Element, schema.Number, "programs select a row of that table by it, and each host may number its rows in another way")
 	f.In, f.By = target, cmp.Or(table.endpoint(), "BYTES")
@@ -48,7 +51,8 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 		return schema.NumberOf(m.Bytes).Load([]byte(leaf{at: m.At, bytes: m.Bytes, value: !m.Key}.of(key, string(e.last()))))
 	}
 	by, err := schema.CompileReference(f.By, table.Key, table.Value)
-	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements // Bytes is empty in a union.
+	// f.Bytes is empty if the struct member lies in a union, and the user must then check the field.
+	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements
 	rows, contents := make(map[uint64]bool), make(map[string]bool)
 	for key, e := range table.elements {
 		if number(n.Row, key, e) > largestNumber {
@@ -65,7 +69,8 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 	for key, e := range w.elements {
 		complete = complete && rows[number(n.Element, key, e)]
 	}
-	return f, true, complete && !rows[0] // Row 0 is never translated.
+	// The agent takes the number 0 for "no row" and does not translate it, so a table that uses row 0 needs the user's check.
+	return f, true, complete && !rows[0]
 }
 
 // endpoint returns the members of the value whose names suggest a server's address, port and protocol, joined by "+". It

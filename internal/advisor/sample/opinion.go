@@ -55,8 +55,9 @@ func Probe(w *Watched, f Advised) schema.Field {
 	return probe
 }
 
-// firstInArray returns the first number of the array that contains the named member. That number is tested in place of the
-// others, because an IPv4 address in an array for IPv6 leaves the others zero.
+// firstInArray returns the first number of the array that contains the named struct member. The caller tests that number in
+// place of the member. An array for an IPv6 address may hold an IPv4 address, and then all later numbers are 0 and show
+// nothing.
 func firstInArray(w *Watched, name string) (_ word, is bool) {
 	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
 		return word{}, false
@@ -101,7 +102,9 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	return o
 }
 
-// Weigh gives suspect bytes the kind and unit that their sampled values fit. It returns false if the values leave no question.
+// Weigh revises f, a suspicion that some bytes are host-specific, by the opinion o on their sampled values. If the values
+// clearly fit a kind and unit, the result has these. Weigh returns false if the values refute the suspicion or confirm the
+// configured field, so that the user need not be asked.
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
 	switch {
@@ -133,12 +136,14 @@ func EitherAnswer(f Advised) string {
 	return fmt.Sprintf("'%s: %s' for an identifier, or '%s' for a timestamp", f.Name, schema.Same, Answers(f)[0])
 }
 
-// SafeAnswers is like Answers, but puts the kind time or interface first only if the samples agree. For a possible timestamp
-// whose unit neither the code nor the samples show, it adds each unit that fits. It returns nil if a timestamp and an
-// identifier are both likely, because either wrong answer breaks connections.
+// SafeAnswers returns the lines for the option fields that would resolve a suspicion, as Answers does, but puts the kind time
+// or interface first only if the samples agree. For a possible timestamp whose unit neither the code nor the samples show, it
+// adds each unit that fits. It returns nil if a timestamp and an identifier are both likely, because either wrong answer breaks
+// connections.
 func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
-	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
+	// An address with a port can look like an old timestamp. So values that are merely plausible do not confirm a kind at which
+	// the code only hints (f.like).
 	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
 	if agree && OnlyNearClock(f) && o.Motion != WithClock {
 		if o.Motion == Undecided {
@@ -237,7 +242,7 @@ func (c column) asTime(expected string) Opinion {
 		switch clock := schema.Monotonic(c.w.host, unit); {
 		case clock == nil:
 		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant:
-			// An IPv4 address that ends in .1 can be close to jiffies/256.
+			// A constant is not tested as jiffies, because an IPv4 address that ends in .1 can be close to jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
 			if unit != expected && constant && between(unit, now-int64(time.Minute), now) != Agreed {
 				// A single address can be near the clock by chance.

@@ -17,7 +17,9 @@ import (
 type Pool struct {
 	Bytes int
 	next  []front
-	isSet bool // isSet is true if the list is a map whose keys are ports. next then has ports that were allocated and not released.
+	// isSet is true if the free list is a map whose keys are ports, and not a queue. The field next then has the ports that
+	// were allocated during sampling and not released.
+	isSet bool
 }
 
 // maxOfSet is how many of the ports that were allocated from a set are compared with new elements.
@@ -249,8 +251,9 @@ func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bo
 	return all
 }
 
-// distinguish returns the conditions that separate elements that took a port from others that were inserted at
-// the same time. The first condition excludes the mirrors.
+// distinguish returns conditions, such as key.protocol=6, that separate the elements that took a port from others that were
+// inserted at the same time. The first condition excludes the mirrors, which hold the same port in another place, usually for
+// the reverse direction of a connection.
 func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
 	left := maps.Clone(w.elements) // left has the elements that may have taken a port.
 
@@ -380,8 +383,9 @@ func chanceOfNone(group, drawn, all int) float64 {
 	return chance
 }
 
-// against returns a condition on the member that holds for all elements that took a port, and for less than half of their
-// mirrors. without has the elements that fail the condition.
+// against returns a condition on the struct member that tells the two directions of a connection apart. It holds for all
+// elements that took a port, and for less than half of the mirrors, which hold the same port in another place. The second
+// result has the elements that fail the condition.
 func (of *word) against(left map[string]*element, took, mirrors map[*element]bool) (text string, without map[string]*element) {
 	for n, group := range of.groups(left) {
 		_, taking := countInserted(group, took)

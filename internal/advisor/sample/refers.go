@@ -148,7 +148,8 @@ const (
 // pair is an element, and a key of another map that it may refer to.
 type pair struct{ key, value, to string }
 
-// mapping builds the key of another map from an element. It has a source for each piece of that key.
+// mapping is a rule that builds the key of another map from an element. For each piece of that key, parts says which bytes of
+// the element, or which constant, the piece comes from.
 type mapping struct {
 	parts []leaf
 	by    grain
@@ -195,8 +196,9 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (t
 	return texts
 }
 
-// fixKind replaces by a constant the byte that distinguishes the targets of several mappings, unless y takes that byte from a
-// member of the key. Any other source, such as a flag for who began the connection, matched in all elements only by chance.
+// fixKind corrects y if an element refers to several keys that differ in one byte, such as a NAT's keys for the two directions.
+// The search may have matched that byte with something that was constant only by chance, such as a flag for who began the
+// connection. So fixKind makes the byte a constant, unless y takes it from a struct member of the element's own key.
 func (w *Watched) fixKind(y mapping, mappings []mapping) {
 	only := func(y mapping, at int) (b byte, is bool) {
 		for key, e := range w.elements {
@@ -385,8 +387,9 @@ func isPlausible(chosen []leaf) bool {
 	return true
 }
 
-// choose returns a source for each piece of the key, beginning with the pivot. For each piece it takes the source that matches
-// the most pairs, and continues with only those pairs.
+// choose picks, for each piece of the other map's key, the bytes of an element that the piece comes from. It begins with the
+// piece at the index pivot, which has the most distinct values. For each piece it takes the source that is right for the most
+// pairs of an element and a key, and continues with only those pairs.
 func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 	chosen := make([]leaf, len(pieces))
 	order := []int{pivot}
@@ -401,7 +404,9 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 		}
 		p := pieces[i]
 		is := func(s leaf, of pair) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
-		zeros := string(make([]byte, p.bytes)) // Nonzero bytes may have been constant only in the sampled traffic.
+		// Zeros are always tried as a constant source. Other constants are less likely, because they may have been constant
+		// only in the sampled traffic.
+		zeros := string(make([]byte, p.bytes))
 		most, best := 0, 0
 		constants := []leaf{fixedLeaf(zeros)}
 		if p.bytes == 1 && i != pivot { // A single byte can be a constant discriminator.

@@ -30,11 +30,13 @@ func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 // portBlock is the range of ports that one element allocates.
 type portBlock struct{ low, high uint64 }
 
-// GoesRound finds a port counter in each element of w from which new elements of the other map get their ports. here and there
-// have the same meaning as for RefersTo. If w has too few elements to show the port range, From and To are empty.
+// GoesRound finds a port counter in each element of w, such as a NAT's subscriber, from which new elements of the other map get
+// their ports. The functions "here" and "there" report whether w's map and the other map have a key at present. If w has too
+// few elements to show the port range, From and To are empty.
 func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
-	numbers = slices.DeleteFunc(numbers, func(of word) bool { // Without BTF, the lower half of a longer counter is enough.
+	// Without BTF, only 2-byte words are tried. That also finds a longer counter, whose lower half holds the port.
+	numbers = slices.DeleteFunc(numbers, func(of word) bool {
 		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
 	})
 	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
@@ -84,7 +86,8 @@ func (w *Watched) nameOf(m code.Member) string {
 	return m.String()
 }
 
-// Rounds returns the counters that programs increment between two other members of the same element. The code shows neither Port nor Of.
+// Rounds returns the port counters that the code alone shows: programs increment them between two bounds that are stored in the
+// same element. Round.Port and Round.Of stay empty, because the code does not show which elements get the ports.
 func (w *Watched) Rounds() (all []Round) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween {
@@ -212,7 +215,9 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		}
 	}
 	for at, ports := range has { // Each port counts once.
-		distinct := make(map[uint64]bool) // The ports must differ, because any packet counter passes through a small constant.
+		// The matches must be different ports. Otherwise any packet counter would match while it passes a small constant that
+		// all elements contain.
+		distinct := make(map[uint64]bool)
 		for p := range ports {
 			distinct[p.n] = true
 		}

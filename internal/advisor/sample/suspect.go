@@ -19,9 +19,9 @@ import (
 // there is any evidence that they mean something else on another host. Bytes that the code shows to come from packets or
 // constants are not suspect.
 
-// Compare compares the configured fields with the samples and the programs. missing has the suspect bytes, which have no field
-// or a doubtful field. An item that is not Sure is a question, which any of its Answers resolves. wrong names the Time fields
-// that programs use as a duration.
+// Compare checks the configured fields against the samples and the programs' code. The first result has the suspect bytes:
+// those that may mean something else on another host, and have no field or a doubtful one. An item that is not Sure is a
+// question, which any of its Answers resolves. The second result names the Time fields that programs use as a duration.
 func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
@@ -40,7 +40,8 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 	return missing, wrong
 }
 
-// Suspects returns the suspect bytes of Compare before Weigh has refuted any.
+// Suspects returns the bytes that may mean something else on another host, and have no field or a doubtful one. Unlike Compare,
+// it includes those that Weigh would clear by their sampled values.
 func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
@@ -103,8 +104,9 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	return narrowed
 }
 
-// narrow replaces a range of a struct that may hold a timestamp by its numbers, so that samples can refute each one.
-// It does so only if a Time field in the range explains why the code combines the range with the clock.
+// narrow splits a suspicion about a long byte range into one for each number in the range, so that samples can refute each
+// separately. The analysis may report a whole struct as combined with the clock although only one of its members is. narrow
+// splits only if the range contains a configured Time field that explains the report.
 func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (numbers []Advised) {
 	explains := func(o schema.Field) bool { return o.Kind == schema.Time && Overlap(w, o, f.Field) }
 	if f.like != schema.Time || f.firm || !w.Value.Layout.Known() || w.locate(f.Field).Bytes <= 8 || !slices.ContainsFunc(fields, explains) {
@@ -232,7 +234,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 		})
 	}
 	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); {
-	// If copied, all hosts have the value that was written once.
+	// A local field raises no doubt if it is written only at the insert and is copied to other hosts then (Initial), because
+	// all hosts have the same value.
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // Flags and port counters are rightly local.
 	case t.sent:
 		other.Reason = "a field is local, and goes into packets"
@@ -250,8 +253,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	f.Confirmed = true
 	other.instead = f.String()
-	// Each host's loader fills an array or an initial field. If the bytes were shared, a standby's values would replace the
-	// active host's.
+	// An array, or a field that is local initial, usually holds what each host's loader has written. So the first answer keeps
+	// the field local: if the bytes were shared, a standby's values would replace the active host's.
 	if other.Reason != "" && (f.Initial || w.Key.Layout.Kind == layout.Bytes) {
 		other.Field = f
 		other.Reason += " (if all hosts must have the same value there, remove the field)"
@@ -367,8 +370,9 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 // isPortable reports whether the code shows that a number means the same on all hosts, whatever it looks like.
 func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
 
-// Refutes reports whether the code contradicts a field that only samples suggest. That loses no real interface index, because
-// suspectsByCode already finds the indexes that programs store or read.
+// Refutes reports whether the programs' code contradicts a field that only the sampled values suggest. For example, a small
+// number that programs increment is no interface index. A real index is not lost that way, because suspectsByCode finds the
+// indexes that programs store or use.
 func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
 	of := rawWord(partOf(m), m.At, m.Bytes)
@@ -377,8 +381,8 @@ func (w *Watched) Refutes(f schema.Field) bool {
 	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
-// resembles guesses the kind of a number that only user space writes. read is whether programs read the number. If they do,
-// small values alone do not suggest an interface, because the code would show that use.
+// resembles guesses the kind of a number that only user space writes. The parameter "read" is true if programs read the number.
+// In that case, small values alone do not suggest an interface index, because the code would show such a use.
 func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
@@ -396,7 +400,9 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 		return as(schema.Time, o.Unit, "it is "+nearClock)
 	case near:
 		return as(schema.Time, o.Unit, namedAndNear)
-	case named && len(w.Uses) > 0: // If the code is unknown, all bytes are in question anyway.
+	case named && len(w.Uses) > 0:
+		// The name alone suggests a time. That matters only if the code was read, because otherwise all bytes are in question
+		// anyway.
 		return as(schema.Time, "", "its name says that it is a time")
 	}
 	return nil

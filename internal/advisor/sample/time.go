@@ -25,8 +25,9 @@ func clockUnits() []string { return []string{"", "us", "ms", "s", "jiffies", "ji
 
 // inferTime decides whether a number is a time of the monotonic clock, and in which unit.
 //
-// The result is sure only if updates set the number to the current time. A number with a constant lead can also be the clock of
-// another host, unless its name says that it is an expiry. A number near the clock can be a duration.
+// The result is sure if updates set the number to the current time. A number that is a constant amount ahead of the clock can
+// be a deadline, but also the clock of another host, so it is sure only if its name says that it is an expiry. A number that is
+// merely near the clock can be a duration, and is never sure.
 func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advised, question string) {
 	if of.bytes < 4 {
 		return nil, ""
@@ -68,7 +69,8 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 	return found, ""
 }
 
-// repeats reports whether changes gave several elements the same number.
+// repeats reports whether programs wrote the same number into several elements during sampling. A coarse clock does that, and a
+// serial number does not.
 func repeats(all [][]timedNumber) bool {
 	last := make(map[uint64]int)
 	for i, numbers := range all {
@@ -157,9 +159,9 @@ func (l lead) with(o lead) lead {
 // follows reports whether the numbers advanced with the clock. A constant does not.
 func (l lead) follows() bool { return l.numbers > 0 && l.least <= l.most && l.from > l.to }
 
-// followClock counts the elements whose numbers followed a clock. set counts those that updates set to the current time, and
-// ahead those with a constant lead. late is the allowed delay of a write. One of the two counts is 0, and both are 0 if more
-// than one in 20 elements did anything else.
+// followClock counts the elements whose numbers advanced with a clock. The result "set" counts those that updates set to the
+// current time, and "ahead" those that stay a constant amount ahead of it, as deadlines do. late is how long after reading the
+// clock a program may write it. One of the two counts is 0, and both are 0 if more than one in 20 elements did anything else.
 func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
 	first, last := clock(min(soonest, w.until)), clock(w.until+farthest)
 	others := 0
@@ -210,8 +212,8 @@ func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, cloc
 	return 0, ahead
 }
 
-// mostAlike counts the numbers that share their lead with several others. Programs give all elements of a kind the same
-// timeout.
+// mostAlike counts the numbers that were written equally far ahead of the clock as several others. That suggests deadlines,
+// because programs give all elements of a kind the same timeout.
 func mostAlike(isValid []lead) (alike int) {
 	slices.SortFunc(isValid, func(a, b lead) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.least, b.least)) })
 	for len(isValid) > 0 {
