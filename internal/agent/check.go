@@ -26,9 +26,9 @@ import (
 
 const resolveTimeout = 5 * time.Second // resolveTimeout limits the DNS lookup of one seed.
 
-// check is the dry run of --check: it opens the maps and listeners, closes them again, and prints a report.
-// The argument capabilities is the result of restrictToUnit. The error lists everything that would prevent
-// a start. An unresolved seed is no error, because the agent retries seeds.
+// check is the dry run of --check: it opens the maps and listeners, closes them again, and prints a report. The parameter
+// "capabilities" names those that the systemd unit would leave the agent, or is "" without a unit. The error lists everything
+// that would prevent a start. An unresolved seed is no error, because the agent retries seeds.
 func check(ctx context.Context, o config.Options, capabilities string, envWarnings []error, stdout io.Writer) error {
 	c := o.Config
 	for _, dir := range []*string{&c.StateDir, &c.CapturePins} {

@@ -32,7 +32,8 @@ type notifier struct {
 	// wakes less often.
 	align func(time.Duration) time.Duration
 
-	// relaxed, if not nil, reports whether only the service manager uses the polls.
+	// relaxed, if not nil, reports whether the status may be polled less often in a large cluster. That is so unless an
+	// --on-event program depends on the polls.
 	relaxed func() bool
 
 	// mu guards the fields below. It is held during a reload, so that no message comes between RELOADING and

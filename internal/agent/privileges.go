@@ -182,7 +182,8 @@ func faccess(path string, mode uint32) unix.Errno {
 	return errno
 }
 
-// kept returns the capabilities that d requires and the process holds. The callback reports whether it holds one.
+// kept returns the capabilities that the agent keeps: those that d requires and that the process holds, according to the
+// function "has".
 func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 	var kept []cap.Value
 	keep := func(wanted bool, v cap.Value) {
