@@ -11,8 +11,8 @@ import (
 // network, so there must be a limit.
 const maxFutures = 16
 
-// Futures has the members, by ID, whose entries a map refused because their time is too far
-// ahead. The zero value has none.
+// Futures has the members, by ID, whose entries a map refused because their timestamps lie too far in the future. The zero
+// value is empty.
 type Futures map[string]future
 
 // future records the latest refusal of one member's entries.
@@ -31,8 +31,9 @@ func (f *Futures) Add(member string, refused, wall int64) {
 	}
 }
 
-// Forget drops each member that has had no entry refused after since (boot clock), or whose timestamps do not exceed latest
-// (wall time). Anti-entropy offers those entries again, and the map then accepts them.
+// Forget drops the members whose refusals are over. These are the members whose last refusal was before the parameter "since"
+// (boot clock), and those whose refused timestamps do not exceed "latest", the highest wall time that the map accepts by now.
+// Anti-entropy offers the refused entries again, and the map then accepts them.
 func (f Futures) Forget(since, latest int64) {
 	for member, last := range f {
 		if last.refused < since || last.wall <= latest {
