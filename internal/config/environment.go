@@ -29,11 +29,13 @@ func (c *Source) readEnvironment() {
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
 			return
 		}
-		// MAPGOSSIP_MEMBERS belongs to 'get --members', which takes no number, and MAPGOSSIP_MAP to the agent.
+		// The flags --members and --map of 'status' ignore the environment, because their variables mean something else:
+		// MAPGOSSIP_MEMBERS is the switch 'get --members' and not a number, and MAPGOSSIP_MAP configures the agent.
 		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
-		if f.Name == "wait" && slices.Contains([]string{"put", "delete", "load"}, c.flags.Name()) { // Scripts have set MAPGOSSIP_WAIT for status alone.
+		// Scripts set MAPGOSSIP_WAIT for 'status --wait', and that must not make their writes wait too.
+		if f.Name == "wait" && slices.Contains([]string{"put", "delete", "load"}, c.flags.Name()) {
 			return
 		}
 		c.fromEnv[f.Name] = true
