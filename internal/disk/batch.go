@@ -14,7 +14,8 @@ type recordKind uint8
 const (
 	kindEntry recordKind = iota
 	kindAllApplied
-	kindMeta // The text is in entry.Value.
+	// A record of this kind holds the agent's metadata in entry.Value.
+	kindMeta
 )
 
 type record struct {

@@ -22,9 +22,10 @@ type Config struct {
 	Path     string // Path is the directory of FS on this host.
 	Identity state.Identity
 	Log      *slog.Logger
-	Check    func(meta []byte) error // Check is passed to state.OpenChecked.
-	Mark     Mark
-	Note     func() string // Note returns the text for the Mark, and must not return "". Flush calls it.
+	// Check gets the saved metadata before any file changes, and can refuse the state with an error.
+	Check func(meta []byte) error
+	Mark  Mark
+	Note  func() string // Note returns the text for the Mark, and must not return "". Flush calls it.
 }
 
 // Open opens the state directory. If the directory has become unusable, Open returns what it can
@@ -87,7 +88,8 @@ func (c Config) read(files state.FS) (r result) {
 	case r.err == nil:
 		r.saved, r.err = state.Read(files, c.Identity, c.Log, c.Check)
 		r.foreign = r.err == nil && r.saved.Meta == nil
-	case errors.Is(r.err, fs.ErrPermission): // Only the directory's owner suggests whether the unreadable state is this agent's.
+	case errors.Is(r.err, fs.ErrPermission):
+		// The state cannot be read, so it counts as this agent's only if the agent's user owns the directory.
 		var stat syscall.Stat_t
 		r.foreign = syscall.Stat(c.Path, &stat) != nil || int(stat.Uid) != os.Geteuid()
 	default:
@@ -121,7 +123,7 @@ func Tolerates(fault error, path, cluster, member string) bool {
 	return !errors.Is(read.err, state.ErrLaterVersion) && (!read.foreign || errors.Is(fault, errStalled))
 }
 
-// result is the outcome of an attempt.
+// result is the outcome of an attempt to open or read the state directory.
 type result struct {
 	dir     *state.Dir
 	saved   *state.Saved
@@ -156,8 +158,9 @@ func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) res
 	return result{err: errStalled}
 }
 
-// watchedFS distinguishes a long load from a stalled disk. Package state decodes between its calls
-// to a Reader, and calls List before it writes.
+// watchedFS records the progress of a load, so that a long load is not taken for a stalled disk. The time after a call to a
+// Reader returns does not count as a stall, because package state spends it decoding. That period ends with the next call to a
+// Reader, or with List, which package state calls before it writes.
 type watchedFS struct {
 	state.FS
 	idlePolls atomic.Int32

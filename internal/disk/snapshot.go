@@ -6,14 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// Source supplies a snapshot. It flushes or posts the latest Meta, and adds all entries to b. After each chunk it calls write,
-// which blocks and empties b. It returns false if the agent is stopping.
+// Source supplies the content of a snapshot. It first passes the latest metadata to Writer.Meta and calls Flush or Post. Then
+// it adds all entries to b, and calls write after each chunk; write blocks and empties b. A Source returns false if the agent
+// is stopping.
 type Source func(b *Batch, write func()) (complete bool)
 
 // Due reports whether it is time for a snapshot, which also repairs an incomplete state.
 func (w *Writer) Due() bool {
 	if errors.Is(w.Err(), errStalled) && w.isComplete() {
-		return false // An overflow of the queue would invalidate the snapshot.
+		// While the disk stalls, the queue of records may overflow, and that would invalidate a snapshot in progress.
+		return false
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -92,7 +94,8 @@ func (w *Writer) reopen() error {
 
 func (w *Writer) replace(broken error) (*state.Dir, error) {
 	c := w.config
-	if w.unread { // The files may be of a later release.
+	// Open could not read the files. They may be of a later release, so they must pass a read before they are replaced.
+	if w.unread {
 		if _, err := state.Read(c.FS, c.Identity, c.Log, c.Check); err != nil {
 			return nil, err
 		}

@@ -37,26 +37,31 @@ type Writer struct {
 	opened chan struct{}
 	work   sync.WaitGroup // work counts the goroutines that call the disk.
 	unread bool           // unread means that Open could not read the state. After Open, only reopen uses it.
-	behind bool           // behind is the result of OpenedBehind.
+	// behind means that the state which Open returned may have been older than the kernel maps.
+	behind bool
 
 	next     *Batch
 	timer    *time.Timer
 	note     string // note is the text of the Mark, or "" while the state is not behind.
 	reported bool   // reported means that the current fault has been logged.
 
-	mu          sync.Mutex
-	dir         *state.Dir // dir is nil while records are discarded.
-	retired     *state.Dir // retired is a Dir that has missed records. It only holds the lock until reopen.
-	broken      error      // broken says why the saved state is incomplete. Only a snapshot repairs it.
-	unmarked    error      // unmarked says why the Mark could not be set although the state is behind.
-	due         bool       // due is dir.Due after the last write.
-	queue       []*Batch   // The first Batch is being written.
+	mu  sync.Mutex
+	dir *state.Dir // dir is nil while records are discarded.
+	// retired is a directory whose journal has missed records, and so gets no more. It stays open only to hold the lock until
+	// reopen.
+	retired  *state.Dir
+	broken   error // broken says why the saved state is incomplete. Only a snapshot repairs it.
+	unmarked error // unmarked says why the Mark could not be set although the state is behind.
+	// due means that the directory asked for a snapshot after the last write.
+	due         bool
+	queue       []*Batch // The first Batch is being written.
 	queuedBytes int
 	syncBegan   time.Time // syncBegan is zero between two syncs.
 	snapshots   bool      // snapshots means that a snapshot is in progress.
 }
 
-// Append queues a call of state.Dir.Append.
+// Append queues an entry for the journal, and flushes first if the current batch is full. standing says what the kernel map
+// holds for the entry.
 func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	if len(w.next.data) >= batchBytes {
 		w.Flush()
@@ -64,10 +69,11 @@ func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	w.next.Add(mapName, e, standing)
 }
 
-// AllApplied queues a call of state.Dir.AllApplied.
+// AllApplied queues a record which says that the kernel maps hold all entries appended so far, except those whose standing says
+// otherwise; see state.Dir.AllApplied.
 func (w *Writer) AllApplied() { w.next.records = append(w.next.records, record{kind: kindAllApplied}) }
 
-// Meta queues a call of state.Dir.Meta.
+// Meta queues a copy of the agent's metadata for the journal. A restart gets the latest such text back.
 func (w *Writer) Meta(text []byte) {
 	w.next.records = append(w.next.records, record{kind: kindMeta, entry: crdt.Entry{Value: w.next.clone(text)}})
 }
