@@ -73,7 +73,8 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	sameFields := e.SharedFields == fingerprint
 	switch {
 	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil):
-		// addHost would refuse an element that "only" excludes but that is shared through "keeps".
+		// The dump has the map's current fields, so its replicated bytes are used as they are. addHost would refuse an element
+		// that the option "only" excludes, even if it is replicated as the dependent of another element.
 		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
 		if err != nil {
 			return err

@@ -17,7 +17,8 @@ var ErrInput = errors.New("nothing was written")
 // chunkKeys is how many keys one iteration of the event loop handles, which takes less than a millisecond.
 const chunkKeys = 512
 
-// Options are the options of a load. node.LoadOptions documents them.
+// Options say how a load reads its file and applies it, for example whether it also deletes the entries that the file lacks
+// (Replace). node.LoadOptions documents each field.
 type Options struct {
 	Value                  string
 	Replace, Force, DryRun bool
@@ -47,9 +48,11 @@ type Map struct {
 	Name         string
 	Format       Format
 	Options      option.MapOptions
-	DeletesCount bool   // DeletesCount is false if the active host would ignore this standby's deletes.
-	Renews       bool   // Renews means that entries expire and have no owners, so that a refused list must still renew its entries.
-	Unfilled     string // Unfilled says why this member may still lack entries of other members, or is empty.
+	DeletesCount bool // DeletesCount is false if the active host would ignore this standby's deletes.
+	// Renews is true if entries expire unless they are loaded again, and have no owners. A load that refuses its file then
+	// still renews the listed entries that exist, so that one bad line does not let a whole list expire.
+	Renews   bool
+	Unfilled string // Unfilled says why this member may still lack entries of other members, or is empty.
 
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.
 	Call func(ctx context.Context, f func(Iteration)) error

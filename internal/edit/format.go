@@ -16,12 +16,14 @@ import (
 
 // Format is what the parsers must know of a map.
 type Format struct {
-	Shape      mapwatch.Shape // Shape describes the host form.
-	Key, Value layout.Layout  // Key and Value are the BTF layouts, which may be unknown.
+	// Shape describes the keys and values in host form, as this host's kernel map holds them.
+	Shape      mapwatch.Shape
+	Key, Value layout.Layout // Key and Value are the BTF layouts, which may be unknown.
 	Declared   keytext.Declaration
-	Members    []Member            // Members are needed to warn about a key that covers a member's address.
-	Fields     *hostmap.Translated // Fields is nil if the shared form is the host form.
-	Capacity   int                 // Capacity is how many shared elements the agent can write into the kernel map.
+	Members    []Member // Members are needed to warn about a key that covers a member's address.
+	// Fields converts elements to the shared form, which members exchange. It is nil if that form equals the host form.
+	Fields   *hostmap.Translated
+	Capacity int // Capacity is how many shared elements the agent can write into the kernel map.
 }
 
 // value parses a value into its host form.
@@ -35,7 +37,8 @@ func (l *list) value(text string) ([]byte, error) {
 }
 
 // read parses a whole file, which is a dump or a list of keys. If renew is not nil, read continues after the first error in a
-// list, and calls renew whenever the list has filled up to the map's capacity.
+// list, so that the entries on the valid lines can still be kept from expiring. It then calls renew whenever the list has
+// filled up to the map's capacity.
 func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
 	var value []byte
 	if o.Value != "" {

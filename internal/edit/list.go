@@ -29,7 +29,9 @@ type list struct {
 	hasValues, hasDeletes bool
 	isDump                bool
 	otherFamily, excepted int
-	realKeys              int // realKeys counts the keys that had the declared form.
+	// realKeys counts the keys that were addresses or parsed without a warning. If the map declares what its keys are and none
+	// is real, the file is probably the wrong one, and --replace refuses it without --force.
+	realKeys int
 
 	members, except prefixSet
 	doubts          doubts
