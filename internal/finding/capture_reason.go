@@ -34,8 +34,8 @@ func BriefCaptureReason(reason string) string {
 	return CaptureCause(reason) + "; " + remedy + " (details: --capture fexit)"
 }
 
-// WithoutScanAdvice removes the advice to use scans from a capture reason. The reason is the
-// error that --capture fexit would give, where that advice is right.
+// WithoutScanAdvice removes the advice to use scans from the message that says why a capture method is unavailable. The message
+// is the error that --capture fexit would give. The advice is right there, but pointless for an agent that already scans.
 func WithoutScanAdvice(reason string) string {
 	return strings.NewReplacer(
 		"; use capture mode scan or ", "; use ",

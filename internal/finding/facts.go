@@ -33,7 +33,8 @@ type Facts struct {
 	Waits      []string // Waits says what the member still needs to complete its initial sync.
 	OwnSplits  []string // OwnSplits are the items of Status.Splits that a seed of this host causes.
 	ClockFault string   // ClockFault says how this host's clock disagrees with most others.
-	// Readiness has, by map name, the verdicts besides Unhealthy that fail while the map has an error or is unread.
+	// Readiness has, by map name, the further verdicts that fail while the map has an error or has not been read yet, such as
+	// NotReady. An error always fails the verdict Unhealthy as well.
 	Readiness map[string]Severity
 }
 
@@ -64,9 +65,10 @@ func AgainstHandover(s status.Status) []string {
 	return reasons
 }
 
-// activeMayWrite reports whether another, active member may send entries of a map that this host only sends. A status does not
-// show the directions of other members. In a pair, a sender is reported as unbacked, because nobody receives its entries. With
-// a third member that sign is missing, so any active member counts.
+// activeMayWrite reports whether another, active member may send entries of a map that this host does not receive
+// (direction=send). A status does not show the directions of other members, so this is inferred. In a pair, a member that sends
+// is reported as UnbackedDeaf, because nobody applies its entries. A third member may apply them and so hide that sign. With
+// more than two members, any active member therefore counts.
 func activeMayWrite(s status.Status, m status.MapStatus) bool {
 	return slices.ContainsFunc(s.Members, func(o status.Member) bool {
 		return !o.Self && o.Role == status.RoleActive && (m.Members > 2 || slices.Contains(o.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}))
@@ -173,7 +175,9 @@ func (c *collector) localMap(m status.MapStatus) {
 			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
 		}
 	}
-	if m.Held > 0 && m.Role != status.RoleStandby { // The method fitness adds the finding that has a severity.
+	// This note only explains why entries stay out of the kernel map. The method fitness adds the finding that affects a
+	// verdict.
+	if m.Held > 0 && m.Role != status.RoleStandby {
 		note(Divergence, ": the agent keeps "+phrase.Count(m.Held, "old element")+" of a host without traffic out of this map, because ports may conflict",
 			"this ends when that host uses or deletes the connections; if they are over, delete them there")
 	}
@@ -190,7 +194,8 @@ func (c *collector) localMap(m status.MapStatus) {
 	}
 }
 
-// LimitedCapacity returns the finding for a status.MapStatus.CapacityReason.
+// LimitedCapacity returns the finding for a map into which the agent can insert fewer elements than its max_entries. reason
+// gives the cause and the remedy, as in status.MapStatus.CapacityReason.
 func LimitedCapacity(mapName, reason string) Finding {
 	return Finding{Map: mapName, Kind: Capacity, Remedy: "map " + mapName + ": " + reason}
 }
@@ -257,7 +262,9 @@ func (c *collector) memberMaps(m status.Member) {
 	note := func(name string, kind Kind, evidence, remedy string) {
 		c.add(Finding{Map: name, Member: m.Node, Kind: kind, Evidence: "map " + name + ": " + evidence, Remedy: remedy})
 	}
-	remote := !m.Self && m.State == gossip.StateAlive // For this host, localMap reports the causes.
+	// The causes of missing entries are reported here only for other live members. The method localMap reports those of this
+	// host.
+	remote := !m.Self && m.State == gossip.StateAlive
 	for _, name := range m.Alone {
 		note(name, Divergence, "only "+m.Node+" has it, so it is not replicated", "give it the same name in --map on all members")
 	}
@@ -273,7 +280,9 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 	for _, name := range m.Lacks {
 		layouts := slices.ContainsFunc(c.Maps, func(o status.MapStatus) bool { return o.Name == name && o.Layouts != "" })
-		if remote && !layouts && !slices.Contains(m.Without, name) { // The two excluded cases have their own findings.
+		// A map with differing layouts, and a map that the member's configuration does not name, each have a finding of their
+		// own.
+		if remote && !layouts && !slices.Contains(m.Without, name) {
 			note(name, Divergence, m.Node+" has none, or one of another shape", "'mapgossip status' there says which; start the program that makes it there")
 		}
 	}

@@ -24,7 +24,9 @@ func (f Finding) String() string {
 	switch {
 	case f.Evidence == "" || f.Remedy == "":
 		return f.Evidence + f.Remedy
-	case f.Kind == UnnamedAllocator: // The clause is not part of Evidence, because a rehearsal continues Evidence differently.
+	case f.Kind == UnnamedAllocator:
+		// The words about the option free are added here, and are not part of Evidence, because a rehearsal appends other words
+		// to the same Evidence.
 		return f.Evidence + ", and no map names it in free: " + f.Remedy
 	}
 	return f.Evidence + ": " + f.Remedy

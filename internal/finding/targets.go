@@ -20,7 +20,8 @@ func StaleRemedyFor(target string) string {
 	return StaleRemedy
 }
 
-// RolloutRemedy says how to continue a roll-out that is held; see status.Status.RolloutHold.
+// RolloutRemedy says how to continue a roll-out that waits because the configuration has switched to a target that no member
+// has found. status.Status.RolloutHold has the reason.
 const RolloutRemedy = "correct the target, or roll back. If the change is meant, pin the new map on this host, or add the new map in one roll-out and remove the old one in the next"
 
 // rolloutHold adds a finding if this host's configuration must not be rolled out to further hosts.
@@ -42,7 +43,7 @@ func (c *collector) patterns() {
 	}
 }
 
-// UnmatchedPattern returns the finding for one item of status.Status.Unmatched.
+// UnmatchedPattern returns the finding for a configured pattern of pins that matches no replicated map.
 func UnmatchedPattern(pattern string) Finding {
 	return Finding{Kind: EmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
