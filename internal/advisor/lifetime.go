@@ -92,8 +92,8 @@ func (c *candidate) isWrittenByPeople() bool {
 }
 
 // askLists adds a question for each map that may be either a list that operators edit, such as bans, or a table of logins. The
-// proposal stays at "deletes: newest", under which only the host that last wrote an element may delete it. That protects logins
-// from another host's cleanup, but also undoes an operator's delete of a ban on another host.
+// proposal stays at "deletes: newest", under which only the host that last wrote or used an element may delete it. That protects
+// logins from another host's cleanup, but also undoes an operator's delete of a ban on another host.
 func askLists(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&

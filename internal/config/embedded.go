@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// LoadNode reads the agent's configuration file for a program that embeds a Node. The file may have no maps, and the
+// LoadNode reads the agent's configuration file for a program that embeds a Node. The file need not have maps, and the
 // environment is ignored. Settings that only the daemon has, such as http, are validated and have no effect.
 // mapgossip.LoadConfig states the whole contract.
 func LoadNode(path string) (node.Config, error) {

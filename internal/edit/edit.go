@@ -49,7 +49,7 @@ type Map struct {
 	Format       Format
 	Options      option.MapOptions
 	DeletesCount bool // DeletesCount is false if the active host would ignore this standby's deletes.
-	// Renews is true if entries expire unless they are loaded again, and have no owners. A load that refuses its file then
+	// Renews is true if entries expire unless they are renewed, and have no owners. A load that refuses its file then
 	// still renews the listed entries that exist, so that one bad line does not let a whole list expire.
 	Renews   bool
 	Unfilled string // Unfilled says why this member may still lack entries of other members, or is empty.

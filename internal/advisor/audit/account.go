@@ -35,8 +35,8 @@ type unshared struct {
 	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
 	before string // before is the step that the operator must take before the agent can open the map.
 	needed bool   // needed is true if there is evidence that connections need the other host's elements.
-	// asked is the evidence text of the question that Run has raised about the map, or "". Compare uses the text to find and
-	// replace that question after comparing the map with the other host's.
+	// asked is the evidence text of the question that Run has raised about the map, or "". Compare replaces that question if the
+	// comparison with the other host shows that the map is needed.
 	asked   string
 	numbers string // numbers names the bytes of a replicated map that programs use as a key into this map.
 	selects bool   // selects is true if the map decides which of two replicated tables programs use.
@@ -83,7 +83,7 @@ func (m unshared) isOutputOrCode() bool {
 
 // question returns a finding that asks the user whether the map needs replication. The parameter "first" is the opening advice
 // of the remedy, which ends with the configuration line that declares the map local. If connections need the other host's
-// elements, that line is never the first answer: it would silence the question, and a rehearsal would wrongly say yes.
+// elements, that line is never the first answer: it would silence the question, and a rehearsal could wrongly say yes.
 func (m unshared) question(first, format string, args ...any) finding.Finding {
 	evidence := fmt.Sprintf(format, args...)
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
@@ -168,16 +168,16 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			known = append(known, s.idsAt(named.Target)...)
 		}
 		for _, f := range c.FieldList {
-			// Such a field holds the number of a row in a table, for example of backends. The table needs no replication,
-			// because a rehearsal checks that this host has each entry's row.
+			// A field of the kind Number holds the number of a row in a table, for example of backends. The table needs no
+			// replication, because a rehearsal checks that this host has each entry's row.
 			if f.Kind == schema.Number {
 				known = append(known, s.idsAt(f.In)...)
 				r.askUntranslated(f, uses)
 			}
 		}
 	}
-	// Built-in profiles were written from the programs' source code. If all maps have one, an unreplicated map was probably
-	// left out on purpose, so it is only a question and does not count as harmful.
+	// Built-in profiles were written from the programs' source code. If all replicated maps have one, an unreplicated map with
+	// sessions gets only a question, and does not count as harmful.
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
@@ -365,8 +365,8 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if m.local && !m.selects {
 		return f, false
 	}
-	// Programs put bytes of this map into packets or keys, and the map cannot be replicated. So connections survive only if the
-	// comparison shows that both hosts have the same bytes.
+	// If programs may put bytes of the map into packets or keys, and the map cannot be replicated, only a comparison can show
+	// that both hosts have the same bytes. So the map counts as needed if it cannot be compared.
 	m.needed = m.needed || len(m.carried) > 0 && m.share == ""
 	here, means, err := r.setup.read(ctx, m)
 	if err != nil {

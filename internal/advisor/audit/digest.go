@@ -23,8 +23,8 @@ import (
 // by the name of their interface. IP addresses are not replaced, because a NAT with another address breaks all connections.
 //
 // Sums is a table of checksums, each a sum of hashes over all elements. It has one row for the keys, and one for each column of
-// the values, where a column is a 32-bit word. A row has four sums: the raw or named key, combined with the raw or named
-// column.
+// the values. Each 32-bit word of a value belongs to one column. A row has four sums: the raw or named key, combined with the
+// raw or named column.
 type Digest struct {
 	Shape      string   `json:"shape"`
 	Elements   int      `json:"elements"`

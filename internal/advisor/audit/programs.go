@@ -104,8 +104,8 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 			sources[u.From.Map] = u
 		case u.Does == code.GoesRound && (!replicated || s.isUnconfirmedLocal(u.Member)) && u.First >= sample.LowestPort,
 			u.Does == code.GoesBetween:
-			// A NAT can keep a port counter in each subscriber's element. That counter needs the option free even if its map is
-			// replicated, because a daemon that rewrites the subscriber also overwrites the counter.
+			// A counter whose bounds are in its own element, such as a NAT's port counter for each subscriber, needs the option
+			// free even if its map is replicated.
 			sources[u.Map] = u
 		}
 	}

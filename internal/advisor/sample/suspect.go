@@ -234,8 +234,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 		})
 	}
 	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); {
-	// A local field raises no doubt if it is written only at the insert and is copied to other hosts then (Initial), because
-	// all hosts have the same value.
+	// If a local field is written only at the insert, and is copied to other hosts then (Initial), all hosts have the same
+	// value.
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // Flags and port counters are rightly local.
 	case t.sent:
 		other.Reason = "a field is local, and goes into packets"

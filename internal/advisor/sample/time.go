@@ -25,9 +25,10 @@ func clockUnits() []string { return []string{"", "us", "ms", "s", "jiffies", "ji
 
 // inferTime decides whether a number is a time of the monotonic clock, and in which unit.
 //
-// The result is sure if updates set the number to the current time. A number that is a constant amount ahead of the clock can
-// be a deadline, but also the clock of another host, so it is sure only if its name says that it is an expiry. A number that is
-// merely near the clock can be a duration, and is never sure.
+// The result is sure if updates set the number to the current time, unless a serial number could explain the samples too. A
+// number that is a constant amount ahead of the clock can be a deadline, but also the clock of another host, so it is sure only
+// if it is in nanoseconds and its name says that it is an expiry. A number that is merely near the clock can be a duration, and
+// is never sure.
 func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advised, question string) {
 	if of.bytes < 4 {
 		return nil, ""

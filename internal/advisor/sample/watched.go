@@ -36,8 +36,8 @@ type Watched struct {
 	begins int64      // begins is when this read began, or 0 before its first Add.
 	fresh  []*element // fresh has the elements that this read saw first. They may have been in the map before.
 	place  int        // place counts the elements of this read so far.
-	// Reads return the elements in a stable order. reach is the furthest position in the previous read's order that this read
-	// has passed. An element before that position counts as deleted if this read has not found it.
+	// reach is the furthest position in the previous read's order that this read has passed. An element before that position
+	// counts as deleted if this read has not found it.
 	reach int
 }
 
