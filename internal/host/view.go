@@ -19,8 +19,9 @@ const (
 	clocksApart = time.Second
 	// MaxEarlier is how many clock jumps a View remembers.
 	MaxEarlier = 50
-	// ReadAgain limits how often an unknown number, such as an interface index, makes the agent reload the names. In between, the
-	// number stays unknown; the next scan corrects that.
+	// ReadAgain limits how often the agent reloads the network interfaces or a lookup table because an element has an interface
+	// index or row number that the agent does not know. Between reloads the number stays unknown, and the next scan corrects
+	// that.
 	ReadAgain = 100 * time.Millisecond
 )
 
@@ -58,13 +59,14 @@ func (v *View) Now() time.Time { return v.now() }
 // Monotonic returns the host's monotonic clock.
 func (v *View) Monotonic() (time.Duration, error) { return v.monotonic() }
 
-// Moved reports whether an interface has a new index that TakeMoved has not yet adopted.
+// Moved reports whether a network interface has changed its index while translation still uses the old one. TakeMoved switches to
+// the new index.
 func (v *View) Moved() bool { return v.moved.Load() }
 
 // Earlier returns the facts that applied before each clock jump, oldest first.
 func (v *View) Earlier() []*schema.Host { return v.earlier }
 
-// ForgetEarlier empties Earlier. Call it once no element holds a time from before a clock jump.
+// ForgetEarlier discards the facts from before past clock jumps. Call it once no element holds a time from before a jump.
 func (v *View) ForgetEarlier() { v.earlier = nil }
 
 // booted returns the wall time at which the monotonic clock was 0. The result is too late by at most took.
@@ -113,7 +115,8 @@ func (v *View) FollowClocks() (was *schema.Host) {
 	return was
 }
 
-// Begin reads the facts for the first time. Later calls only add the jiffies, on request.
+// Begin reads the host's facts for the first time. If jiffies is true, it also measures the kernel's jiffies counter. A later
+// call does nothing, unless it is the first to request the jiffies.
 func (v *View) Begin(jiffies bool) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -167,7 +170,8 @@ func (v *View) HardwareAddresses() (map[string][]byte, error) {
 	return f.HardwareAddresses, err
 }
 
-// ReadUnknown calls ReadInterfaces for an index without a name, unless the interfaces were read a moment ago.
+// ReadUnknown reloads the network interfaces, unless they were read within ReadAgain. Call it when an element has an interface
+// index that the View does not know.
 func (v *View) ReadUnknown() {
 	v.mu.Lock()
 	since := v.now().Sub(v.readAt)
@@ -199,12 +203,12 @@ func (v *View) TakeMoved() bool {
 // Saved holds the host facts that are stored in the state directory. They are valid until the host reboots.
 type Saved struct {
 	Boot       string         `json:"boot"`
-	Booted     int64          `json:"booted"`            // schema.Host.Booted
+	Booted     int64          `json:"booted"`            // the wall time (ns since 1970) at which the monotonic clock was 0
 	Interfaces map[string]int `json:"interfaces"`        // indexes by name, including removed interfaces
 	Second     map[string]int `json:"second,omitempty"`  // indexes by alternative name (altname), including removed names
-	Earlier    []int64        `json:"earlier,omitempty"` // the Booted field of each item of View.Earlier
+	Earlier    []int64        `json:"earlier,omitempty"` // the value of Booted before each clock jump, oldest first
 	Hz         int            `json:"hz,omitempty"`
-	Jiffies    uint64         `json:"jiffies,omitempty"` // schema.Host.Jiffies
+	Jiffies    uint64         `json:"jiffies,omitempty"` // the jiffies counter when the monotonic clock was 0
 }
 
 // Save returns the facts to restore after a restart of the agent, or nil before Begin. boot is the kernel's boot ID.
