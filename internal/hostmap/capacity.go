@@ -6,8 +6,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Capacity is how many elements a map can hold on this host. That is less than max_entries if each CPU has its
-// own LRU list (mapwatch.Shape.ListEntries), and some CPUs are offline or closed to the agent.
+// Capacity is how many elements a map can hold on this host. That can be less than max_entries: with BPF_F_NO_COMMON_LRU, the
+// kernel divides the elements among all possible CPUs, and a writer can fill only the shares of the CPUs that it runs on. Some
+// CPUs may be offline, or outside the agent's cpuset.
 type Capacity struct {
 	Elements int    // how many elements programs can insert
 	Writable int    // how many elements the agent can insert; at most Elements
@@ -25,7 +26,8 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	if cpus.Reachable >= cpus.Possible {
 		return c
 	}
-	if s.ListEntries*cpus.Possible == s.MaxEntries { // Otherwise the shape combines maps of different sizes.
+	// The shares of the CPUs add up to MaxEntries, unless s describes several kernel maps of different sizes as one.
+	if s.ListEntries*cpus.Possible == s.MaxEntries {
 		c.Elements = s.ListEntries * cpus.Online
 	}
 	c.Writable = min(s.ListEntries*cpus.Reachable, c.Elements)
@@ -58,7 +60,8 @@ func (c Capacity) Within(m Map) Capacity {
 	return c
 }
 
-// MaxEntries returns the max_entries that users see for m: with Into, that of the smallest fallback map.
+// MaxEntries returns the max_entries to show users for m. If m has fallback maps, into which the agent writes the entries of all
+// members (option "into"), that is the size of the smallest one.
 func MaxEntries(m Map) int {
 	if copies, several := m.(*Copies); several && copies.fallback > 0 {
 		return copies.fallback

@@ -14,8 +14,8 @@ type Changes struct {
 	shared sharedChunk
 }
 
-// NewChanges returns a change detector for one watched kernel map that ignores time and local fields. Its first read reports
-// every element as changed.
+// NewChanges returns a change detector for one of the kernel maps that programs write. The detector ignores time and local
+// fields, which can change with every packet. Its first read reports every element as changed.
 func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	var state []byte
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte {
@@ -27,13 +27,14 @@ func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	}}}
 }
 
-// NewUses returns a change detector that compares every byte. A changed element is reported again in the next repeats reads.
+// NewUses returns a detector of the elements that packets use: it compares every byte, including time and local fields. After an
+// element has changed, the detector also reports it in as many further reads as repeats says.
 func (m *Translated) NewUses(repeats uint8) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
 
-// NewInserts returns a detector of new keys for each map of m.Watched. The detectors ignore values, and may also report some old
-// keys.
+// NewInserts returns a detector of new keys for each kernel map that programs write, in the order of m.Watched. The detectors
+// ignore values, and may also report some old keys.
 func NewInserts(m Map) (inserts []*Changes) {
 	for range m.Watched() {
 		inserts = append(inserts, &Changes{of: m.Fields(), last: contents{seed: maphash.MakeSeed()}})

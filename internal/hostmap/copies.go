@@ -28,13 +28,13 @@ type Copies struct {
 	from, into group      // the watched maps and the fallback maps, in host form; into may be empty
 	shared     []Map      // the maps of from, in shared form
 	indexes    []int      // every index of shared
-	sightings  *sightings // may be nil
+	sightings  *sightings // which watched maps may have a key; if nil, a lookup tries them all
 	others     []Map      // the maps of into, in shared form; only for writes
 	allOthers  Map        // writes all of into, and translates only once; nil without into
 	shape      mapwatch.Shape
 	fallback   int // max_entries of the smallest fallback map
 	kernel     mapwatch.Kernel
-	rules      *reconcile.Map // set when the maps are bound
+	rules      *reconcile.Map // decides which copy of a key is the newest; set by Instruct
 }
 
 // group holds the kernel maps that one configured target refers to.
@@ -191,7 +191,9 @@ func (m *Copies) fit() error {
 	m.shape.Target = m.from.target
 	m.shape.MaxEntries += m.fallback
 	if len(m.into.maps) > 0 {
-		m.shape.EvictsFrom = 0 // After the program restarts, entries are only in the fallback maps.
+		// The kernel may evict an entry at any size: after the program restarts, its own maps are empty, and entries are only in
+		// the fallback maps.
+		m.shape.EvictsFrom = 0
 	}
 	m.shape.ID = id.Sum32() | 1<<31 // The kernel never assigns IDs with the top bit set.
 	return nil
@@ -212,15 +214,16 @@ func (m *Copies) shortestList() (least int) {
 	return least
 }
 
-// Shape implements mapwatch.Map. The ID is a hash of the IDs of all maps. Without Into, MaxEntries is the size of the smallest
-// map. With Into, it is the total size of all watched maps and one fallback map, which bounds the store: see Capacity.Within.
+// Shape implements mapwatch.Map. The ID is a hash of the IDs of all kernel maps. Without fallback maps, every kernel map holds
+// every entry, so MaxEntries is the size of the smallest. With fallback maps, MaxEntries is the total size of the maps that
+// programs write, plus one fallback map. That total limits the store; Capacity.Within says how many remote entries fit.
 func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 
 // Layouts implements mapwatch.Map.
 func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
-// Lookup implements mapwatch.Map: it returns the winning copy. If the store has an entry for the key, Lookup can miss a copy that
-// no change record or scan has reported yet.
+// Lookup implements mapwatch.Map. If several kernel maps have the key, it returns the newest value. To save system calls, Lookup
+// may skip the maps in which no change record or scan has shown the key yet, but only if the store has an entry for the key.
 func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	likely := m.sightings.narrow(m.indexes, key)
 	found, err := m.lookupIn(likely, key)
@@ -293,7 +296,8 @@ func (m *Copies) Apply(ops []mapwatch.Op) {
 	}
 }
 
-// needs reports whether an op must be applied to a watched map.
+// needs reports whether op must be applied to the watched map with this index. A write is skipped if that map has the value
+// already, or if it lacks the key and programs will find the value in a fallback map.
 func (m *Copies) needs(index int, op *mapwatch.Op) bool {
 	if op.Delete {
 		return true
@@ -324,8 +328,8 @@ func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
 
 func (m *Copies) Contents(key []byte) ([]reconcile.Content, error) { return plain{m}.Contents(key) }
 
-// Unlisted implements Map. With Into, an entry need not be in any watched map: Unlisted reports it as present if every fallback
-// map holds it.
+// Unlisted implements Map. With fallback maps, an entry need not be in any of the maps that programs write: Unlisted reports it
+// as present if every fallback map holds it.
 func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
 	if len(entry) == 0 || len(m.into.maps) == 0 {
 		return reconcile.Content{}
@@ -353,7 +357,7 @@ func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	return err == nil && bytes.HasPrefix(value, found)
 }
 
-// Instruct implements Map. It also keeps r, which decides between the copies of a key.
+// Instruct implements Map. It also keeps r, which Lookup asks for the newest value when several kernel maps have a key.
 func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
 	m.shared[0].Instruct(r)

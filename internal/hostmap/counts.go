@@ -51,8 +51,8 @@ func (m *Translated) Numbers() int {
 	return len(m.counters)
 }
 
-// HasSum reports whether each counter of an element in host form, added over all CPUs, equals its value in sum. A nil sum stands
-// for zeros.
+// HasSum reports whether the count fields of a kernel element hold the totals in sum, one for each field. In a per-CPU map, the
+// values of all CPUs are added first. A nil sum stands for zeros.
 func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	shape := m.Map.Shape()
 	for i, c := range m.counters {
@@ -70,7 +70,8 @@ func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	return true
 }
 
-// Exchange is mapwatch.Tally.Exchange for keys in shared form.
+// Exchange adds the counts of other hosts to the kernel element of each op, and reads what this host's programs have counted. It
+// sets each Err. The keys are in shared form, as the store has them.
 func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
 	for i, op := range ops {
@@ -88,19 +89,21 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 	}
 }
 
-// Forget is mapwatch.Tally.Forget for a key in shared form.
+// Forget discards the record of how much of an element's counts came from other hosts, so that a new element with this key starts
+// afresh. Call it when the element is deleted. The key is in shared form.
 func (m *Translated) Forget(key []byte) {
 	if key, err := m.HostKey(key); err == nil {
 		_ = m.tally.Forget(key) // After a failure, the key's bookkeeping is freed with the kernel map.
 	}
 }
 
-// Author identifies this host's share of the counters, see mapwatch.Tally.Author. The map must have count fields.
+// Author returns the random ID under which this host publishes what its programs have counted. The map must have count fields.
 func (m *Translated) Author() uint64 { return m.tally.Author() }
 
 // StoreSum writes the cluster-wide sums into the count fields of a value in shared form. A nil sum writes zeros.
 func (m *Translated) StoreSum(value []byte, sum []uint64) {
-	if m.Windows() != nil { // Each host has its own counting window, so there is no common sum.
+	// A rate limiter resets its counters at different times on each host, so the hosts have no common sum.
+	if m.Windows() != nil {
 		sum = nil
 	}
 	for i, counter := range m.counters {

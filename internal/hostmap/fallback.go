@@ -66,7 +66,8 @@ func (m *Copies) NeverEvictsInto() bool {
 	return slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() })
 }
 
-// Evict frees capacity in fallback maps that never evict, by deleting the entries that the store has dropped.
+// Evict deletes from the fallback maps the entries that the store has discarded to stay within its size. It skips LRU maps, in
+// which the kernel frees capacity itself.
 func (m *Copies) Evict(dropped []crdt.Entry) {
 	for i, one := range m.into.maps {
 		if one.Shape().Evicts() {

@@ -21,31 +21,33 @@ import (
 type Holder struct {
 	From, To Bound
 	Link     *schema.Reference
-	// Back is set if the Link closes a cycle. An entry that is shared only as a partner then takes no hold. Otherwise two
-	// elements could keep each other shared after both have stopped matching.
+	// Back is set if the Link closes a cycle, such as from a NAT's reverse element back to its forward element. An entry that
+	// does not itself match the option "only" then keeps no other element shared. Otherwise two elements could keep each other
+	// shared after both have stopped matching.
 	Back   bool
 	Member string // this member's node ID
 
 	subset   *Subset            // the Subset of To
-	holds    []hold             // the hold of each entry, by store slot; 0 means none
-	ending   map[crdt.Slot]bool // entries whose hold ends once their pending write is applied
-	partners []crdt.Entry       // newly held keys, each with the version of the entry that holds it
+	holds    []hold             // for each store slot, the key that its entry keeps shared; 0 means none
+	ending   map[crdt.Slot]bool // entries that keep their key shared only until their queued write is applied
+	partners []crdt.Entry       // keys that have just become shared, each with the version of the referring entry
 }
 
-// Bound pairs a Map with its replication state.
+// Bound pairs a Map with its replication state, which has the store and the queue of writes to the kernel.
 type Bound struct {
 	Map
 	State *reconcile.Map
 }
 
-// Begin creates the holds for all existing entries. The next scan then reads the elements that they refer to.
+// Begin marks as shared the keys that the entries already in the store need. The next scan then reads their elements.
 func (h *Holder) Begin() {
 	h.subset, h.ending = h.To.Fields().subset, make(map[crdt.Slot]bool)
 	for slot := range h.From.State.Store.Slots() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
 			h.follow(slot)
-		case known && h.isPartner(e) && !h.From.State.HasNoCopy(slot): // Without a copy, an element with this key is private.
+		// If the agent has not written the entry, an element with its key is the host's own, and must stay unshared.
+		case known && h.isPartner(e) && !h.From.State.HasNoCopy(slot):
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
 		case known && e.Deleted && h.From.State.MayHaveCopy(slot):
@@ -55,8 +57,9 @@ func (h *Holder) Begin() {
 	h.partners = nil
 }
 
-// holdEnded keeps a tombstone's key shared until the delete is applied, unless a private element has replaced the replicated
-// copy. The value of a dropped entry is not saved, so any element with its key counts as the copy.
+// holdEnded keeps a tombstone's key shared until the delete is applied, because the agent never deletes an unshared element. It
+// does not do so if a program has replaced the replicated element with one of its own. If the store discarded the entry for lack
+// of capacity, the old value is unknown, so any element with the key counts as the replicated one.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
 	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.IsCopy(slot, value) {
@@ -67,21 +70,22 @@ func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	h.ending[slot] = true
 }
 
-// End releases all holds.
+// End stops sharing all elements that were shared only because of this Holder.
 func (h *Holder) End() {
 	for slot := range h.holds {
 		h.set(crdt.Slot(slot), 0)
 	}
 }
 
-// Saved updates the holds of changed entries. Call it before the entries are written to the kernel map.
+// Saved updates which keys stay shared after the entries in these slots have changed in the store. Call it before the entries are
+// written to the kernel map.
 func (h *Holder) Saved(slots []crdt.Slot) {
 	for _, slot := range slots {
 		h.follow(slot)
 	}
 }
 
-// Written updates the holds after the kernel has applied or refused ops.
+// Written updates which keys stay shared after the kernel has applied or refused ops.
 func (h *Holder) Written(ops []mapwatch.Op) {
 	for i := 0; h.Link == nil && i < len(ops); i++ {
 		if slot, known := h.From.State.Store.Find(ops[i].Key); known {
@@ -90,15 +94,16 @@ func (h *Holder) Written(ops []mapwatch.Op) {
 	}
 }
 
-// Maintain releases the holds of entries whose pending write turned out to be unnecessary. Call it each second.
+// Maintain stops sharing the keys that stayed shared only for a queued write, if that write turned out to be unnecessary. Call it
+// each second.
 func (h *Holder) Maintain() {
 	for slot := range h.ending {
 		h.follow(slot)
 	}
 }
 
-// Reveal reports newly held elements to the replication state of To, which ignored them while they were private. It returns
-// whether any of them was private.
+// Reveal starts the replication of the elements in To that have just become shared because an entry refers to them. Until then
+// the agent ignored them, because they do not match the option "only". Reveal reports whether it found such an element.
 func (h *Holder) Reveal(now func() int64) (some bool) {
 	for _, p := range h.partners {
 		if value, err := h.To.Lookup(p.Key); err == nil && !h.subset.Holds(p.Key, value) {
@@ -110,7 +115,7 @@ func (h *Holder) Reveal(now func() int64) (some bool) {
 	return some
 }
 
-// follow recomputes the hold of the entry in a slot.
+// follow recomputes which key, if any, the entry in a slot keeps shared.
 func (h *Holder) follow(slot crdt.Slot) {
 	var next hold
 	delete(h.ending, slot)
@@ -120,7 +125,8 @@ func (h *Holder) follow(slot crdt.Slot) {
 	case !known:
 	case h.Link != nil:
 		next = h.holdPartner(e)
-	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.MayHaveCopy(slot): // The kernel map is unchanged.
+	// The kernel map does not reflect this entry yet, so the key that was shared for the old element stays shared.
+	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.MayHaveCopy(slot):
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
 		}
@@ -131,7 +137,8 @@ func (h *Holder) follow(slot crdt.Slot) {
 	h.set(slot, next)
 }
 
-// holdPartner takes a hold on the key that e refers to. It returns 0 if e must not hold a key.
+// holdPartner marks the key that e refers to as shared, and returns that mark. It returns 0 if e keeps no key shared, for example
+// because e is a tombstone or belongs to another member.
 func (h *Holder) holdPartner(e crdt.Entry) hold {
 	if e.Deleted || e.Version.Member != h.Member || h.Back && h.isPartner(e) {
 		return 0
@@ -147,7 +154,8 @@ func (h *Holder) holdPartner(e crdt.Entry) hold {
 	return next
 }
 
-// isPartner reports whether e is a live entry of From that does not match the Subset's condition.
+// isPartner reports whether e, an entry of From, is shared only because another entry refers to it: e is no tombstone, and does
+// not match the option "only".
 func (h *Holder) isPartner(e crdt.Entry) bool {
 	s := h.From.Fields().Subset()
 	return s != nil && !e.Deleted && !s.Holds(e.Key, e.Value)
@@ -155,7 +163,7 @@ func (h *Holder) isPartner(e crdt.Entry) bool {
 
 func (h *Holder) has(slot crdt.Slot) bool { return int(slot) < len(h.holds) && h.holds[slot] != 0 }
 
-// set replaces the hold of a slot.
+// set records next as the key that the slot's entry keeps shared, and releases the previous key. 0 means none.
 func (h *Holder) set(slot crdt.Slot, next hold) {
 	if h.has(slot) {
 		h.subset.release(h.holds[slot])
@@ -166,7 +174,8 @@ func (h *Holder) set(slot crdt.Slot, next hold) {
 	h.holds[slot] = next
 }
 
-// Refer returns the key of another map that e refers to, in shared form.
+// Refer follows the link r from the entry e of one map, and returns the key of the dependent element in the other map, in shared
+// form. fits is false if the link builds keys of the wrong size for that map.
 func Refer(r *schema.Reference, from Map, e crdt.Entry, to Map) (key []byte, fits bool) {
 	t := from.Fields()
 	key = r.Append(make([]byte, 0, r.Bytes()), t.ShowKey(e.Key), t.ShowValue(e.Value))

@@ -48,8 +48,8 @@ func (o *Opener) Open(c option.Parsed) (Map, error) {
 	return o.translate(c, m.(plain).Map, nil)
 }
 
-// OpenUntranslated is like Open, but does not compile the fields of c. It is for maps that match a pattern, because a map's type
-// decides which of the pattern's options apply.
+// OpenUntranslated is like Open, but does not compile the fields of c. It is for a map that a glob target has matched: the caller
+// must learn the map's type first, because the type decides which of the glob's options apply.
 func (o *Opener) OpenUntranslated(c option.Parsed) (Map, error) {
 	if option.HasCopies(c.MapConfig) {
 		return o.openCopies(c)
@@ -135,7 +135,8 @@ func (plain) Fields() *Translated       { return nil }
 func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32           { return []uint32{m.Shape().ID} }
 
-// PinnedAt returns the time (boot clock) since which the kernel map is known to be at its pin, or 0. m may be nil.
+// PinnedAt returns the time on the boot clock since which m is known to be pinned at its configured path. It returns 0 if that is
+// unknown, or if programs write several kernel maps. m may be nil.
 func PinnedAt(m Map) int64 {
 	if m != nil && len(m.Watched()) == 1 {
 		if pinned, knows := m.Watched()[0].(interface{ PinnedAt() int64 }); knows {
@@ -145,7 +146,8 @@ func PinnedAt(m Map) int64 {
 	return 0
 }
 
-// Allocators returns the port allocators that follow the writes to m, or nil. m may be nil.
+// Allocators returns the wrapper that keeps a program from allocating the ports of the elements written to m (option "free"), or
+// nil if m has none. m may be nil.
 func Allocators(m Map) (a *ports.Allocators) {
 	switch m := m.(type) {
 	case plain:

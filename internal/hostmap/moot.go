@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// An entry that refers to a missing table row is "moot" (ignorable) if no failover needs it: either its owner lacks the row too,
-// or the row is a service whose connections are not shared. Only the health verdicts ignore a moot entry. It is still replicated,
-// and is written once its row appears.
+// An entry can refer to a row of a lookup table, such as a backend server. If this host lacks the row, the entry is "moot"
+// (ignorable) if no failover needs it: either its owner lacks the row too, or the row is a service whose connections are not
+// shared. Only the health verdicts ignore a moot entry. It is still replicated, and is written once its row appears.
 
 // profiled holds what a map's profile declares about its lookup tables. It is zero for a map without a profile.
 type profiled struct {
@@ -37,8 +37,9 @@ func newProfiled(c option.Parsed) profiled {
 	return p
 }
 
-// noteMootKey records in keyErr, if it is a schema.MissingRow, whether the missing row can be ignored. value is the entry's value
-// in shared form.
+// noteMootKey does nothing unless keyErr says that an entry's key refers to a table row that this host lacks. It then records in
+// the error whether no failover needs the entry: the owner has removed the row too, or the row is a service whose connections are
+// not shared. value is the entry's value in shared form.
 func (m *Translated) noteMootKey(keyErr error, value []byte) {
 	if row, p := missingRow(keyErr), &m.profiled; row != nil {
 		row.Removed = schema.IsAllMarked(m.schema, value)
@@ -46,9 +47,9 @@ func (m *Translated) noteMootKey(keyErr error, value []byte) {
 	}
 }
 
-// rowless calls schema.Rowless, and marks the row as removed if the profile names its table. A number without a row usually
-// suggests a wrongly declared field. With a profile, it means that the row was removed on the owner's host before the agent there
-// could read it.
+// rowless returns an error if value has a number for which the writing host had no row in its lookup table. That usually suggests
+// a wrongly declared field. But if the map's profile names the table, the declaration is trusted: the row was removed before the
+// agent on that host could read it, and the error says so.
 func (m *Translated) rowless(value []byte) error {
 	err := schema.Rowless(m.schema, value)
 	if err == nil {

@@ -12,11 +12,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Move repairs m after an interface index or the number of a table row has changed. was is the result of Translated.Host before
-// the change. Move reads all of m and passes each element whose meaning has changed to state, which queues the entry to be
-// rewritten. Move deletes the elements that these writes would not replace.
+// Move repairs the elements of m after an interface or a row of a lookup table has got a new number on this host. was is the
+// result of Translated.Host before the change. Move reads all of m and passes each element whose meaning has changed to state,
+// which queues the entry to be rewritten. Move deletes the elements that these writes would not replace.
 //
-// The caller must abort any running scan. since is as for reconcile.Numbers.Renumbered, and step is called after each chunk.
+// The caller must abort any running scan. since is the last wall time at which the numbers had their old meaning. step is called
+// after each chunk.
 func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func()) error {
 	m.Fields().tables.move()
 	copies, several := m.(*Copies)

@@ -52,7 +52,8 @@ func (v *variants) read(m *Translated, element []byte) {
 
 func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	own, err := m.HostKey(key)
-	if err != nil { // This host cannot resolve a name in the key, so the key is absent.
+	// The key refers to an interface or table row that this host lacks, so no element has it.
+	if err != nil {
 		return []reconcile.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)

@@ -28,9 +28,10 @@ type sightings struct {
 	added   int      // added counts the keys since the filters were renewed.
 }
 
-// newSightings returns nil if each lookup must visit all maps. That is so without Into, where all maps have all keys; with key
-// fields, which can change the meaning of a key; and with expiry, where the agent must find even the newest copy before it
-// deletes an idle connection.
+// newSightings returns the record of which kernel maps may have a key, or nil if each lookup must visit all maps:
+//
+// Without fallback maps, every kernel map has every key. With translated keys, the bytes of a key can change their meaning. With
+// expiry, the agent must find even a just inserted element before it deletes a connection as idle.
 func newSightings(c option.Parsed, m *Copies) *sightings {
 	t, maps := m.Fields(), len(m.shared)
 	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {

@@ -20,8 +20,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// tables caches the lookup tables that resolve the number fields of one map. It reopens a table for each read, so it follows a
-// table that is replaced. It is safe for concurrent use. A nil *tables has no tables.
+// tables caches the lookup tables of one map: other kernel maps that say what a number in an element means on this host, such as
+// which server has backend ID 7. It reopens a table for each read, so it follows a table that is replaced. It is safe for
+// concurrent use. A nil *tables has no tables.
 type tables struct {
 	kernel  mapwatch.Kernel
 	view    *host.View
@@ -43,7 +44,7 @@ type joined struct{ facts, with *schema.Host }
 // TableChanges reports how the lookup tables of a map have changed.
 type TableChanges struct {
 	Rows    bool // The rows have changed: waiting entries may resolve, and the saved state is outdated.
-	Unknown bool // An element had a number without a row. If Rows is also set, the map must be scanned.
+	Unknown bool // An element had a number that no row explained. If Rows is set too, scan the map: a new row may explain it.
 	Moved   bool // A number has changed its meaning, so the caller must call Move.
 }
 
@@ -188,7 +189,8 @@ func (m *Translated) Prefetch(i, n int, value func(i int) []byte) {
 	}
 }
 
-// readUnknown reloads the interfaces and tables after an unknown number, unless a reload found nothing a moment ago.
+// readUnknown reloads the interfaces and lookup tables because an element has a number that is in neither. It skips a reload if
+// the previous one, a moment ago, found nothing new.
 func (m *Translated) readUnknown() {
 	if m.HasInterfaces() {
 		m.view.ReadUnknown()
@@ -204,8 +206,8 @@ func (m *Translated) readUnknown() {
 	}
 }
 
-// ReadTables reloads the tables and returns their changes since the last call. Moved stays true until Move is called. m may be
-// nil.
+// ReadTables reloads the lookup tables and returns their changes since the last call. TableChanges.Moved stays true until the
+// caller has repaired the elements with Move. m may be nil.
 func (m *Translated) ReadTables() TableChanges {
 	if m == nil || m.tables == nil {
 		return TableChanges{}
@@ -229,7 +231,7 @@ func (m *Translated) TableError() error {
 	return m.tables.err
 }
 
-// move adopts the numbering of the rows that were last read.
+// move switches translation to the rows that were last read, even where a number now stands for another row.
 func (t *tables) move() {
 	if t == nil {
 		return

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFoundNumberGainsARow gives both hosts a pre-existing flow whose number has no row. The host on which the number gains a row
-// must win, whatever its name is.
+// TestFoundNumberGainsARow starts both hosts with a pre-existing flow whose server number is in neither host's table. Then one
+// host gives that number to a server. Both hosts must send the flow to that server, whichever node ID sorts first.
 func TestFoundNumberGainsARow(t *testing.T) {
 	need.Long(t)
 	for first := range 2 {

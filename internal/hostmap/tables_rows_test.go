@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnerReloadsTable checks that an owner that reloads its table, however slowly, does not redirect the flows on other hosts.
-// The traffic may have left the owner unnoticed.
+// TestOwnerReloadsTable checks that other hosts keep each flow's server while the flow's owner reloads its table of servers,
+// however slowly. The traffic may have moved to those hosts without the owner noticing.
 func TestOwnerReloadsTable(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -32,7 +32,7 @@ func TestOwnerReloadsTable(t *testing.T) {
 					a.Up()
 					nodetest.Pass(5 * time.Second)
 				}
-				wantServers(t, a, 103, 0, 103) // the first two as without an agent
+				wantServers(t, a, 103, 0, 103) // a's first two flows keep their old numbers, as they would without an agent
 				wantServers(t, b, 101, 102, 103)
 				nodetest.WantFit(t, a.Host, "")
 				a.assign(103, 101, 102)
@@ -40,7 +40,7 @@ func TestOwnerReloadsTable(t *testing.T) {
 				wantServers(t, a, 101, 102, 103)
 				wantServers(t, b, 101, 102, 103)
 
-				b.assign(109, 103, 101) // the owner has its rows again, so they count again
+				b.assign(109, 103, 101) // b loses a server that the owner has again, so b is out of sync
 				nodetest.Pass(time.Minute)
 				if s, _ := b.Status(t.Context()); s.InSync {
 					t.Error("b is in sync without a row of the owner")
@@ -50,8 +50,8 @@ func TestOwnerReloadsTable(t *testing.T) {
 	}
 }
 
-// TestRemovedRowIsNoFault checks that flows may outlive their server. A host that lacks the row is unfit only while the owner has
-// it.
+// TestRemovedRowIsNoFault checks that flows may outlive their server. A host whose table lacks a flow's server is unfit to take
+// traffic only while the flow's owner still has that server.
 func TestRemovedRowIsNoFault(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -88,8 +88,8 @@ func TestRemovedRowIsNoFault(t *testing.T) {
 	}
 }
 
-// TestRowRemovedOnAllHosts checks that the standby stays fit while servers come and go on all hosts, and is unfit if it alone has
-// lost a row.
+// TestRowRemovedOnAllHosts checks that the standby stays fit to take over when a server is removed on all hosts, and becomes
+// unfit if only its own table loses a server.
 func TestRowRemovedOnAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, field := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
@@ -113,7 +113,8 @@ func TestRowRemovedOnAllHosts(t *testing.T) {
 	})
 }
 
-// TestUseOfReusedNumber checks that packets make the owner's element refer to the new row of a reused number.
+// TestUseOfReusedNumber lets the owner of a flow give the number of the flow's server to a new server. Other hosts must keep the
+// old server until a packet uses the flow on the owner, and then switch to the new one.
 func TestUseOfReusedNumber(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -136,8 +137,8 @@ func TestUseOfReusedNumber(t *testing.T) {
 	})
 }
 
-// TestChangeLeavesNames checks that a host that changes some bytes of a value does not change what the other bytes mean to their
-// writer.
+// TestChangeLeavesNames lets a second host change an untranslated byte of a value. The translated field must come back to the
+// first host unchanged, even if it holds a number without a table row, or the second host's hardware address.
 func TestChangeLeavesNames(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -159,7 +160,7 @@ func TestChangeLeavesNames(t *testing.T) {
 				}
 				_ = hosts[0].Map.Write(nodetest.Number(1), written, 0)
 				nodetest.Pass(time.Minute)
-				for _, at := range []int{6, 7} { // a use, and a change
+				for _, at := range []int{6, 7} { // byte 6 is local, and byte 7 is replicated
 					value, _ := hosts[1].Map.Get(nodetest.Number(1))
 					value[at]++
 					_ = hosts[1].Map.Write(nodetest.Number(1), value, 0)
@@ -173,8 +174,8 @@ func TestChangeLeavesNames(t *testing.T) {
 	}
 }
 
-// TestMissingRowAndFitness checks that a missing row keeps the cluster out of sync. It makes a host unfit only while connections
-// use the row, and not in the moments in which all hosts remove it.
+// TestMissingRowAndFitness checks that the cluster is out of sync while one host's table lacks a server. That host is unfit to
+// take traffic only while connections use the server, and not in the first seconds, in which all hosts may be removing it.
 func TestMissingRowAndFitness(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -197,11 +198,11 @@ func TestMissingRowAndFitness(t *testing.T) {
 		b.assign(102, 103, 109)
 		want(15*time.Second, "", false)
 		want(15*time.Second, "has no row", false)
-		want(3*time.Minute, "", false) // a may have a stale row, as Katran does
+		want(3*time.Minute, "", false) // the flow is idle, so the server may be a stale row on a, as Katran leaves them
 		a.connect(5, 101)
 		want(3*time.Second, "has no row", false)
 
-		a.Down(false) // the server is removed while its owner reboots
+		a.Down(false) // the server is removed while the flow's owner reboots
 		a.assign(0, 102, 103)
 		a.Kernel.Unpin(nodetest.Pin)
 		a.Map = a.Kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin})
@@ -211,8 +212,9 @@ func TestMissingRowAndFitness(t *testing.T) {
 	})
 }
 
-// TestReusedNumberInCopies checks that neither the maps of into nor copies with other times decide what the owner's element
-// refers to.
+// TestReusedNumberInCopies gives a server's number to a new server, in a balancer with several kernel maps. An older flow must
+// return to its old server once that has a number again, and a newer flow must keep the new server. Copies of the element in
+// fallback maps, or with other times, must not change that.
 func TestReusedNumberInCopies(t *testing.T) {
 	for _, into := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -241,8 +243,8 @@ func TestReusedNumberInCopies(t *testing.T) {
 	}
 }
 
-// TestWaitingPeerLeavesHostFit checks that entries that wait for an unused row do not keep a busy pair from proving its stores
-// equal.
+// TestWaitingPeerLeavesHostFit checks that two busy hosts can still confirm that their stores are equal, and so stay fit to take
+// traffic, while an idle entry waits for a server that one host's table lacks.
 func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -250,7 +252,8 @@ func TestWaitingPeerLeavesHostFit(t *testing.T) {
 		r, field := nodetest.New(t, 1, simnet.Link{Delay: 10 * time.Millisecond}), "value[0:4]: "+serverNumber
 		a, b := prepareNumbering(r, r.PrepareHost(0), field, 101, 102, 103), prepareNumbering(r, r.PrepareHost(1), field, 102, 103)
 		for _, h := range []*numbering{a, b} {
-			h.Config.SyncInterval = node.DefaultConfig().SyncInterval // the rig's proofs expire faster than sessions on this link end
+			// The test rig's short interval would make a successful comparison expire before the next one ends on this slow link.
+			h.Config.SyncInterval = node.DefaultConfig().SyncInterval
 			h.Up()
 		}
 		a.connect(0, 101)
@@ -266,8 +269,8 @@ func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	})
 }
 
-// TestHandoverNeedsAllRows checks that a handover needs all rows. A planned move can wait, so it does not assume that a missing
-// row is unused.
+// TestHandoverNeedsAllRows checks that a handover is refused while the other host's table lacks the server of any flow. A planned
+// move can wait, so it does not assume that the server of an idle flow is unused.
 func TestHandoverNeedsAllRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -295,7 +298,8 @@ func TestHandoverNeedsAllRows(t *testing.T) {
 	})
 }
 
-// TestTakeoverReportsMissingRows checks that a host may be fit without the rows of old entries, but its takeover is not complete.
+// TestTakeoverReportsMissingRows checks that a takeover reports the entries whose server this host's table lacks, even if they
+// have been idle for so long that the host counts as fit to take over.
 func TestTakeoverReportsMissingRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -124,7 +124,8 @@ func connected(t *testing.T) (a, b *numbering) {
 	return a, b
 }
 
-// TestNumbersWaitForTheirRow checks that an entry whose server this host lacks stays out of the map, and every view names it.
+// TestNumbersWaitForTheirRow checks that an entry stays out of the kernel map while this host's table lacks its server, and that
+// both the status and a failover rehearsal name that server.
 func TestNumbersWaitForTheirRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -150,7 +151,7 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 }
 
 // TestRenumbering checks that elements follow their server to its new number on all hosts, even if the agent was down meanwhile.
-// The renumbering creates no version.
+// Rewriting the elements must not be replicated as a change.
 func TestRenumbering(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -240,7 +241,7 @@ func TestNumberInKey(t *testing.T) {
 		b.assign(103, 101, 109, 102)
 		nodetest.Pass(2 * time.Minute)
 		want(b, 101, 102, 103)
-		b.assign(103, 0, 109, 102) // the element of a row that is gone was not deleted by anyone
+		b.assign(103, 0, 109, 102) // b loses server 101, which must not be replicated as a delete of its element
 		nodetest.Pass(2 * time.Minute)
 		want(a, 101, 102, 103)
 		wantNoVersions(t, b)
@@ -439,7 +440,8 @@ func TestHardwareAddress(t *testing.T) {
 	})
 }
 
-// TestNumberWithoutRow checks that a rehearsal does not say yes if a wrong table turns all numbers into zero on other hosts.
+// TestNumberWithoutRow writes a flow whose server number is not in the table, as happens if the wrong table is configured. Other
+// hosts write zero for that number, so a failover rehearsal must report that the flow would not survive.
 func TestNumberWithoutRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber)
@@ -455,8 +457,8 @@ func TestNumberWithoutRow(t *testing.T) {
 	})
 }
 
-// TestOwnerRenumberedWhileDown checks that an owner that was renumbered while its agent was down knows that its entries predate
-// the new numbers.
+// TestOwnerRenumberedWhileDown swaps the numbers of two servers while the owner's agent is down. Afterwards, older flows must
+// keep their servers, and a flow that began after the swap must be read with the new numbers.
 func TestOwnerRenumberedWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -470,8 +472,8 @@ func TestOwnerRenumberedWhileDown(t *testing.T) {
 	})
 }
 
-// TestRenamedInterfaceKeepsElements checks that a dead host's connections continue after an interface is renamed here, because
-// its index stays.
+// TestRenamedInterfaceKeepsElements checks that the elements of another host's connections stay in the kernel map when their
+// interface is renamed on this host. The interface keeps its index, so the elements are still right.
 func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -490,8 +492,8 @@ func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	})
 }
 
-// TestRenumberingOnStandby checks that a renumbering on standby deletes none of the host's own elements, because packets can come
-// before the takeover.
+// TestRenumberingOnStandby checks that a standby deletes none of its own elements when its servers get new numbers, because
+// packets can arrive before the takeover.
 func TestRenumberingOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -512,7 +514,8 @@ func TestRenumberingOnStandby(t *testing.T) {
 	})
 }
 
-// TestRenumberedWhileUnreadable checks that the agent allows for new numbers in a flow that began while the table was unreadable.
+// TestRenumberedWhileUnreadable swaps the numbers of two servers while the agent cannot read the table. A flow that began
+// meanwhile must be read with the new numbers, and older flows must keep their servers.
 func TestRenumberedWhileUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -527,7 +530,8 @@ func TestRenumberedWhileUnreadable(t *testing.T) {
 	})
 }
 
-// TestRenumberingWithExpiry checks that a time in the future is no evidence that a program has just written the element.
+// TestRenumberingWithExpiry checks that a flow with an expiry time keeps its server when the servers get new numbers. A time in
+// the future does not prove that a program has just written the element with the new numbers.
 func TestRenumberingWithExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s")
@@ -542,8 +546,8 @@ func TestRenumberingWithExpiry(t *testing.T) {
 	})
 }
 
-// TestChangeBehindWaitingEntry checks that a program's change of an element's server wins, even without a later time, over a
-// newer entry that waits for its row.
+// TestChangeBehindWaitingEntry lets a program choose another server for a flow, while a newer entry for that flow waits because
+// the host's table lacks its server. The program's choice must win, although it leaves the element's time unchanged.
 func TestChangeBehindWaitingEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, booted := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now().Add(-time.Hour)

@@ -21,8 +21,8 @@ type Timers struct {
 	Due  map[string]bool // the keys, in host form, whose timers have yet to be started
 	Err  error           // why the timers in Due could not be started
 
-	Unasked error // why the latest poll may have missed a use
-	Unread  error // why Armed failed for the latest scan
+	Unasked error // why the latest poll for running timers failed, so that it may have missed elements in use
+	Unread  error // why the latest scan could not find out which timers are running
 	Scanned bool  // whether a complete scan has read the timers
 }
 
@@ -39,7 +39,8 @@ func (t *Timers) Armed() (func(key []byte) bool, error) {
 	return func([]byte) bool { return true }, nil
 }
 
-// FindStopped notes in r the scanned elements whose timers are stopped, and returns their keys. armed is from Timers.Armed.
+// FindStopped returns the keys in a scanned chunk whose bpf_timer is not running, and notes them in r. armed is the result of
+// Timers.Armed.
 func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key []byte) bool, now int64) (stopped [][]byte) {
 	for i := range c.Len {
 		if own, err := m.HostKey(c.Key(i)); err == nil && !armed(own) && r.Conns.Preexisting.NoteStopped(c.Key(i), now) {
@@ -75,8 +76,8 @@ func (m *Translated) HostKeysOf(store *crdt.Store, slots []crdt.Slot) (keys [][]
 	return keys
 }
 
-// impliedTimerValue returns the layout of the values if the option idle-timeout may imply the option timer for the map, and
-// otherwise nil.
+// impliedTimerValue returns the layout of the map's values if they have a bpf_timer that the agent may manage because of the
+// option "idle-timeout" alone, without the option "timer". Otherwise it returns nil.
 func impliedTimerValue(c option.Parsed, m mapwatch.Map) *layout.Layout {
 	if c.ImpliedTimer() == 0 || !option.HasPlainKeys(m.Shape()) {
 		return nil
@@ -91,7 +92,8 @@ func hasTimer(l layout.Layout) bool {
 	return l.Type == "struct bpf_timer" || slices.ContainsFunc(l.Fields, func(f layout.Field) bool { return hasTimer(f.Layout) })
 }
 
-// openTimers returns nil if idle is 0.
+// openTimers prepares to manage the bpf_timer of each element, which deletes the element after the idle time. It returns nil if
+// idle is 0.
 func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timers, error) {
 	if idle == 0 {
 		return nil, nil
@@ -103,7 +105,8 @@ func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timer
 	return &Timers{Timers: t, Idle: idle, Due: make(map[string]bool)}, nil
 }
 
-// MayImplyTimers reports whether the values have a bpf_timer that idle-timeout may make the agent manage. m may be nil.
+// MayImplyTimers reports whether the values have a bpf_timer that the agent may start and stop because of the option
+// "idle-timeout" alone, without the option "timer". m may be nil.
 func (m *Translated) MayImplyTimers() bool { return m != nil && m.timedValue != nil }
 
 // ImplyTimers makes the agent manage the timers with this idle time, or stop managing them if idle is 0. MayImplyTimers must be

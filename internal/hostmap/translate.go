@@ -28,15 +28,19 @@ type Translated struct {
 	tables       *tables // nil if no field needs a lookup table
 	subset       *Subset // nil: all elements are shared
 	profiled     profiled
-	keepsLater   bool  // Apply preserves later times, which show that a program uses the element.
-	noInPlace    error // the result of mapwatch.Map.InPlace; nil without local and count fields
-	counters     []schema.Counter
-	tally        mapwatch.Tally                    // nil: there are no counters
-	overwrites   func(key, value []byte, at int64) // reconcile.Conns.Overwrites, which Apply calls; may be nil
-	now          func() int64                      // the boot clock
-	timers       *Timers                           // nil if the agent manages no timers
-	timedValue   *layout.Layout                    // see impliedTimerValue
-	references   *References                       // nil without a reference count field
+	keepsLater   bool // Apply preserves later times, which show that a program uses the element.
+	// noInPlace is why the agent cannot overwrite an element and leave its local and count fields untouched. It is nil if the
+	// agent can, or if there are no such fields.
+	noInPlace error
+	counters  []schema.Counter
+	tally     mapwatch.Tally // nil: there are no counters
+	// overwrites receives an element's value just before Apply replaces it, so that the write cannot hide that a packet has used
+	// the element. It may be nil.
+	overwrites func(key, value []byte, at int64)
+	now        func() int64   // the boot clock
+	timers     *Timers        // nil if the agent manages no timers
+	timedValue *layout.Layout // the values' layout, if "idle-timeout" may imply managed timers
+	references *References    // nil without a reference count field
 }
 
 // translate wraps m so that it translates the fields of c. If it returns an error, m is closed. If first is not nil, it is
@@ -199,7 +203,8 @@ func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool
 	return shared, known
 }
 
-// appendSharedValue is AppendSharedKey for the value of the element with that key.
+// appendSharedValue appends the shared form of an element's value. If the value contains an unknown interface index or row
+// number, the interfaces and tables are reloaded. known is false if the number is still unknown.
 func (m *Translated) appendSharedValue(dst, key, value []byte) (shared []byte, known bool) {
 	if shared, known = schema.SharedValue(m.schema, dst, key, value, m.Host()); !known {
 		m.readUnknown()
@@ -222,8 +227,8 @@ func (m *Translated) HostKey(key []byte) ([]byte, error) {
 	return m.schema.Key.Host(nil, key, nil, m.Host())
 }
 
-// ShowKey returns the host form of a key for display. Local fields keep the writer's bytes, and a name that this host cannot
-// resolve becomes zero.
+// ShowKey returns a key as this host's kernel map would have it, for display. Local fields keep the bytes of the host that wrote
+// the entry. An interface or table row that this host lacks becomes the number zero.
 func (m *Translated) ShowKey(key []byte) []byte {
 	if m == nil {
 		return key
@@ -241,8 +246,8 @@ func (m *Translated) ShowValue(value []byte) []byte {
 	return shown
 }
 
-// Alike reports whether two values in shared form are equal, ignoring the fields that may differ between an entry and its kernel
-// element.
+// Alike reports whether two values in shared form are equal, ignoring time, local and count fields, which may differ between an
+// entry and its kernel element.
 func (m *Translated) Alike(a, b []byte) bool {
 	if m == nil {
 		return bytes.Equal(a, b)
@@ -274,7 +279,8 @@ func (m *Translated) Lookup(key []byte) ([]byte, error) {
 	return nil, fmt.Errorf("look up key in map %s: %w", m.Map.Shape().Target, mapwatch.ErrNotFound)
 }
 
-// Unlisted implements Map. It returns an array element that counts as absent because only its counters are nonzero.
+// Unlisted implements Map. An array element whose only nonzero bytes are counters counts as absent, although programs still read
+// it. Unlisted returns that element.
 func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 	own, err := m.HostKey(key)
 	if err != nil || len(m.counters) == 0 {
@@ -310,7 +316,8 @@ type sharedChunk struct {
 	private      int // how many private elements all calls of translate have skipped
 }
 
-// translate refills s with the elements of c that takes accepts. takes receives each element in host form.
+// translate refills s with the elements of c, converted to shared form. It skips an element if the option "only" excludes it, or
+// if the filter takes, which receives the host form, returns false.
 func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, value []byte) bool) {
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
@@ -446,8 +453,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 }
 
 // Change translates a change record to shared form in place. The new key and value are appended to memory, which is returned.
-// stays reports that the record must not be replicated: the element is private, its key means nothing on another host, or an
-// interface index has changed, after which the whole map is read again.
+//
+// stays reports that the record must not be replicated. That is so if the option "only" excludes the key, or if the key has a
+// number that means nothing on another host. It is also so if the value has an unknown number just after an interface has changed
+// its index, because the whole map is then read again.
 func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
 	if m.hide(c) {
 		return memory, true
@@ -489,7 +498,8 @@ func (m *Translated) HasInterfaces() bool {
 // HasNames reports whether the shared form replaces any field with a name, such as an interface name. m may be nil.
 func (m *Translated) HasNames() bool { return m != nil && schema.HasNames(m.schema) }
 
-// Untranslatable returns why a key and a value in shared form have no host form here. m may be nil.
+// Untranslatable returns why an entry's key and value cannot be translated for this host's kernel map, such as a missing
+// interface or table row. m may be nil.
 func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) {
 	if m.HasNames() {
 		host := m.Host()
@@ -532,8 +542,9 @@ func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
 	return m.schema.Value.HasTime(value, now-int64(d), now)
 }
 
-// WrittenEarlier returns one function for each clock jump. The function computes how a value that was written to the kernel map
-// before that jump reads now. See reconcile.Map.BeginRestore. m may be nil.
+// WrittenEarlier returns one function for each remembered jump of the wall clock. A jump shifts the wall times that kernel
+// elements translate to. Given an entry's value that the agent wrote before that jump, the function appends the value that a
+// lookup of the unchanged element returns today. See reconcile.Map.BeginRestore. m may be nil.
 func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
 	if !m.HasTimes() {
 		return nil

@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnAddressInKey checks that a copied key waits while its hardware address is the receiver's, and never changes the writer's
-// map.
+// TestOwnAddressInKey lets host a write keys with hardware addresses that are not its own, which are replicated unchanged. While
+// such an address belongs to host b, the entry must stay out of b's map. a's map must never change.
 func TestOwnAddressInKey(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -29,7 +29,7 @@ func TestOwnAddressInKey(t *testing.T) {
 	for name, test := range map[string]struct {
 		addresses map[string][]byte // of b, after the entries have arrived
 		restart   bool
-		want      map[byte]byte // at each address of b, the element that a wrote for an address
+		want      map[byte]byte // by the address in a key on b, the address in the key that a wrote (last bytes)
 	}{
 		"from the start":    {map[string][]byte{"lan0": mac(2)}, false, map[byte]byte{2: 1, 9: 9}},
 		"a new interface":   {map[string][]byte{"lan0": mac(2), "wan0": mac(9)}, false, map[byte]byte{2: 1}},
@@ -84,7 +84,7 @@ func TestOwnAddressInKey(t *testing.T) {
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
 				want(b, map[byte]byte{4: 1, 2: 2, 9: 9})
 
-				// The writer's element follows an address that becomes the writer's own.
+				// When an address in one of a's keys becomes a's own, a's elements stay as they are.
 				addresses[0].Store(&map[string][]byte{"lan0": mac(1), "wan0": mac(9)})
 				nodetest.Pass(2 * time.Minute)
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
@@ -95,7 +95,7 @@ func TestOwnAddressInKey(t *testing.T) {
 }
 
 // TestFields uses two hosts that booted days apart and number their interfaces differently. A flow must be valid on the other
-// host, come back unchanged, and cause no echo.
+// host, come back unchanged, and not be sent again as a change when the agent reads back its own write.
 func TestFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -133,7 +133,8 @@ func TestFields(t *testing.T) {
 			t.Errorf("a has %+v again, want %+v: the counter is its own", back, want)
 		}
 
-		// Packets change only the counters, also by whole updates, and scans find them.
+		// Packets that change only the local counters must not be replicated, even if the program rewrites the whole element or a
+		// scan sees the change.
 		local := func() (sum uint64) { return a.MapStatus(t).Counters.Local + b.MapStatus(t).Counters.Local }
 		before := local()
 		for range 50 {
@@ -223,7 +224,7 @@ func TestSecondName(t *testing.T) {
 			want   uint32
 		}{
 			{map[string]int{"eth0": 7}, 7},
-			{map[string]int{}, 7}, // as with an interface that is gone
+			{map[string]int{}, 7}, // the name is gone, and the element keeps its last index
 			{map[string]int{"eth0": 8}, 8},
 		} {
 			b.Second.Store(step.second)

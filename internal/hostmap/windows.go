@@ -75,14 +75,16 @@ func (w *Windows) elementLocked(key []byte) *reconcile.Window {
 	return e
 }
 
-// Report is reconcile.Window.Report for a key in host form. Exchange must follow.
+// Report records the totals that another host has counted for a key, given in host form. at must not be later than the moment at
+// which that host read them. The caller must then call Exchange, which adds the counts to the element.
 func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals []uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.elementLocked(key).Report(author, at, totals)
 }
 
-// Exchange implements mapwatch.Tally. It ignores TallyOp.Others, which does not say when the hosts counted: see Report.
+// Exchange implements mapwatch.Tally. It ignores TallyOp.Others, because a plain total does not say in which time window the
+// other hosts counted. Their counts arrive through Report instead.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,8 +136,8 @@ func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.Tall
 	return due
 }
 
-// Urgent returns up to limit keys, in host form, whose elements should be read and published next. It considers only elements in
-// which several hosts count.
+// Urgent returns up to limit keys, in host form, whose counts should be read and sent to the other members next. It considers
+// only keys for which several hosts are counting, such as a client whose packets reach two hosts.
 func (w *Windows) Urgent(limit int) (keys []string) {
 	type candidate struct {
 		key     string
@@ -159,8 +161,8 @@ func (w *Windows) Urgent(limit int) (keys []string) {
 	return keys
 }
 
-// Has reports whether all local counts in an element, given in host form, have been published. If not, the caller must have the
-// element read and published.
+// Has reports whether everything that this host's programs have counted in a kernel element has been published to the other
+// members. If not, the caller must pass the key to Exchange and publish the result.
 func (w *Windows) Has(key, element []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
