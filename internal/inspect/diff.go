@@ -29,8 +29,8 @@ var errAnotherMap = errors.New("the map was replaced by one of another shape; co
 // diffKeys is how many keys the event loop compares in one iteration.
 const diffKeys = 1024
 
-// Diff calls fn with each difference between this member's map and another member's, which x queries.
-// node.Node.Diff states the contract.
+// Diff calls fn with each difference between this member's map and another member's, which x queries. Differences come in no
+// particular order, and a recent write may differ only because it is still in flight. fn may block. See also node.Node.Diff.
 func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string, fn func(Difference) error) error {
 	d := diff{from: from, fn: fn, p: printer{mapName: from.Name()}}
 	var digests []uint64
@@ -57,7 +57,9 @@ type diff struct {
 	shape mapwatch.Shape
 	fn    func(Difference) error
 	p     printer
-	whole bool     // whole compares buckets with equal digests too, because a kernel map is missing entries.
+	// whole makes the diff compare even the hash buckets in which both stores are equal. It is set if either member's kernel map
+	// is missing entries, which the digests of the stores do not show.
+	whole bool
 	floor int64    // floor is the wall time up to which the other member has forgotten its tombstones.
 	found []differ // found has the differences of the current iteration of the event loop.
 }
@@ -125,8 +127,8 @@ func (d *diff) step(ctx context.Context, compare func(Map)) error {
 	return nil
 }
 
-// theirs compares up to diffKeys entries of the other member, starting at chunk.Entries[at]. It removes
-// the local slots of these keys from left.
+// theirs compares up to diffKeys entries of the other member, starting at chunk.Entries[at]. left is the set of local slots that
+// are not compared yet, from which theirs removes these keys.
 func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Slot]bool) {
 	for i := at; i < min(at+diffKeys, len(chunk.Entries)); i++ {
 		e := chunk.Entries[i]
@@ -147,8 +149,8 @@ func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Sl
 	}
 }
 
-// ours takes slots whose keys the other member does not have, and records a difference for each. It stops at the limits
-// of one iteration, and returns the number of slots that it has processed.
+// ours takes slots whose keys the other member does not have, and records a difference for each. It stops after diffKeys slots or
+// chunkBytes, so as not to delay the event loop, and returns the number of slots that it has processed.
 func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 	bytes := 0
 	for i, slot := range slots {

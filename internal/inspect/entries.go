@@ -22,7 +22,8 @@ type chunk struct {
 	memory  []byte // memory backs the keys and values of entries.
 }
 
-// Entries calls fn with all entries of a map, one chunk at a time. node.Node.Entries states the contract.
+// Entries calls fn with all entries of a map, one chunk at a time and in no particular order. An entry that is added or removed
+// during the call may or may not be passed. See also node.Node.Entries.
 func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry) error) error {
 	p := printer{mapName: from.Name()}
 	var kernel hostmap.Map

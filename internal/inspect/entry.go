@@ -44,20 +44,23 @@ type Counts interface {
 
 // Entry is one member's state of a key, formatted for output. The JSON names are a contract.
 type Entry struct {
-	Map       string       `json:"map"`
-	Key       string       `json:"key"`              // Key is in hex.
-	KeyText   string       `json:"key_text"`         // KeyText is KeyAs if the option "key" declares the key. Otherwise it follows the BTF type, and is empty without one.
-	KeyAs     string       `json:"key_as,omitempty"` // KeyAs is the key as the option "key" or the profile declares it, such as 192.0.2.1.
-	Value     string       `json:"value"`            // Value is in hex. It is empty in a tombstone.
-	ValueText string       `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
-	Deleted   bool         `json:"deleted"`          // Deleted marks a tombstone.
-	Node      string       `json:"node"`             // Node is the member that captured the change. It is empty if only the kernel map has the key.
-	Time      time.Time    `json:"time"`             // Time is when the change was made, by the cluster's clock.
-	Logical   uint32       `json:"logical"`          // Logical orders versions with equal times, and all Found versions. Higher is newer.
-	Found     bool         `json:"found"`            // Found marks a pre-existing element, which loses to every captured change. Time is then when an agent first saw it.
-	Pending   bool         `json:"pending"`          // Pending means that the member's kernel map does not have the entry yet.
-	Evicted   bool         `json:"evicted"`          // Evicted means that the member's kernel has evicted the entry from an LRU map.
-	Kernel    *KernelValue `json:"kernel"`           // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
+	Map string `json:"map"`
+	Key string `json:"key"` // Key is in hex.
+	// KeyText is the key in readable form: as in KeyAs if the user has set the option "key", and otherwise formatted by its BTF
+	// type. It is empty if there is neither.
+	KeyText   string    `json:"key_text"`
+	KeyAs     string    `json:"key_as,omitempty"` // KeyAs is the key as the option "key" or the profile declares it, such as 192.0.2.1.
+	Value     string    `json:"value"`            // Value is in hex. It is empty in a tombstone.
+	ValueText string    `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
+	Deleted   bool      `json:"deleted"`          // Deleted marks a tombstone.
+	Node      string    `json:"node"`             // Node is the member that captured the change. It is empty if only the kernel map has the key.
+	Time      time.Time `json:"time"`             // Time is when the change was made, by the cluster's clock.
+	// Logical orders versions with equal times, and those of pre-existing elements (Found). Higher is newer.
+	Logical uint32       `json:"logical"`
+	Found   bool         `json:"found"`   // Found marks a pre-existing element, which loses to every captured change. Time is then when an agent first saw it.
+	Pending bool         `json:"pending"` // Pending means that the member's kernel map does not have the entry yet.
+	Evicted bool         `json:"evicted"` // Evicted means that the member's kernel has evicted the entry from an LRU map.
+	Kernel  *KernelValue `json:"kernel"`  // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
 

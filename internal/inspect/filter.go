@@ -77,7 +77,7 @@ func (t *types) parseTerm(text string) (term, error) {
 		case t.declared.Kind != "": // The declaration knows the byte order, which the type may not.
 		case t.key.Known():
 			found.key = appendAddressTests(found.key, prefix, layout.Field{Layout: t.key})
-		case err != nil: // Without types, an address can be at any aligned place.
+		case err != nil: // The key's type is unknown, so try the address at every fourth byte.
 			for at, size := 0, prefix.Addr().BitLen()/8; at+size <= t.shape.KeyBytes; at += 4 {
 				found.key = append(found.key, within(prefix, at, size))
 			}
@@ -97,7 +97,8 @@ func (t *types) parseTerm(text string) (term, error) {
 	return term{}, fmt.Errorf("search for %q: %w", keytext.Shorten(text), err)
 }
 
-// parseValue returns the bits that a term asks of a value. It returns nothing if the term is not about values.
+// parseValue parses a filter term about values, such as FIELD=VALUE. A value matches if it equals want in the bits of mask. want
+// is nil if the term is not about values.
 func (t *types) parseValue(text string) (want, mask []byte, err error) {
 	hasFields := len(t.value.Fields) > 0
 	whole, isWhole := strings.CutPrefix(text, "value=")

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Members returns the status of each known member: this member first, then the others by node ID. The caller
-// passes the result of FoldCounts.
+// Members returns the status of each known member: this member first, then the others by node ID. Pass known through FoldCounts
+// first, so that the internal stores for count fields do not appear as maps.
 func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	members := make([]status.Member, 0, len(known))
 	for _, m := range known {
@@ -38,8 +38,8 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	return members
 }
 
-// MarkUnproven marks a member as not in sync if the last comparison of one of its maps is too old. outdated lists
-// these maps for each Member.Name.
+// MarkUnproven marks a member as not in sync if its entries of some map were last confirmed equal to this member's longer ago
+// than the user accepts (Status.Within). outdated lists these maps for each Member.Name.
 func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	for i := range members {
 		if m := &members[i]; len(outdated[m.Name]) > 0 {
@@ -58,7 +58,7 @@ func FoldCounts(known []gossip.Member) []gossip.Member {
 		m.Differ = withoutCounts(m.Differ, true)
 		for _, names := range []*[]string{&m.Lacks, &m.Without, &m.Alone} {
 			if plain := withoutCounts(*names, false); len(plain) > 0 {
-				*names = plain // The maps themselves are listed, so their count stores add nothing.
+				*names = plain // The list names real maps, so leave out the internal stores for their count fields.
 			} else {
 				*names = withoutCounts(*names, true)
 			}
@@ -72,8 +72,8 @@ func FoldCounts(known []gossip.Member) []gossip.Member {
 	return known
 }
 
-// withoutCounts removes the names of count stores from a list of maps. If named is true, it replaces each such
-// name by the name of its map instead.
+// withoutCounts removes from a list of map names the internal stores that replicate count fields, such as "flows/counts". If
+// named is true, it replaces each by the name of its map instead.
 func withoutCounts(names []string, named bool) []string {
 	var of []string
 	for _, name := range names {
@@ -208,7 +208,7 @@ func Layouts(layouts []gossip.Layout) string {
 	for i := range layouts {
 		l := layouts[len(layouts)-1-i] // The text begins with the newest layout.
 		noun := "another layout"
-		switch { // If Since is 0, no living member knows which layout is newer.
+		switch { // If the last layout has no start time, no living member knows which layout is newer.
 		case layouts[len(layouts)-1].Since == 0:
 			noun = "the layout"
 		case i == 0:

@@ -117,8 +117,8 @@ type selection struct {
 	compare func(a, b []byte) int
 
 	matches int
-	behind  int              // behind counts the matches that the cursor has passed.
-	nearest []reconcile.Copy // nearest has fewer than twice the limit, which own their memory.
+	behind  int              // behind counts the matches on the other side of the cursor, which belong to pages already seen.
+	nearest []reconcile.Copy // nearest has copies of the page's candidates, fewer than twice Query.Limit.
 	bound   []byte           // Keys beyond bound cannot be on the page. It is nil until a page is full.
 }
 
