@@ -29,8 +29,8 @@ const (
 // Declaration says what the keys of a map are, such as IPv4 addresses or ports. The zero value declares nothing.
 type Declaration struct {
 	Kind string
-	// Implied means that the kind comes from a built-in profile, and not from the user. An implied kind corrects the byte
-	// order, but still accepts every text that a map without a declaration accepts.
+	// Implied means that the kind comes from a built-in profile, and not from the user. Addresses and ports are then parsed in
+	// the profile's byte order, but no text is refused that a map without a declaration accepts.
 	Implied bool
 }
 
@@ -158,7 +158,8 @@ const (
 	doubtForm   Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
 )
 
-// OfAddress returns the warning that applies to any address in a key of that type, or "".
+// OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a plain 32-bit integer, and
+// nothing declares their order. Otherwise it returns "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
 		return DoubtOrder

@@ -98,7 +98,7 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	return fmt.Errorf("%w: %w; %s in hex will do, too", ErrKey, err, phrase.Count(p.bytes, "byte"))
 }
 
-// add adds a reading, unless it is a duplicate.
+// add records one interpretation of the text, unless it is a duplicate.
 func (p *keyParser) add(key, mask []byte) {
 	if !slices.ContainsFunc(p.found, func(r reading) bool { return bytes.Equal(r.key, key) && bytes.Equal(r.mask, mask) }) {
 		p.found = append(p.found, reading{key, mask})
@@ -237,7 +237,8 @@ func (k Keys) Exact() (keys [][]byte) {
 	return keys
 }
 
-// Texts returns each reading as a text that Parse accepts without a type, such as 0x0a000001 or 0x0a000000/0xff000000.
+// Texts returns each interpretation of the parsed text in hex, as a text that Parse accepts without a type, such as 0x0a000001 or
+// 0x0a000000/0xff000000.
 func (k Keys) Texts() (texts []string) {
 	for _, r := range k.readings {
 		text := "0x" + hex.EncodeToString(r.key)
@@ -274,12 +275,15 @@ func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	return one, nil
 }
 
-// First returns the key of the first reading, with 0 in the bits that the text leaves unspecified. k must come from Parse.
+// First returns the key for the first interpretation of the parsed text, with 0 in the bits that the text leaves unspecified. k
+// must come from Parse.
 func First(k Keys) []byte { return k.readings[0].key }
 
-// Resolve returns the one key of a map that k stands for; see Keys.OneKey. If the text leaves bits unspecified, the result is
-// First(k) if the map has that key or no key matches, and otherwise the only match. has reports whether the map has a key. each
-// calls visit with all keys of the map, and returns the first error.
+// Resolve returns the one key of a map that the user's text k stands for. If the text gives whole keys, Keys.OneKey chooses. If
+// it omits fields, Resolve prefers the key with zeros in these fields, if the map has it. Otherwise it returns the only key that
+// matches, or the key with zeros if none matches. Several matches are an error.
+//
+// has reports whether the map has a key. each calls visit with all keys of the map, and returns the first error.
 func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(key []byte) error) error) ([]byte, error) {
 	if k.Exact() != nil {
 		return k.OneKey(has)
