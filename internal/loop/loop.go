@@ -24,9 +24,9 @@ type Loop struct {
 	calls      chan func()
 	lock       chan struct{} // holds a token while Run is running and no iteration is in progress
 	done       chan struct{}
-	finish     func()        // see Run
-	visited    bool          // whether the current iteration was started by Visit
-	steps      atomic.Uint64 // see Step
+	finish     func()        // runs at the end of every iteration, except those of Visit
+	visited    bool          // whether Visit started the current iteration, so that finish is skipped
+	steps      atomic.Uint64 // counts progress; the watchdog fires if it stops growing
 	background sync.WaitGroup
 }
 
