@@ -122,7 +122,7 @@ func newFamily(kind prometheus.ValueType, name, help string, labels []string, re
 	return family{desc: prometheus.NewDesc(prefix+name, help, labels, nil), kind: kind, report: report}
 }
 
-// needsLoop returns f as a family that needs the answer of the event loop.
+// needsLoop marks f as derived from the event loop's state, so that a scrape omits f while the event loop is stalled.
 func needsLoop(f family) family {
 	f.needsLoop = true
 	return f

@@ -289,7 +289,8 @@ func networkFamilies() []family {
 	}
 }
 
-// isUnbacked returns a gauge function that is 1 if this member's map has no backup because too many members have the given role.
+// isUnbacked returns a gauge function that is 1 if no other member could take over this member's map because of their roles. For
+// the standby role, that means that all members are on standby. For the active role, this member and another one are active.
 func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
 	return func(o *observed, m status.MapStatus) float64 {
 		return truth(slices.ContainsFunc(o.Members, func(member status.Member) bool {
@@ -298,8 +299,8 @@ func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
 	}
 }
 
-// counts reports whether MapStatus.HeldBackBy names a seed or a listed member. Tombstones also wait for a crashed host that has
-// been replaced, but that needs no operator action.
+// counts reports whether an operator should act on heldBackBy, the host for which the removal of tombstones waits. That is so for
+// a seed that never answered and for a listed member, but not for a crashed host that has been replaced.
 func (o *observed) counts(heldBackBy string) bool {
 	return strings.HasPrefix(heldBackBy, "seed ") || slices.ContainsFunc(o.Members, func(m status.Member) bool { return m.Node == heldBackBy })
 }
