@@ -64,7 +64,7 @@ const (
 	expireRefreshes = 3 // Expire is at least this many times Refresh
 )
 
-// Faults validates the target, the options and the fields of m. Each Fault has only Option and Err set.
+// Faults returns all mistakes in the target, the options and the fields of m. Each Fault has only Option and Err set.
 func Faults(m MapConfig) (faults []Fault) {
 	fault := func(name string, err error) {
 		if err != nil {
@@ -240,7 +240,7 @@ func checkInto(m MapConfig) error {
 // NotWithCopies returns the name of an option in o that cannot be used with inner maps or fallback maps, or "".
 func NotWithCopies(o MapOptions) string {
 	switch {
-	case o.Direction == DirectionSend: // Outdated copies would never be overwritten.
+	case o.Direction == DirectionSend: // A send-only agent would never overwrite a key's older value in the other kernel maps.
 		return "direction=send"
 	case o.Evict == EvictDelete: // A program may still use another copy of an evicted element.
 		return "evict=delete"

@@ -43,7 +43,7 @@ func (s Set) Inherit() Set {
 	return s
 }
 
-// adopt replaces c with next, unless the options of next conflict. It reports whether c has changed.
+// adopt replaces c with next, unless the options of next conflict with each other. It reports whether c has changed.
 func adopt(c *MapConfig, next MapConfig) bool {
 	if next == *c || len(Contradictions(next)) > 0 {
 		return false

@@ -25,15 +25,15 @@ func RefreshFor(timeout time.Duration) time.Duration {
 	return min(maxImpliedRefresh, max(MinRefresh, (timeout/4).Truncate(time.Second)))
 }
 
-// imply derives Deletes and Refresh from IdleTimeout, unless they are set. It leaves a pattern unchanged, because each matching
-// map has its own type and profile. kept is whether another map refers to this one.
+// imply derives Deletes and Refresh from IdleTimeout, unless they are set. It does nothing if the target is a glob, because each
+// matching map has its own type and profile. kept is whether another map refers to this one.
 func (p *Parsed) imply(kept bool) {
 	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
 		return
 	}
 	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
-	// In a map that is only the target of links, a local number can be a reference count. Cleanups change such a count on any
-	// host, so it is no sign of traffic.
+	// A changing local number usually shows that packets use an element. But in a map that other maps link to and that links to
+	// none, the number can be a reference count, which a program's cleanup changes even on a host without traffic.
 	counters := !kept || len(p.Links) > 0
 	showsUse := func(f schema.Field) bool {
 		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
@@ -43,11 +43,12 @@ func (p *Parsed) imply(kept bool) {
 	}
 }
 
-// AdoptsTimers reports whether the option Timer is set.
+// AdoptsTimers reports whether the user has told the agent to start and stop the bpf_timer of each element (option Timer).
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
-// ImpliedTimer returns the value of Timer that IdleTimeout implies for a map whose elements a bpf_timer deletes and no other map
-// refers to. It returns 0 if Timer is set, or would conflict with another option.
+// ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only IdleTimeout is set. It returns
+// 0 if Timer is set, or would conflict with another option. The caller must check that the values have a bpf_timer, and that no
+// other map links to this one.
 func (p *Parsed) ImpliedTimer() time.Duration {
 	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
 		return 0
@@ -69,13 +70,14 @@ func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	return limit, limit < math.MaxInt64
 }
 
-// ExpiryScanLimit is ScanLimit for the options that expire idle elements. Without them, it returns the longest duration.
+// ExpiryScanLimit returns the longest time between two scans that Expire, IdleTimeout and Timer allow, so that idle elements are
+// noticed in time. If none is set, it returns the maximum Duration.
 func (p *Parsed) ExpiryScanLimit() time.Duration {
 	limit := time.Duration(math.MaxInt64)
 	if p.Expire > 0 {
 		limit = min(limit, p.Expire/4)
 	}
-	if p.IdleTimeout > 0 { // IdleTimeout may imply Timer.
+	if p.IdleTimeout > 0 { // With IdleTimeout alone, the agent may manage bpf_timers too, so scan as often as for Timer.
 		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
 	}
 	if p.Timer > 0 {
@@ -89,14 +91,14 @@ func (p *Parsed) DeclaresActivity() bool {
 	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
 }
 
-// ActivityOptions returns the options that decide whether the use of an element gives it a new version.
-// State directories hold this text, so its format must not change.
+// ActivityOptions returns, as text, the options that decide whether an entry is replicated again just because packets use its
+// element. State directories hold this text, so its format must not change.
 func ActivityOptions(c MapConfig) string {
 	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
 }
 
-// Rules converts the options of p to the form that reconcile.Map takes. scanInterval is how often a referring map without Refresh
-// reports that an element is in use. hasTimer is as for ConnectionEvidence.
+// Rules converts the options of p to the form that reconcile.Map takes. scanInterval is the time between scans, which stands in
+// for Refresh if no map with links sets that. hasTimer reports whether the values of the named map have a bpf_timer.
 func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
 	o := reconcile.Options{
 		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
@@ -142,7 +144,9 @@ func policies(o MapOptions) (updates, deletes reconcile.Fate) {
 		return reconcile.FateSpread, reconcile.FateStay
 	case o.Deletes == DeletesNone:
 		return reconcile.FateSpread, reconcile.FateUndo
-	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // With takeover, the active host may delete its peer's elements.
+	// A host may delete only its own elements. That does not apply with takeover, where the active host may delete its peer's
+	// too.
+	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover:
 		return reconcile.FateSpread, reconcile.FateOwn
 	}
 	return reconcile.FateSpread, reconcile.FateSpread
@@ -217,8 +221,10 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 	return warnings
 }
 
-// risksSplitBrain reports whether m uses apply=takeover and seems to hold connections that no option protects from the cleanup of
-// a second active host. If another map is protected, a map without a time field probably holds settings.
+// risksSplitBrain reports whether m could lose connections if two hosts are active at once: the program on the host without
+// traffic deletes them as idle, and the deletes are replicated. That affects a map of connections with apply=takeover and without
+// idle-timeout, refresh or timer. If another map has one of these options, a map that shows no activity is taken to hold
+// settings.
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
 	updates, deletes := policies(m.MapOptions)

@@ -24,12 +24,13 @@ type Parsed struct {
 
 	effectiveFields string // Fields as normalized by schema.Effective
 
-	// KeptWith holds, for a map with the option Only, the Only conditions of all maps that refer to it, directly or through other
-	// maps. They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
+	// KeptWith is set for a map that replicates only some elements (option Only). It holds the Only conditions of all maps that
+	// link to this map, directly or through others. An element is also replicated if its parent is, so members must agree on
+	// these conditions too. Set.Inherit sets it.
 	KeptWith string
 
-	// Served holds the conditions on a service's address that select the services whose connections are shared, see
-	// profile.Services. It is empty if all are shared. Members need not agree on it. Set.Inherit sets it.
+	// Served selects the services of a load balancer whose connections are replicated, by conditions on the service's address
+	// (see profile.Services). It is empty if all are replicated. Members need not agree on it. Set.Inherit sets it.
 	Served string
 
 	Err error // the parse error of Free, Only or Fields; nil for a configuration that passes Faults
@@ -90,13 +91,13 @@ func (p *Parsed) KeepsMap(name string) bool {
 	return slices.ContainsFunc(p.Links, func(l Link) bool { return l.Map == name })
 }
 
-// HasFields reports whether the option Fields is set.
+// HasFields reports whether the configuration describes parts of the key or value, such as times or interface indexes.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
 // HasLocalFields reports whether the map has a local field, in which each host keeps its own bytes.
 func (p *Parsed) HasLocalFields() bool { return schema.HasLocal(p.FieldList) }
 
-// IsPartial reports whether the option Only is set.
+// IsPartial reports whether only some elements of the map are replicated (option Only).
 func (p *Parsed) IsPartial() bool { return p.Only != "" }
 
 // TranslatesRecords reports whether the map's change records must be translated or filtered before they become entries.
@@ -122,8 +123,8 @@ func ParseAll(maps []MapConfig) (s Set) {
 	return s
 }
 
-// InForce splits maps by the option members: here holds those for the member with this node ID, and elsewhere the rest. The maps
-// in here have their profiles and inherited options applied.
+// InForce splits maps by the option "members", which restricts a map to some hosts. The first Set has the maps that the member
+// with this node ID replicates, with their profiles and inherited options applied. The second Set has the rest.
 func InForce(maps []MapConfig, node string) (here, elsewhere Set) {
 	for _, p := range ParseAll(maps) {
 		if p.isFor(node) {
@@ -156,14 +157,15 @@ func (s Set) IsKept(name string) bool {
 // IsLinked reports whether p is the source or the target of a link (option keeps).
 func (s Set) IsLinked(p *Parsed) bool { return len(p.Links) > 0 || s.IsKept(p.Name) }
 
-// NeedsEntries reports whether the entries of p must not be dropped from the store like those of a cache, because they reserve
-// ports, are linked to other entries, are refreshed, or have timers.
+// NeedsEntries reports whether the store must keep every entry of p, and may not discard old ones as it does for a cache. That is
+// so if the entries reserve ports, are linked to other entries, are refreshed, or have timers.
 func (s Set) NeedsEntries(p *Parsed) bool {
 	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.AdoptsTimers()
 }
 
-// AreBeside reports whether two maps may hold parts of the same connection, one of which expires independently. A common group
-// name says that the maps belong together. Without a group, only Expire in both maps suggests so.
+// AreBeside reports whether two maps may hold parts of the same connection, while at least one of them expires its elements by
+// itself and not with a parent. That is assumed if both are in the same named group, or if neither is in a group and both expire
+// by themselves.
 func (s Set) AreBeside(a, b *Parsed) bool {
 	alone := func(p *Parsed) bool { return p.Expire > 0 && !s.IsKept(p.Name) }
 	if a.Name == b.Name || a.Group != b.Group {
@@ -172,7 +174,8 @@ func (s Set) AreBeside(a, b *Parsed) bool {
 	return alone(a) && alone(b) || a.Group != "" && (alone(a) || alone(b))
 }
 
-// HasBeside reports whether AreBeside is true for p and any map of s.
+// HasBeside reports whether another map may hold parts of the same connections as p, while one of the two expires its elements
+// independently.
 func (s Set) HasBeside(p *Parsed) bool {
 	for i := range s {
 		if s.AreBeside(p, &s[i]) {
@@ -198,7 +201,8 @@ func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) stri
 	return ""
 }
 
-// ownEvidence is like ConnectionEvidence, but ignores the evidence of related maps (see AreBeside).
+// ownEvidence returns a reason to believe that the elements of p are connections, or "". Unlike ConnectionEvidence, it does not
+// conclude that from other maps that may hold parts of the same connections.
 func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	switch {
 	case p.AdoptsTimers() || hasTimer(p.Name):
@@ -217,10 +221,11 @@ func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	return ""
 }
 
-// showsActivity reports whether DeclaresActivity is true for p or for any map that refers to p.
+// showsActivity reports whether the agent can tell that an element of p is in use, from the element itself or from a parent.
 func (s Set) showsActivity(p Parsed) bool { return s.anyKeeper(p, (*Parsed).DeclaresActivity) }
 
-// sharesSome reports whether p, or any map that refers to p, shares elements for a reason other than being referred to.
+// sharesSome reports whether any element of p can be replicated. That is not so if p and all maps that link to it have "only:
+// kept", which replicates an element only together with its parent.
 func (s Set) sharesSome(p Parsed) bool {
 	return s.anyKeeper(p, func(p *Parsed) bool { return !p.IsPartial() || len(p.Selected) > 0 })
 }
@@ -230,7 +235,8 @@ func (s Set) Reaches(name string, p Parsed) bool {
 	return s.anyKeeper(p, func(keeper *Parsed) bool { return keeper.Name == name })
 }
 
-// keptWith computes Parsed.KeptWith for p.
+// keptWith returns the Only conditions of all maps that link to p, directly or through others, joined by "or". It returns "" if p
+// replicates all its elements.
 func (s Set) keptWith(p Parsed) string {
 	if !p.IsPartial() {
 		return ""

@@ -14,7 +14,7 @@ import (
 )
 
 // Known returns the profile's description of a map, which it looks up by the map's configured name and then by the last element
-// of its target. The table names in the result are full targets.
+// of its target. The result names its lookup tables by full targets, in the same directory as the map.
 func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	if outer, inner := target.Outer(); inner {
@@ -32,8 +32,8 @@ func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 }
 
 // WithDefaults returns c with the fields and options that profile p has for the map. The options of c take precedence, including
-// those that its IdleTimeout implies. A field of c replaces the profile's field that covers the same bytes, but see
-// Profile.YieldsAllFields.
+// those that its IdleTimeout implies. A field of c replaces the profile's field that covers the same bytes. For compatibility,
+// some built-in profiles instead lose all their fields to those of c, see Profile.YieldsAllFields.
 func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	m, err := Known(c, p)
 	if err != nil {
@@ -69,7 +69,7 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	return c, nil
 }
 
-// builtInKey computes Parsed.ProfileKey.
+// builtInKey returns the kind of key, such as an IPv4 address, that the map's built-in profile declares, or "".
 func (p *Parsed) builtInKey() string {
 	if !p.HasBuiltInProfile() {
 		return ""
@@ -140,7 +140,8 @@ func (s Set) profileLinkFaults() (faults []Fault) {
 	return faults
 }
 
-// served computes Parsed.Served for c.
+// served returns the conditions that select the services of a load balancer whose connections in c are replicated, or "" for all
+// services. It takes them from the option Only of the maps that the profile lists for its services.
 func (s Set) served(c Parsed) string {
 	inKey := func(f schema.Field) bool { return f.Kind == schema.Number && strings.HasPrefix(f.Name, "key") }
 	if c.Profile == "" || !slices.ContainsFunc(c.FieldList, inKey) {
@@ -149,7 +150,7 @@ func (s Set) served(c Parsed) string {
 	p, _ := ProfileOf(c.MapOptions) // Faults reports the errors
 	m, _ := Known(c.MapConfig, p)
 	if !slices.ContainsFunc(c.FieldList, func(f schema.Field) bool { return inKey(f) && f.String() == m.Fields[f.Name] }) {
-		return "" // The user's own field may identify a row by other bytes.
+		return "" // The user has redefined the key's field, so it may not identify a service by its address.
 	}
 	var only schema.Only
 	for _, other := range s {

@@ -49,7 +49,7 @@ func ReadProfiles(configs []MapConfig) []MapConfig {
 func HasProfileFile(c MapConfig) bool { return profile.IsFile(c.Profile) }
 
 // HasBuiltInProfile reports whether p uses a built-in profile, which was checked against the source of its program. A profile
-// from a file may be incomplete, so audits treat it like any other configuration.
+// from a file may be incomplete, so it is checked for mistakes like any configuration that a user wrote.
 func (p *Parsed) HasBuiltInProfile() bool { return p.Profile != "" && !HasProfileFile(p.MapConfig) }
 
 // ProfileOf returns the profile that o names. It reads a file only if ReadProfiles has not.

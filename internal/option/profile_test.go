@@ -69,8 +69,8 @@ func TestOwnField(t *testing.T) {
 	}
 }
 
-// With an already released profile, the user's fields replace all fields of the profile, as they did in that release. A warning
-// names the dropped fields.
+// With some built-in profiles, such as katran, the user's fields replace all fields of the profile. That must not change, because
+// members of different releases need the same fields. A warning names the dropped fields.
 func TestOwnFieldReleased(t *testing.T) {
 	for own, warnings := range map[string]int{"value[4:8]: local\n": 1, "value[8:16]: local\n": 0, "value.atime: local\n": 0} {
 		c := MapConfig{Name: "lru_mapping", Target: "id:7", MapOptions: MapOptions{Profile: "katran", Fields: own}}

@@ -11,8 +11,8 @@ import (
 // HasCopies reports whether c combines several kernel maps: fallback maps (Into), or the inner maps of an outer map.
 func HasCopies(c MapConfig) bool { return c.Into != "" || HasInner(c) }
 
-// HasInner reports whether the target of c refers to the inner maps of an outer map. PIN/* without a map name is a pattern
-// instead, until the Node finds an outer map at PIN and assigns the name.
+// HasInner reports whether the target of c refers to the inner maps of a map of maps. A target PIN/* is ambiguous if c has no
+// name: it counts as a glob of pins, until the agent finds a map of maps at PIN and gives c a name.
 func HasInner(c MapConfig) bool { return IsInner(c.Target) && !IsPattern(c) }
 
 // IsInner reports whether a target has the form OUTER/*, which can refer to the inner maps of an outer map.
@@ -22,7 +22,7 @@ func IsInner(target string) bool {
 	return inner
 }
 
-// isFor reports whether the option members assigns the map to the member with this node ID.
+// isFor reports whether the member with this node ID replicates the map. That is so unless the option "members" leaves it out.
 func (p Parsed) isFor(node string) bool {
 	return len(p.MemberPatterns) == 0 || slices.ContainsFunc(p.MemberPatterns, func(pattern string) bool {
 		matches, _ := path.Match(pattern, node) // checkMembers has validated the pattern.

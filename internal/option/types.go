@@ -30,7 +30,7 @@ func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err
 	return key, value, err
 }
 
-// HasPlainKeys reports whether the keys of a map are neither indexes nor prefixes.
+// HasPlainKeys reports whether a map has arbitrary keys, unlike an array (indexes) or an LPM trie (prefixes).
 func HasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }
 
 // CanBeInner reports whether inner maps of this type can be replicated with a target OUTER/*.
