@@ -17,10 +17,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// MaxBytes bounds an outline. It is enough for several hundred members, and further members are left out.
+// MaxBytes bounds an outline. It is enough for several hundred struct members, and further ones are left out.
 const MaxBytes = 16 << 10
 
-// padding matches the usual names of unused space, which moves when a new member takes a part of it.
+// padding matches the usual names of unused space, which moves when a new struct member takes a part of it.
 var padding = regexp.MustCompile(`(?i)^_+\d*$|^_*pad(ding)?_|(^|_)(pad|padding|reserved?|resv?|rsvd?|unused|spare|filler|future|mbz)(_?(bits|bytes))?[_\d]*$`)
 
 // Of returns the outline of a map's types. Either type may be unknown.
@@ -43,7 +43,7 @@ func (b *builder) add(path string, offset int) {
 	}
 }
 
-// addParts adds the members at any depth of the type l, which begins at offset.
+// addParts adds the struct members at any depth of the type l, which begins at the given offset in bits.
 func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if b.bytes > MaxBytes {
 		return
@@ -77,7 +77,7 @@ func Moved(from, to string) string {
 			return describe(path, was, now.offsets[path])
 		}
 	}
-	// A member gets another path when the struct around it is renamed, added or dissolved.
+	// A struct member gets another path when the struct around it is renamed, added or dissolved.
 	removed, added := old.missingIn(now), now.missingIn(old)
 	for _, path := range now.paths {
 		name := shortName(path)
