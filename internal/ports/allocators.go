@@ -43,8 +43,8 @@ type State struct {
 	Self         string      // the ID of this member
 	Store        *crdt.Store // read-only
 	Live         bool        // whether the first scan has completed
-	Standby      bool        // whether remote entries are held back until a takeover
-	Held         int         // how many entries are held back
+	Standby      bool        // whether remote entries stay out of the kernel map until a takeover
+	Held         int         // how many entries wait in the store for a takeover
 	LocalChanges uint64      // how many changes programs of this host have made
 	WallOffset   int64       // wall time minus boot time
 }
@@ -166,7 +166,8 @@ func (a *Allocators) Maintain(r Replica) {
 	}
 	for _, p := range a.pools {
 		p.maintain(tick / cpuShare / time.Duration(len(a.pools)))
-		p.idle.pending = min(p.idle.pending, len(p.pending)) // Otherwise sweepWhenIdle would miss the next increase.
+		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must fall when ports are resolved.
+		p.idle.pending = min(p.idle.pending, len(p.pending))
 	}
 	for _, p := range a.pools {
 		p.endInheritance(v)
@@ -191,12 +192,13 @@ func (a *Allocators) Sweeping() bool {
 	return slices.ContainsFunc(a.pools, func(p *pool) bool { return p.list != nil && p.rotation.sweep.left > 0 })
 }
 
-// Settled reports whether every pool has been initialized and has no pending port.
+// Settled reports whether every pool has been initialized, and no port still waits to be removed from a pool or returned to it.
 func (a *Allocators) Settled() bool {
 	return !slices.ContainsFunc(a.pools, func(p *pool) bool { return !p.started || len(p.pending) > 0 })
 }
 
-// NeedsWatermark reports whether Replica.Watermark should advance each second, even on an idle host.
+// NeedsWatermark reports whether Replica.Watermark should advance each second, even on an idle host. Port counters need that to
+// tell which of their recent allocations are already in the store.
 func (a *Allocators) NeedsWatermark() bool { return len(a.counters) > 0 }
 
 // Problem says why programs may allocate ports in use, or returns nil.

@@ -45,7 +45,7 @@ type counterMap struct {
 	runs       map[string]freeRun // the free ports ahead of each counter, by its key
 	due        map[string]bool    // keys of the counters that may have to move
 	started    bool               // whether all entries were read since counters was opened
-	adopted    bool               // whether the agent has written an element or seen a remote entry
+	adopted    bool               // whether another host's connections have appeared; until then no counter moves
 	notBefore  int64              // the time (boot clock) before which no new pass starts, see throttle
 	validation counterValidation
 	err        error // why the counters may allocate ports that are in use
@@ -109,7 +109,9 @@ func (c *counterMap) open() error {
 	}
 	if c.spec.To == nil && c.field.Bytes >= 4 && c.field.At%c.field.Bytes == 0 {
 		field := mapwatch.Counter(c.field)
-		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil { // see "Port counters" in docs/reference/ports.md
+		// Without the atomic add, the counter is overwritten, and a port that a program allocates in that instant can be
+		// allocated again.
+		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil {
 			c.adder = nil
 		}
 	}
@@ -236,8 +238,8 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves the counters that would soon allocate the ports of changed remote entries. It also considers this host's own
-// entries if another member has sent them, as happens after a reboot.
+// follow moves a counter away if it would soon allocate a port that one of the changed remote entries uses. It also considers
+// this host's own entries if another member has sent them, as happens after a reboot.
 func (c *counterMap) follow(v view, changed []crdt.Slot, received bool) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
@@ -268,7 +270,8 @@ func (c *counterMap) maintain(v view) {
 		return
 	}
 	if c.counters != nil && errors.Is(c.counters.Current(), mapwatch.ErrGone) {
-		c.close() // Close before reopening, or two maps would have the same name.
+		// Close the replaced map first, or a lookup by name would find both it and its successor.
+		c.close()
 	}
 	if c.counters == nil {
 		if c.err = c.open(); c.err != nil {
@@ -327,7 +330,8 @@ func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	}
 }
 
-// moveDue moves the counters that are marked as due, unless the throttle forbids another pass yet.
+// moveDue moves the counters that may be near a port in use. That reads all entries, so it does nothing if the previous pass was
+// too recent for the CPU budget.
 func (c *counterMap) moveDue(v view) {
 	began := c.kernel.Now()
 	if len(c.due) == 0 || began < c.notBefore {
@@ -346,8 +350,8 @@ func (c *counterMap) moveDue(v view) {
 	c.throttle(began)
 }
 
-// move moves the due counters away from ports in use. A moved counter stays due, so that it is checked again. used lists, for
-// each counter, the ports of all connections that programs opened before the watermark.
+// move moves the counters whose keys are in due away from ports in use. An overwritten counter is checked again in the next pass.
+// used lists the ports in use for each counter. It is complete up to the boot time watermark; later connections may be missing.
 func (c *counterMap) move(due map[string]bool, used map[string][]uint64, watermark int64) {
 	var ops []mapwatch.Op
 	var adds []mapwatch.WindowOp
@@ -397,7 +401,8 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 	}
 }
 
-// place returns where a counter should be. ok is false if the counter is gone, or has no ports yet.
+// place returns the value that a counter should have, and how many ports are free from there on. ok is false if the counter's
+// element is gone, or if its range of ports is not set yet.
 func (c *counterMap) place(key string, element []byte, used []uint64, watermark int64) (r freeRun, ok bool) {
 	if element == nil {
 		return r, false
@@ -415,7 +420,8 @@ func (c *counterMap) place(key string, element []byte, used []uint64, watermark 
 	if recent := last.allocatedSince(watermark, c.elements.Shape().MaxEntries); len(recent) > 0 && c.adopted {
 		used = append(recent, used...)
 		slices.Sort(used)
-		if all := ports.place(next, used); all.free > 0 { // Otherwise the recent allocations span the whole range.
+		// Avoid the recently allocated ports too, unless that leaves no free port.
+		if all := ports.place(next, used); all.free > 0 {
 			r = all
 		}
 	}

@@ -23,11 +23,12 @@ type portList interface {
 	Current() error
 	Close() error
 
-	// markedPending is called for each port that becomes pending, see pendingPort.
+	// markedPending tells the list that a port may have to be removed from it or returned to it.
 	markedPending(port string)
 	// removeNext removes ports in use from the part of the list that programs allocate from next.
 	removeNext(p *pool)
-	// rotate cycles through at least the given number of ports, calls passed for each, and resolves pending ports.
+	// rotate visits at least the given number of free ports, and calls passed for each. It removes the ports that are in use, and
+	// returns the released ports that are missing from the list.
 	rotate(p *pool, ports int, passed func(port string))
 }
 
@@ -85,9 +86,12 @@ func (q portQueue) removeNext(p *pool) {
 	}
 }
 
-// rotate stops early when the ports that it pushed first reappear, because a queue often has far fewer ports than its capacity.
+// rotate pops ports from the head of the queue and pushes the free ones back. It stops early when the ports that it pushed first
+// reappear, because a queue often has far fewer ports than its capacity.
 func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
-	first, again := make(map[string]bool), 0 // again counts consecutive ports from first. A single one can be a duplicate.
+	// first has the first ports that were pushed back, and again counts how many of them have reappeared in a row. A single one
+	// does not prove that the queue has come round, because the queue may hold that port twice.
+	first, again := make(map[string]bool), 0
 	for range ports {
 		next, err := p.pop(q)
 		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
@@ -143,12 +147,13 @@ func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string
 	return empty
 }
 
-// removeNext also searches below the top free ports, because changes do not arrive in their exact order.
+// removeNext removes the ports in use from the top of the stack. It searches past up to batchSize free ports, because the other
+// host's connections do not arrive in the exact order in which they took their ports.
 func (s portStack) removeNext(p *pool) {
 	s.dig(p, func(held int) bool { return held < batchSize && len(p.pending) > 0 }, func(port string) bool { return !p.remove(port) })
 }
 
-// rotate always pops the whole stack, whatever number of ports is requested.
+// rotate pops the whole stack, whatever number of ports is requested, and pushes back the ports that stay free.
 func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
 	if s.dig(p, func(int) bool { return true }, func(port string) bool { return !p.pass(port, passed) }) {
 		p.rotated += s.Shape().MaxEntries
@@ -215,7 +220,7 @@ type portSet struct {
 	values map[string][]byte // for a hash map, the values of the ports that the agent has removed
 	usual  []byte            // a sample value, used for ports that a previous agent process removed
 	writes []mapwatch.Op     // the writes that wait for flush
-	fresh  []string          // ports that have become pending since removeNext
+	fresh  []string          // ports that the next removeNext must look up, because they may be in use
 }
 
 func (s *portSet) Shape() mapwatch.Shape {
@@ -247,7 +252,8 @@ func (s *portSet) removeNext(p *pool) {
 	s.take(p, inUse, func(port string) { p.remove(port) })
 }
 
-// rotate looks up the pending ports. It enumerates the other ports only if the caller requests a whole rotation.
+// rotate looks up each port that may have to be removed or returned, and corrects the set. It lists the other free ports only if
+// the caller requests at least as many ports as the map can hold.
 func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
 	if p.err = s.flush(); ports >= s.Shape().MaxEntries && p.err == nil {
 		p.err = s.each(func(port string) {

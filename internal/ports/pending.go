@@ -11,7 +11,7 @@ import "errors"
 type pendingPort struct {
 	why     portEvent
 	key     string // the key of the element that uses or used the port
-	from    int    // pool.rotated when the port became pending
+	from    int    // pool.rotated when the wait began, to tell when the whole list has been seen
 	aside   bool   // The port was popped, and stays out of the list until it is resolved.
 	missing bool   // Neither the list nor an element had the port after a whole rotation.
 	twice   bool   // The list may have the port twice, if a program released it before the agent removed it.
@@ -31,25 +31,28 @@ const (
 // inUse reports whether the element that uses the port still exists.
 func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != portReturned }
 
-// markPending makes a port pending, or updates the reason if it is pending already.
+// markPending notes that a port may have to be removed from the free list or returned to it, because of an event on the element
+// with this key. It replaces any earlier note for the port.
 func (p *pool) markPending(port, key string, why portEvent) {
 	was, pending := p.pending[port]
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
 	w.twice = pending && w.inUse()
 	if foundAgain := why == portFound && was.why == portFound; w.twice && !foundAgain {
-		p.shared[port] = true // Even if the list has the port, another element may use it, because a program may have released it.
+		// The port was claimed again before the first claim was resolved, so two elements may use it. Finding the port in the
+		// list would not rule that out, because a program may have released it.
+		p.shared[port] = true
 	}
 	p.pending[port] = w
 	p.list.markedPending(port)
 }
 
-// mayBeInUse reports whether a port is pending and must not be allocated.
+// mayBeInUse reports whether a port may still be in the free list although an element may use it.
 func (p *pool) mayBeInUse(port string) bool {
 	w, pending := p.pending[port]
 	return pending && w.why != portReleased
 }
 
-// remove handles a popped port, and reports whether it must stay out of the list because it may be in use.
+// remove takes a port that was just popped from the free list, and reports whether it must stay out because it may be in use.
 func (p *pool) remove(port string) bool {
 	switch w, pending := p.pending[port]; {
 	case !pending || w.why == portReleased:
@@ -62,8 +65,9 @@ func (p *pool) remove(port string) bool {
 	return true
 }
 
-// pass handles a port that a rotation has popped. It reports whether the port is pending and so stays out of the list until it is
-// resolved. That way, a port that the list had twice is pushed back only once.
+// pass takes a port that was just popped while cycling through the free list. It reports whether the port is pending: waiting to
+// be removed or returned. Such a port stays out until the whole list has been seen, so that a port that the list had twice is
+// pushed back only once.
 func (p *pool) pass(port string, passed func(port string)) bool {
 	passed(port)
 	w, pending := p.pending[port]
@@ -78,15 +82,16 @@ func (p *pool) setAside(port string, w pendingPort) {
 	p.pending[port] = w
 }
 
-// rotateAll rotates the whole list. That resolves each pending port, unless neither the list nor an element has the port.
+// rotateAll cycles once through the whole free list. That removes or returns each pending port, unless neither the list nor an
+// element has the port.
 func (p *pool) rotateAll(passed func(port string)) {
 	p.list.rotate(p, p.list.Shape().MaxEntries, passed)
 }
 
 func ignorePort(string) {}
 
-// verify checks that the elements whose ports were removed still exist. If a program has deleted one, the program
-// may have released the port before the agent removed it.
+// verify checks that the elements whose ports the agent has removed from the list still exist. A program may have deleted one and
+// released its port just before the agent removed that port. The port would then be lost, so verify schedules its return.
 func (p *pool) verify() {
 	for port, key := range p.unverified {
 		if w, pending := p.pending[port]; (!pending || w.why == portReturned) && p.lookupPort(key) != port {
@@ -96,7 +101,8 @@ func (p *pool) verify() {
 	clear(p.unverified)
 }
 
-// resolve resolves the ports that have been pending for a whole rotation.
+// resolve decides whether each pending port is free or in use, once the whole list has been cycled through since the port became
+// pending.
 func (p *pool) resolve() {
 	unclear := make(map[string]pendingPort)
 	for port, w := range p.pending {
@@ -115,7 +121,8 @@ func (p *pool) resolve() {
 	}
 }
 
-// resolveByScan scans the map's elements to resolve the ports that a rotation of the list could not resolve.
+// resolveByScan scans the map's elements to find out which of these ports are in use. It is for ports that the free list did not
+// have, or that several elements may use.
 func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	err := p.eachPort(func(port, key string) {
 		if w, unclear := ports[port]; unclear && (!w.inUse() || w.key != key) {
@@ -130,7 +137,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	for port, w := range ports {
 		switch {
 		case err != nil || !w.missing && !w.aside && w.why != portFound && w.why != portReturned:
-			// A program may have just allocated the port, or be about to release it: wait for another rotation.
+			// The port is missing from the list. A program may have just allocated it, or be about to release it, so wait until
+			// the whole list has been seen again. The same applies if the scan failed.
 			w.missing, w.from = err == nil, p.rotated
 			p.pending[port] = w
 		case w.inUse() && w.aside:
@@ -148,8 +156,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	p.err = errors.Join(p.err, err)
 }
 
-// resolveRemoved resolves a port that is in use and was removed from the list. For speed, it assumes that the element still
-// exists; verify checks that later.
+// resolveRemoved ends the tracking of a port that is in use and was removed from the free list. For speed, it assumes that the
+// element still exists; verify checks that later.
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)
@@ -158,7 +166,7 @@ func (p *pool) resolveRemoved(port string) {
 	}
 }
 
-// resolveAbsent resolves a port in use that the list did not have.
+// resolveAbsent ends the tracking of a port that is in use and was not found in the free list.
 func (p *pool) resolveAbsent(port string, w pendingPort) {
 	p.share(port, w.key)
 	p.countMiss(port, w)

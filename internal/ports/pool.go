@@ -32,9 +32,9 @@ type pool struct {
 	port         portField
 	swapped      portField              // the field port, read in the opposite byte order
 	list         portList               // nil while the list's kernel map does not exist
-	started      bool                   // see start
+	started      bool                   // whether the ports of pre-existing elements were removed from this list
 	pending      map[string]pendingPort // by port
-	held         map[string]string      // the port, or "", of each entry that is held until a takeover, by key
+	held         map[string]string      // by key, the port (or "") of each entry that a standby has not written yet
 	timed        map[string]string      // the port of each element that a timer may delete, by key; nil without timers
 	shared       map[string]bool        // ports that several elements may use
 	sharers      map[string]string      // the port of each element that uses a shared port, by key
@@ -81,10 +81,13 @@ func (p *pool) open() error {
 func (p *pool) Close() error {
 	var err error
 	if p.list != nil {
-		for key := range p.held { // Release the ports of held entries. The next agent process removes them again.
+		// Return the ports of the entries that a standby has not written. The next agent process removes them again.
+		for key := range p.held {
 			p.endHold(key)
 		}
-		for range 3 { // Resolving can take three rounds: a port is removed, turns out to be free, and is found missing.
+		// A port can need three rounds: it is removed from the list, its element turns out to be deleted, and a further round
+		// confirms that the list lacks the port before it is pushed back.
+		for range 3 {
 			if p.verify(); len(p.pending) > 0 {
 				p.rotateAll(ignorePort)
 			}
@@ -102,8 +105,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 	}
 	p.start()
 	before := make([]string, batchSize) // the ports of the elements that are overwritten, or ""
-	// A large batch skips the lookup of each element, which would delay a takeover. That can make a port pending needlessly,
-	// which is harmless.
+	// A large batch skips the lookup of each element, which would delay a takeover. The agent may then search the free list for a
+	// port that it has already removed, which is harmless.
 	why := portInserted
 	if p.port.OfKey() && len(ops) > bulkWrite {
 		why = portWritten
@@ -120,7 +123,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			was, is := before[i], ""
-			if _, held := p.held[string(op.Key)]; op.Missing && !held { // A program has deleted the element, and releases its port.
+			// A program deleted the element first, so that program releases the port, and the agent must not.
+			if _, held := p.held[string(op.Key)]; op.Missing && !held {
 				was = ""
 			}
 			delete(p.held, string(op.Key))
@@ -147,7 +151,8 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
-	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // The list may have had the port twice.
+	// Another element still uses this port, which the agent removed for it earlier. The list may have had the port twice.
+	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port {
 		p.shared[port], p.sharers[other] = true, port
 	}
 	p.share(port, key)
@@ -189,7 +194,8 @@ func (p *pool) deleted(key string) {
 		delete(p.timed, key)
 		p.shared[port] = true
 		p.release(port, key)
-	} else if w, pending := p.pending[shared]; isShared && pending { // The port may have just reached the list.
+		// The program may have just released the port into a part of the list that was already searched, so search all of it again.
+	} else if w, pending := p.pending[shared]; isShared && pending {
 		w.from, w.twice, w.missing = p.rotated, true, false
 		p.pending[shared] = w
 	} else if isShared {
@@ -262,14 +268,15 @@ func (p *pool) start() {
 	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // Programs have inserted more meanwhile.
 }
 
-// maintain starts a rotation that resolves the pending ports, and takes its first step. The rotation exceeds the time budget by
-// at most one step.
+// maintain starts to cycle through the free list, to remove the ports in use and return the released ones. It takes the first
+// step itself. All steps together exceed the time budget by at most one step.
 func (p *pool) maintain(budget time.Duration) {
 	if p.validation.failed {
 		return
 	}
 	if p.list != nil && errors.Is(p.list.Current(), mapwatch.ErrGone) {
-		p.list.Close() // Close before reopening, or two maps would have the same name.
+		// Close the replaced list first, or a lookup by name would find both it and its successor.
+		p.list.Close()
 		p.list = nil
 	}
 	if p.list == nil {
@@ -290,8 +297,8 @@ func (p *pool) maintain(budget time.Duration) {
 // from the free list anyway. So when traffic arrives, the next ports in the list are really free, however many connections there
 // are, and even before the command to take over.
 
-// follow removes the ports of newly held entries from the list, and releases the ports of deleted entries, including those that a
-// timer deleted.
+// follow updates the free list for changed entries. It removes the ports of entries that wait on standby for a takeover. It
+// releases the ports of deleted entries, including those that a timer deleted.
 func (p *pool) follow(v view, changed []crdt.Slot) {
 	if p.list == nil || !p.started || p.validation.failed || p.timed == nil && len(p.shared) == 0 && !v.Standby {
 		return
@@ -317,8 +324,8 @@ func (p *pool) follow(v view, changed []crdt.Slot) {
 	p.list.removeNext(p)
 }
 
-// holdAll resynchronizes p.held with the store. Entries can become held, or stop being held, without changing: when the role
-// changes, when the agent starts, or when a program deletes elements on standby.
+// holdAll rebuilds p.held, the entries that wait on standby for a takeover, from the store. An entry can start or stop waiting
+// without changing: when the role changes, when the agent starts, or when a program deletes elements on standby.
 func (p *pool) holdAll(v view) {
 	if p.list == nil || p.validation.failed || !v.Live || v.Held == len(p.held) {
 		return
@@ -342,8 +349,9 @@ func (p *pool) holdAll(v view) {
 	}
 }
 
-// hold records that an entry is held until a takeover, and marks its port for removal from the list. isNew is whether the
-// list should still have the port. Before the initial sync is done, a previous agent process may have removed it already.
+// hold records that an entry waits on standby for a takeover, and marks its port for removal from the list. isNew is whether the
+// list should still have the port. Pass false until the initial sync is done, because a previous agent process may have removed
+// the port already.
 func (p *pool) hold(key, port string, isNew bool) {
 	if was, held := p.held[key]; held && was == port {
 		return
@@ -358,8 +366,8 @@ func (p *pool) hold(key, port string, isNew bool) {
 	}
 }
 
-// endHold is like unhold, but does not release the port if an element in the kernel map uses it. That element is an older
-// version, or a previous agent process wrote it. Whoever deletes the element releases the port.
+// endHold records that an entry no longer waits for a takeover, and releases its port unless the kernel element of that key uses
+// the port. Such an element is an older version, or a previous agent process wrote it. Whoever deletes it releases the port.
 func (p *pool) endHold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" && p.lookupPort(key) != port {
@@ -367,7 +375,7 @@ func (p *pool) endHold(key string) {
 	}
 }
 
-// unhold releases the port of an entry that stops being held and is not in the kernel map.
+// unhold releases the port of an entry that no longer waits for a takeover, and was never written to the kernel map.
 func (p *pool) unhold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" {

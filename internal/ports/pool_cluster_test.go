@@ -243,8 +243,8 @@ func TestFreeListRenewed(t *testing.T) {
 	})
 }
 
-// TestFreeOfOtherBytes checks that the status reports a list whose items no element refers to, and that the agent leaves the list
-// unchanged.
+// TestFreeOfOtherBytes lets the option "free" name the wrong bytes, so that no element's port is in the free list. The status
+// must report that, and the agent must leave the list unchanged.
 func TestFreeOfOtherBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

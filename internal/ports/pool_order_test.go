@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFreeInventsNothing checks that the agent adds no foreign value to the queue if free has the wrong byte order, whichever
-// host ends a connection. The status shows the correct option.
+// TestFreeInventsNothing gives the option "free" the wrong byte order. The agent must push no port that the queue never had,
+// whichever host ends a connection, and the status must suggest the correct option.
 func TestFreeInventsNothing(t *testing.T) {
 	for free, way := range map[string]string{
 		"key+0x0000":               "write ntohs(key)+0x0000",

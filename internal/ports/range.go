@@ -38,7 +38,8 @@ func (r portRange) place(counter uint64, used []uint64) freeRun {
 		if len(used) > 0 {
 			counter = max(counter, used[len(used)-1]+1)
 		}
-		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2} // Any port at or above the counter makes it due.
+		// free and few are so large that any port in use at or above the counter makes the counter move.
+		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2}
 	}
 	size := r.high - r.low + 1
 	if len(used) == 0 {

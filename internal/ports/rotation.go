@@ -12,19 +12,23 @@ import (
 
 // rotation holds the work that remains for later calls of step.
 type rotation struct {
-	until     int           // Maintenance ends when pool.rotated reaches this value, even if more ports become pending.
+	// until is the value of pool.rotated at which the whole list has been seen once. Maintenance ends there, even if more ports
+	// have to be removed by then.
+	until     int
 	budget    time.Duration // the time that maintenance may still spend
 	sweep     sweep
 	scheduled bool // whether a step is queued on the event loop
 }
 
-// sweep is a rotation without a time budget. It takes the pending ports out of the list, and leaves resolving them to
-// maintenance. It does not stop at the last pending port: the other host allocates the ports behind that one next, so both hosts
-// would allocate the same ports.
+// sweep is one pass through the free list without a time budget. It takes out the ports that may be in use, and leaves the final
+// decision about each to maintenance.
+//
+// A sweep does not stop at the last such port. The other host allocates the ports behind that one next, and stopping would leave
+// them at the head of this host's queue too.
 type sweep struct {
 	left  int    // how many ports remain to be rotated; 0 if no sweep is running
 	first string // the first free port seen; the sweep ends early when that port reappears
-	idle  bool   // whether the sweep's time is charged to idleSweep.throttle
+	idle  bool   // whether a pause in new connections started the sweep, which makes it subject to a CPU limit
 }
 
 // rotating reports whether another step is due.
@@ -52,13 +56,15 @@ func (p *pool) step() {
 		if p.err != nil {
 			r.budget = 0
 		}
-		p.idle.pending = min(p.idle.pending, len(p.pending)) // Otherwise sweepWhenIdle would miss the next increase.
+		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must fall when ports are resolved.
+		p.idle.pending = min(p.idle.pending, len(p.pending))
 		p.finishValidation()
 	}
-	r.budget = 0 // Otherwise the next sweep would resume the maintenance.
+	r.budget = 0 // Maintenance is finished. With budget left, the steps of a later sweep would resume it.
 }
 
-// notePassed reports a popped port to the running validation and sweep.
+// notePassed records that the free list had a port. The check of the option "free" looks for its sample ports that way, and a
+// sweep ends when its first free port comes round again.
 func (p *pool) notePassed(port string) {
 	if p.validation.samples[port] != "" {
 		p.validation.listed[port] = true
@@ -97,7 +103,8 @@ func (p *pool) exposed() bool {
 	return false
 }
 
-// startSweep begins a sweep, and takes its first step.
+// startSweep begins a pass through the whole free list if the list may contain a port in use, and takes the first step. idle is
+// whether a pause in new connections triggered it, rather than a takeover.
 func (p *pool) startSweep(r Replica, idle bool) {
 	if p.list != nil && p.exposed() {
 		p.rotation.sweep = sweep{left: p.list.Shape().MaxEntries, idle: idle}
@@ -120,13 +127,15 @@ type idleSweep struct {
 	throttle throttle.Throttle
 }
 
-// sweepThrottle allows bursts, so that an idle moment that was no failover does not delay the next sweep.
+// sweepThrottle limits the CPU time of the sweeps that start when remote connections stop arriving. It allows bursts, so that a
+// sweep after a mere pause in traffic does not delay the sweep after a real failure.
 func sweepThrottle() throttle.Throttle {
 	return throttle.Throttle{Factor: cpuShare, MaxWork: tick, Burst: cpuShare * tick}
 }
 
-// sweepWhenIdle restarts the idle timer if the number of pending ports has grown. Fewer than batchSize pending ports are left to
-// maintain, because a new connection is unlikely to get one of them.
+// sweepWhenIdle schedules a pass through the whole free list for when remote connections stop arriving: it restarts the timer
+// whenever more ports wait for removal. Fewer than batchSize such ports are left to the regular maintenance, because a new
+// connection is unlikely to get one of them.
 func (p *pool) sweepWhenIdle(r Replica) {
 	s := &p.idle
 	more := len(p.pending) > s.pending

@@ -21,23 +21,25 @@ const (
 // poolValidation checks whether the option "free" describes the bytes of a list's ports correctly.
 type poolValidation struct {
 	from         int64  // Connections opened after this wall time took their ports from this list.
-	changes      uint64 // the value of State.LocalChanges at which there may be enough samples
+	changes      uint64 // The check waits until State.LocalChanges reaches this value, to have enough connections.
 	done, failed bool   // After a failure, the agent leaves the list alone.
 
 	samples map[string]string // the keys of sampled local connections, by port; nil outside a validation
 	listed  map[string]bool   // the sampled ports that were found in the list
 	until   int               // the value of pool.rotated at which the whole list has been seen
 
-	// inherits is set while a previous agent process on standby may have removed ports whose elements the kernel map never had.
-	// Until the initial sync is done, the port of each entry then counts as known.
+	// inherits is set from the start until the initial sync is done, if the map can be on standby. A previous agent process may
+	// have removed ports for entries that it never wrote to the kernel map. So the port of each entry counts as one that the list
+	// once had, and may be returned to it.
 	inherits bool
 
 	known        map[string]bool // the ports that the list has had, or may have had before the agent started
 	hits, misses int             // how many ports of new elements the list had, and how many it never had
-	swapped      int             // how many of the misses the list had in the other byte order
+	swapped      int             // how many of the ports that the list never had it did have with swapped bytes
 }
 
-// countMiss counts the port of a new element if the list never had it.
+// countMiss counts the port of a new element if the free list never had it. Many such ports suggest that the option "free" names
+// the wrong bytes.
 func (p *pool) countMiss(port string, w pendingPort) {
 	s := &p.validation
 	if w.why != portInserted || s.known[port] {
@@ -62,7 +64,8 @@ func (p *pool) problem() error {
 	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here. Remove the line if each host has its own ports, or if a counter allocates them and the queue only recycles them. Otherwise, the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue", p.spec.Target)
 }
 
-// endInheritance marks the ports of all entries as known and clears poolValidation.inherits, once the initial sync is done.
+// endInheritance runs once, when the initial sync is done. It counts the ports of all entries as ports that the list once had,
+// because a previous agent process may have removed them. The ports of later entries must be seen in the list.
 func (p *pool) endInheritance(v view) {
 	if p.list == nil || !p.validation.inherits || !v.Live || !v.Filled() {
 		return
