@@ -172,7 +172,7 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 	return nil
 }
 
-// since locates the struct member that holds the start time of a counter's window, see Field.Since.
+// since locates the named struct member, in which a program stores when it last reset its counters (Field.Since).
 func (s *Schema) since(p *Part, name string) (Counter, error) {
 	of, rest := s.split(name)
 	if of == nil {
@@ -192,10 +192,11 @@ func (s *Schema) since(p *Part, name string) (Counter, error) {
 	return Counter{f.at, f.bytes}, nil
 }
 
-// References returns the location of the field with Field.References, or zero if there is none.
+// References returns the location of the element's reference count (Field.References), or zero if there is none.
 func (p *Part) References() Counter { return p.references }
 
-// keepSince validates the start time of the counting window (Field.Since), and declares its bytes Local.
+// keepSince checks that all counters are reset at the same time, and makes the struct member that holds this time (Field.Since) a
+// Local field, because each host resets its counters on its own.
 func (p *Part) keepSince() error {
 	since := p.Since()
 	for i := range p.fields {
@@ -347,7 +348,7 @@ func (p *Part) finish() error {
 	return nil
 }
 
-// apartFrom returns an error if a condition tests bytes of a field.
+// apartFrom returns an error if a condition tests bytes of a declared field, because those bytes differ between hosts.
 func (p *Part) apartFrom(conditions []condition) error {
 	for i := range p.fields {
 		for _, c := range conditions {

@@ -21,7 +21,7 @@ const (
 	HardwareAddress Kind = "hardware address" // an Ethernet address, which may be that of an interface of this host
 	Local           Kind = "local"            // host-specific bytes; changing only these does not replicate the element
 	Count           Kind = "count"            // a counter that programs add to; each host holds the sum over all hosts
-	Same            Kind = "same"             // the same on every host, like undeclared bytes; only informs the advisor
+	Same            Kind = "same"             // the same on every host; only tells the configuration checks so
 )
 
 // Field is a part of a map's key or value that does not mean the same on every host.
@@ -41,16 +41,17 @@ type Field struct {
 	// Initial makes a Local field of a new element start with the bytes of the host that wrote the entry, instead of zeros.
 	Initial bool
 	// Confirmed states that a Local field is meant to be local, even though programs put it into packets or compare it with the
-	// clock. Like Same, it only settles a question of the advisor.
+	// clock. It changes no translation, and only keeps the configuration checks from questioning the field.
 	Confirmed bool
 	// References marks a Local integer as a reference count: the number of elements in other maps that refer to this element.
 	References bool
 	// Since is for a Count that programs reset periodically. It names the struct member that holds the start time of the current
 	// window: start is short for value.start. That member is Local. Since is empty if the counter is never reset.
 	Since string
-	// In, At, By and Where describe the lookup table of a Number. In is the table's target. At locates a row's number, by default
-	// in the key, and By locates the bytes that identify the row on all hosts; both are as for CompileReference. Where selects
-	// the rows, as for CompileWhen.
+	// In, At, By and Where describe the lookup table of a Number: another kernel map, such as one from backend IDs to servers. In
+	// is that map's target. At locates a row's number, by default in the key. By locates the bytes that identify the row on all
+	// hosts, such as the server's address. Where selects the elements that are rows. At and By have the syntax of
+	// CompileReference, and Where that of CompileWhen.
 	In, At, By, Where string
 	// When restricts the field to elements whose named struct members have the given values, which is useful for unions. Names
 	// are relative to the field's own part: type is short for value.type in a field of the value. A name that ends in "!" negates

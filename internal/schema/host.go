@@ -22,7 +22,7 @@ type Host struct {
 	// HardwareAddresses maps the 6 bytes of each Ethernet address to the name of its interface.
 	HardwareAddresses map[string]string
 
-	tables []Table // see WithTables
+	tables []Table // the lookup tables of one schema, in the order of its Sources
 }
 
 // Interfaces is a one-to-one mapping between the names and indexes of a host's network interfaces, plus their alternative

@@ -26,7 +26,8 @@ func Places(p *Part) (all []Place) {
 	return all
 }
 
-// Locate returns the position of a field of any kind, including Same, which Compile omits. The Place has no Text.
+// Locate returns the position of a field in the key or value. It also works for the kind Same, which a compiled Schema omits.
+// Place.Text is left empty.
 func Locate(f Field, key, value Type) (Place, error) {
 	if err := f.Check(); err != nil {
 		return Place{}, err

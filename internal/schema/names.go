@@ -61,8 +61,9 @@ func (f *field) selects(key, b []byte) bool {
 
 func (f *field) nameIn(shared []byte) []byte { return shared[f.slot:][:f.nameBytes] }
 
-// writeName stores the name of the field's number in shared, which starts as a copy of b. known is false if the number should
-// have a name and has none. A Number without a row gets the name noRow.
+// writeName translates one field to shared form: it stores the name that the field's number has on this host, such as the name of
+// an interface. shared starts as a copy of the host form b. known is false if the number should have a name and has none. A
+// Number that is not in its lookup table gets the placeholder noRow.
 func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	number := f.load(b)
 	if f.kind == Interface {
@@ -74,7 +75,8 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	table := h.table(f)
 	name := table.nameOf(number)
 	if p.name == "key" {
-		if chosen, _ := table.numberOf(name); chosen != number { // Two elements would get the same shared key.
+		// Several numbers can have one name. Only one of them may use it in a key, or two elements would get the same shared key.
+		if chosen, _ := table.numberOf(name); chosen != number {
 			name = nil
 		}
 	}
@@ -90,8 +92,9 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	return known || number == 0
 }
 
-// writeNumber resolves the field's name in shared, and stores this host's number in host, which starts as a copy of shared. A key
-// must translate back to itself, or two entries would map to one element.
+// writeNumber translates one field to host form: it stores this host's number for the name in shared, such as the index of an
+// interface. host starts as a copy of shared. In a key, the number must translate back to the same name, or two entries would map
+// to one element.
 func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	name, number := f.nameIn(shared), uint64(0)
 	switch {
@@ -128,13 +131,13 @@ func (f *field) missing(shared []byte) error {
 	return &MissingRow{Table: f.from.Target, By: f.from.content, Content: bytes.Clone(name), Removed: shared[f.at] == removedMark}
 }
 
-// In shared form, the original bytes of a named Number are zero, except that the first byte is removedMark if the entry's owner
-// has removed the row.
+// In shared form, a Number is replaced by the content of its table row, and its original bytes are zero. If the entry's owner has
+// removed that row, the first of these bytes is removedMark.
 const removedMark = 1
 
-// MarkRemoved returns a copy of a value in shared form in which removedMark is set on exactly the Number fields whose rows h
-// lacks. It returns nil if no mark changes. row is the content of a newly marked row, or nil. An empty table changes no mark,
-// because its daemon has yet to load it.
+// MarkRemoved tells other hosts which table rows, such as backend servers, this host has lost. It returns a copy of a value in
+// shared form, with removedMark set on exactly the Number fields whose rows h lacks, or nil if no mark changes. row is the
+// content of a newly marked row, or nil. An empty table changes no mark, because the program's daemon has yet to load it.
 //
 // A mark in the key would change the key. So if h lacks a row that the key names, all numbers of the value are marked.
 func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
@@ -165,7 +168,7 @@ func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 	return marked, row
 }
 
-// IsAllMarked reports whether a value in shared form names rows, and MarkRemoved has marked all of them.
+// IsAllMarked reports whether a value in shared form refers to table rows, and its owner has marked all of them as removed.
 func IsAllMarked(s *Schema, value []byte) (marked bool) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.namesRow(value) {
@@ -182,8 +185,10 @@ func (f *field) namesRow(shared []byte) bool {
 	return f.kind == Number && f.applies(shared) && !isZero(f.nameIn(shared)) && !isNoRow(f.nameIn(shared))
 }
 
-// KeepNames copies names from before into value where this host resolves the old and the new name to the same number. Both values
-// are in shared form. Other hosts may distinguish the two names, and would otherwise change bytes that no program has changed.
+// KeepNames keeps a local change from altering a name that the program did not touch. For example, an entry names an interface by
+// what is only an alternative name here, so the element reads back with the primary name. Other hosts may take that for another
+// interface. So where the names in value and in the earlier value before mean the same number here, KeepNames copies the earlier
+// name into value. Both values are in shared form.
 func KeepNames(s *Schema, value, before []byte, h *Host) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
@@ -202,7 +207,8 @@ func (f *field) equal(a, b []byte) bool {
 	return bytes.Equal(f.nameIn(a), f.nameIn(b)) && bytes.Equal(a[f.at:][:f.bytes], b[f.at:][:f.bytes])
 }
 
-// normalName replaces the name in shared by the one that this host reads back after it has written it.
+// normalName replaces the field's name in shared by the one that this host would read back after writing the element. For
+// example, an interface's alternative name becomes its primary name.
 func (p *Part) normalName(f *field, shared []byte, h *Host) {
 	name := f.nameIn(shared)
 	if f.kind == HardwareAddress && isZero(name) { // Another host may have copied one of this host's addresses.
@@ -235,9 +241,11 @@ func (f *field) nameOf(number uint64, h *Host) string {
 	return ""
 }
 
-// Moved reports whether an element in host form contains a number that has lost its name between the old host facts (was) and the
-// new ones (is). reused reports that the number has another name now, so a program may have written it since the change. row reports
-// that the field is a Number. A copied hardware address in a key that has become this host's own counts as a reused row.
+// Moved reports whether a kernel element is outdated, because one of its interface indexes, row numbers or hardware addresses
+// means something else in the new host facts (is) than in the old ones (was).
+//
+// reused reports that the number stands for something new, so a program may have written it since the change. row reports that
+// the field is a Number. If a foreign hardware address in a key has become this host's own, all three results are true.
 func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
@@ -279,8 +287,8 @@ func Rowless(s *Schema, value []byte) error {
 	return nil
 }
 
-// WithoutRows returns the variants of a value in shared form that result if table rows are missing: one for each Number field
-// that has a name, and one with all rows missing.
+// WithoutRows returns what a value in shared form would read as if its numbers were missing from their lookup tables: one variant
+// for each Number field that refers to a row, and one with all rows missing.
 func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {
@@ -294,8 +302,9 @@ func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	return append(forms, none)
 }
 
-// KeepRowless copies into value each number of the existing element present that has no row, if shared has no row for that field
-// either. Otherwise an entry that returns to its writer would zero these numbers. value and present are in host form.
+// KeepRowless preserves numbers that are in no lookup table. An entry cannot carry such a number, so the entry would zero it on
+// returning to the host that wrote it. If neither the entry (shared) nor the existing element (present) has a row for a field,
+// KeepRowless copies the element's number into value. value and present are in host form.
 func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(shared)) && f.applies(present) && h.table(f).nameOf(f.load(present)) == nil {

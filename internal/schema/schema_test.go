@@ -307,8 +307,8 @@ func TestUse(t *testing.T) {
 		}
 	}
 
-	// The clocks have jumped by 3. So an existing 8 is the entry's own 5, a 7 is from an older entry, and only 9 is from a
-	// packet.
+	// The entry has the time 5, and the clocks have jumped by 3. So an element's 8 is the same 5, written before the jump, and a
+	// 7 is from an older entry. Only a 9 is from a packet, and must be kept.
 	before := []*Host{{Booted: host.Booted - 3}}
 	for _, c := range []struct{ present, want byte }{{7, 5}, {8, 5}, {9, 9}} {
 		b := value(5, 1)

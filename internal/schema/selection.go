@@ -13,7 +13,7 @@ import (
 // hold. Without an alternative, no element matches.
 type Only [][][2]string
 
-// onlyKept is the text of an Only without alternatives.
+// onlyKept is the value of the option "only" that selects no element by itself: an element is replicated only with its parent.
 const onlyKept = "kept"
 
 // ParseOnly reads conditions that are joined by "and", and alternatives of these, joined by "or" or on several lines.
@@ -51,7 +51,8 @@ func (o Only) Alternatives() (texts []string) {
 	return texts
 }
 
-// Within reports whether each alternative of o has all conditions of some alternative of wider.
+// Within reports whether o evidently selects no element that wider does not: each alternative of o has all conditions of some
+// alternative of wider.
 func (o Only) Within(wider Only) bool {
 	return !slices.ContainsFunc(o, func(has [][2]string) bool {
 		return !slices.ContainsFunc(wider, func(needs [][2]string) bool {
@@ -91,7 +92,9 @@ func Select(s *Schema, only Only) (Selection, error) {
 			}
 		}
 	}
-	var fail When // fail negates the single-condition alternatives, to detect that every element matches.
+	// fail has the opposite of each alternative that is a single condition. If fail contradicts itself, as for "a=1 or a!=1",
+	// every element matches the selection.
+	var fail When
 	for _, w := range selection {
 		if len(w.key)+len(w.value) == 1 {
 			fail.key, fail.value = appendOpposite(fail.key, w.key), appendOpposite(fail.value, w.value)

@@ -38,14 +38,16 @@ type draft struct {
 // maxGoneRows is how many rows a Table remembers after they are gone.
 const maxGoneRows = 1 << 16
 
-// Learn returns t updated with the current rows, except that every known number keeps its name. moved reports that a number has a
-// new name, or its name a new number. Until Move, such a number is read with its old name and is never written.
+// Learn returns t with the new rows added, but lets no known number change its meaning, because elements still contain it. moved
+// reports that the rows would give a number a new name, or a name a new number. Until the caller calls Move, such a number is
+// read with its old name and is never written.
 func (t Table) Learn(rows []Row) (_ Table, moved bool) {
 	next, outdated := t.draft().learn(rows)
 	return next.table(), len(outdated) > 0
 }
 
-// Move returns t updated with the current rows. Unlike Learn, it lets known numbers change their names.
+// Move returns t updated with the current rows, even where a known number now stands for another row. The caller must repair the
+// elements that contain such numbers.
 func (t Table) Move(rows []Row) Table {
 	next, outdated := t.draft().learn(rows)
 	for _, number := range outdated {
@@ -132,11 +134,12 @@ type Source struct {
 	name                 *Reference // nil if the schema was compiled without the table's types
 	selected             When
 	keyBytes, valueBytes int
-	copiedInKeys         bool // whether a key field copies its number unchanged when it has no row
+	copiedInKeys         bool // whether keys carry a value without a row unchanged, such as a foreign hardware address
 }
 
-// Learn is like Table.Learn, for a table that has already been used to translate elements. If a new row would change the shared
-// key of an element, that row also waits for Table.Move.
+// Learn is like Table.Learn, for a table that has already been used to translate elements. A new row can change the shared key of
+// an existing element, for example if a hardware address in a key becomes this host's own. Such a row is left out until
+// Table.Move, and moved is true.
 func (s *Source) Learn(t Table, rows []Row) (_ Table, moved bool) {
 	known := rows
 	if s.copiedInKeys {
@@ -237,7 +240,7 @@ type MissingRow struct {
 	Table, By string
 	Content   []byte // nil if the writing host had no row for the number either
 	Removed   bool   // whether the entry's owner has removed the row too, see MarkRemoved
-	Unserved  bool   // whether the row is a service whose connections are not shared
+	Unserved  bool   // whether the row is a load balancer's service that the user excludes from replication
 }
 
 // IsMoot reports whether the missing row can be ignored, because no failover needs the entry.
@@ -253,8 +256,9 @@ func (e *MissingRow) Error() string {
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }
 
-// errOwnAddress is the error for a key in which another host has copied one of this host's hardware addresses. Here, that element
-// belongs to a different entry: the one with the interface's name.
+// errOwnAddress is the error for an entry whose key has one of this host's hardware addresses as plain bytes, because the address
+// was foreign to the writing host. This host translates its own address to the interface's name, so the element would be read
+// back as a different entry.
 var errOwnAddress = errors.New("another host wrote a key with a hardware address that this host has or had")
 
 // IsMissing reports whether err says that an entry has no host form until this host's interfaces or rows change.

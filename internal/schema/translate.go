@@ -226,12 +226,13 @@ func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 	return dst, err
 }
 
-// KeepLater copies into value those times of the existing element present that are later. Both are in host form. This keeps the
-// time of the last packet from going backwards on the host that receives the packets. A time in value that is zero or after now
-// (wall time) is left alone: a program has reset it, or it is a deadline.
+// KeepLater keeps the time of the last packet from going backwards when an entry overwrites an element. Where the existing
+// element (present) has a later time than the new value, KeepLater copies that time into value. Both are in host form. A time in
+// value that is zero or after now (wall time) is left alone: a program has reset it, or it is a deadline.
 //
-// shared is the shared form of value, and earlier holds this host's facts from before each clock jump. The agent may have written
-// present before a jump, from an older entry. So a time counts as a packet's only if it is also later under all earlier facts.
+// shared is the shared form of value, and earlier holds this host's facts from before each clock jump. A time that the agent
+// wrote before a jump can look later, although no packet set it. So a time is kept only if it is also later under all earlier
+// facts.
 func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earlier []*Host) {
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -251,9 +252,9 @@ func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earl
 	}
 }
 
-// Later compares the Time fields of a and b, both in shared form. Of the fields that are later in a, it returns the latest wall
-// time, and its lead over b; or 0 if there is none. Times that round to the same tick on this host are equal. If b is nil, every
-// nonzero time in a counts as later.
+// Later finds the Time fields that are later in a than in b, both in shared form. It returns the latest such wall time, and by
+// how much it exceeds the same field of b. Both results are 0 if there is no such field. Times that round to the same tick on
+// this host are equal. If b is nil, every nonzero time in a counts as later.
 func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -271,8 +272,8 @@ func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	return latest, by
 }
 
-// Reread appends how a value in shared form reads after a clock jump: its times are written to the kernel map with the old host
-// facts (was), and read back with the new ones (is).
+// Reread appends the value that the agent would read back if it wrote b to the kernel map, and the wall clock then jumped. was
+// and is are the host facts before and after the jump. b and the result are in shared form.
 func (p *Part) Reread(dst, b []byte, was, is *Host) []byte {
 	at := len(dst)
 	dst = append(dst, b...)
@@ -301,8 +302,9 @@ func (p *Part) Alike(a, b []byte) bool {
 	return true
 }
 
-// Keep appends a mask of the host form's size. Its set bits are the Local and Count fields to preserve when b, in either form,
-// overwrites the element present. A nil present stands for any element.
+// Keep appends a bit mask over the host form, which marks the Local and Count fields that a write must preserve. b is the new
+// value, in either form, and present is the existing element. A field with a condition is marked only if both meet it. If present
+// is nil, only b must.
 func (p *Part) Keep(dst, b, present []byte) []byte {
 	at := len(dst)
 	dst = append(dst, make([]byte, p.hostBytes)...)
@@ -318,8 +320,8 @@ func (p *Part) Keep(dst, b, present []byte) []byte {
 	return dst
 }
 
-// State appends those bits of b, in host form, that belong to no Time, Local or Count field,
-// whatever the conditions of the fields are.
+// State appends the bits of a kernel value whose change must always be replicated: those outside all Time, Local and Count
+// fields. It leaves out a field even where the field's condition does not hold.
 func (p *Part) State(dst, b []byte) []byte {
 	for _, r := range p.state {
 		dst = append(dst, b[r.from:r.to]...)
@@ -362,8 +364,9 @@ func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	return dst
 }
 
-// IsBlank reports whether a value in shared form has only zeros in the Local fields that Host clears in a new element.
-// Count fields are left out, because the agent adds other hosts' counts to them.
+// IsBlank reports whether the Local fields of a value in shared form are still zero, as the agent writes them in a new element.
+// If not, a program has used the element. Fields with Initial are ignored, and so are Count fields, to which the agent adds the
+// counts of other hosts.
 func (p *Part) IsBlank(b []byte) bool {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.kind == Local && !f.initial && f.applies(b) {
@@ -377,7 +380,8 @@ func (p *Part) IsBlank(b []byte) bool {
 	return true
 }
 
-// Steady is like Normal, but also clears the Time fields.
+// Steady appends a canonical form of b, which is in shared form, with its Time, Local and Count fields cleared. Two values have
+// the same result if they differ only in such fields, which can change with every packet.
 func (p *Part) Steady(dst, b []byte, h *Host) []byte {
 	at := len(dst)
 	dst = p.Normal(dst, b, h)
