@@ -13,7 +13,7 @@ import (
 
 // Throttle turns the duration of work into a delay. It is not safe for concurrent use.
 type Throttle struct {
-	// Factor is the time that one unit of work costs.
+	// Factor is the ratio of delay to work. For example, with a Factor of 20, 1 ms of work costs 20 ms.
 	Factor int
 	// MaxWork is the most that one piece of work counts for; 0 means no limit. A piece that took
 	// longer was stalled with its thread or host, and a long delay would only add to the stall.
@@ -21,10 +21,10 @@ type Throttle struct {
 	// Burst is how much unused time Charge may spend later.
 	Burst time.Duration
 
-	paid time.Time // when all charged work is paid for
+	paid time.Time // the earliest time at which the next piece of work may start
 }
 
-// Cost returns the time that pays for a piece of work.
+// Cost returns the delay for a piece of work that took this long: Factor times its duration, which is capped at MaxWork.
 func (t *Throttle) Cost(work time.Duration) time.Duration {
 	if t.MaxWork > 0 {
 		work = min(work, t.MaxWork)
@@ -32,8 +32,8 @@ func (t *Throttle) Cost(work time.Duration) time.Duration {
 	return time.Duration(t.Factor) * work
 }
 
-// Charge adds the cost of a piece of work. Payment begins at from minus Burst, or when earlier work
-// is paid for, whichever is later. If from is the start of the work, the work gets 1/Factor of the time.
+// Charge postpones the next piece of work by the Cost of this one. That delay counts from Burst before the time from, or from the
+// end of earlier delays if that is later. If from is when the work started, work gets 1/Factor of the time.
 func (t *Throttle) Charge(from time.Time, work time.Duration) {
 	if earliest := from.Add(-t.Burst); t.paid.Before(earliest) {
 		t.paid = earliest
