@@ -30,8 +30,9 @@ type sightings struct {
 
 // newSightings returns the record of which kernel maps may have a key, or nil if each lookup must visit all maps:
 //
-// Without fallback maps, every kernel map has every key. With translated keys, the bytes of a key can change their meaning. With
-// expiry, the agent must find even a just inserted element before it deletes a connection as idle.
+//   - Without fallback maps, every kernel map has every key.
+//   - With translated keys, the bytes of a key can change their meaning.
+//   - With expiry, the agent must find even a just inserted element before it deletes a connection as idle.
 func newSightings(c option.Parsed, m *Copies) *sightings {
 	t, maps := m.Fields(), len(m.shared)
 	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {
