@@ -6,8 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// ContentsOf returns what the kernel holds for each key, reading the keys in one batch. If the map does not support batch reads,
-// the results are nil, and the caller must call Map.Contents for each key.
+// ContentsOf returns what the kernel holds for each key, reading the keys in one batch. Where the result for a key is nil, for
+// example because the map does not support batch reads, the caller must call Map.Contents.
 func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 	all := make([][]reconcile.Content, len(keys))
 	var scratch []byte

@@ -191,8 +191,8 @@ func (m *Copies) fit() error {
 	m.shape.Target = m.from.target
 	m.shape.MaxEntries += m.fallback
 	if len(m.into.maps) > 0 {
-		// The kernel may evict an entry at any size: after the program restarts, its own maps are empty, and entries are only in
-		// the fallback maps.
+		// An entry can be missing from the maps that programs write, however few elements these have: after the program
+		// restarts, entries are only in the fallback maps.
 		m.shape.EvictsFrom = 0
 	}
 	m.shape.ID = id.Sum32() | 1<<31 // The kernel never assigns IDs with the top bit set.
@@ -223,7 +223,8 @@ func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
 // Lookup implements mapwatch.Map. If several kernel maps have the key, it returns the newest value. To save system calls, Lookup
-// may skip the maps in which no change record or scan has shown the key yet, but only if the store has an entry for the key.
+// may skip the maps in which no change record or scan has shown the key yet, and so can miss a copy. It tries those maps too if
+// the others lack the key and the store has no live entry for it.
 func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	likely := m.sightings.narrow(m.indexes, key)
 	found, err := m.lookupIn(likely, key)

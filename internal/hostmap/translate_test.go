@@ -84,7 +84,8 @@ func TestOwnAddressInKey(t *testing.T) {
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
 				want(b, map[byte]byte{4: 1, 2: 2, 9: 9})
 
-				// When an address in one of a's keys becomes a's own, a's elements stay as they are.
+				// When an address in one of a's keys becomes a's own, a's elements stay as they are, and the key on b gets b's
+				// address on that interface.
 				addresses[0].Store(&map[string][]byte{"lan0": mac(1), "wan0": mac(9)})
 				nodetest.Pass(2 * time.Minute)
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})

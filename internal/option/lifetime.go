@@ -46,9 +46,9 @@ func (p *Parsed) imply(kept bool) {
 // AdoptsTimers reports whether the user has told the agent to start and stop the bpf_timer of each element (option Timer).
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
-// ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only IdleTimeout is set. It returns
-// 0 if Timer is set, or would conflict with another option. The caller must check that the values have a bpf_timer, and that no
-// other map links to this one.
+// ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only IdleTimeout is set. It
+// returns 0 if Timer is set, or would conflict with another option. The result applies only if a bpf_timer deletes each element,
+// and no map links to this one. The caller must check both.
 func (p *Parsed) ImpliedTimer() time.Duration {
 	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
 		return 0

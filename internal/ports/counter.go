@@ -45,7 +45,7 @@ type counterMap struct {
 	runs       map[string]freeRun // the free ports ahead of each counter, by its key
 	due        map[string]bool    // keys of the counters that may have to move
 	started    bool               // whether all entries were read since counters was opened
-	adopted    bool               // whether another host's connections have appeared; until then no counter moves
+	adopted    bool               // whether the agent has written an element or seen a remote entry; until then no counter moves
 	notBefore  int64              // the time (boot clock) before which no new pass starts, see throttle
 	validation counterValidation
 	err        error // why the counters may allocate ports that are in use
@@ -350,7 +350,7 @@ func (c *counterMap) moveDue(v view) {
 	c.throttle(began)
 }
 
-// move moves the counters whose keys are in due away from ports in use. An overwritten counter is checked again in the next pass.
+// move moves the counters whose keys are in due away from ports in use. A moved counter is checked again in the next pass.
 // used lists the ports in use for each counter. It is complete up to the boot time watermark; later connections may be missing.
 func (c *counterMap) move(due map[string]bool, used map[string][]uint64, watermark int64) {
 	var ops []mapwatch.Op

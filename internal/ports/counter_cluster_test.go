@@ -313,8 +313,8 @@ func TestNumberThatIsReplicated(t *testing.T) {
 	}
 }
 
-// TestNumberOfShortConnections checks that the agent reports no wrong byte order of the port counter when all connections end at
-// once. Their tombstones have no value from which to read a port.
+// TestNumberOfShortConnections checks that the agent reports no wrong byte order of the port counter if each connection ends
+// right after it begins. A tombstone has no value from which to read a port.
 func TestNumberOfShortConnections(t *testing.T) {
 	for _, port := range []string{"=value[0:2] ", "=ntohs(key) "} {
 		synctest.Test(t, func(t *testing.T) {

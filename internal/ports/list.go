@@ -28,7 +28,7 @@ type portList interface {
 	// removeNext removes ports in use from the part of the list that programs allocate from next.
 	removeNext(p *pool)
 	// rotate visits at least the given number of free ports, and calls passed for each. It removes the ports that are in use, and
-	// returns the released ports that are missing from the list.
+	// puts back the released ports that are missing from the list.
 	rotate(p *pool, ports int, passed func(port string))
 }
 

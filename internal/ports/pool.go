@@ -123,7 +123,7 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			was, is := before[i], ""
-			// A program deleted the element first, so that program releases the port, and the agent must not.
+			// If a program deleted the element first, that program releases the port, and the agent must not.
 			if _, held := p.held[string(op.Key)]; op.Missing && !held {
 				was = ""
 			}
@@ -151,7 +151,7 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
-	// Another element still uses this port, which the agent removed for it earlier. The list may have had the port twice.
+	// If the agent has removed this port for another element that still uses it, the list may have had the port twice.
 	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port {
 		p.shared[port], p.sharers[other] = true, port
 	}
@@ -194,8 +194,8 @@ func (p *pool) deleted(key string) {
 		delete(p.timed, key)
 		p.shared[port] = true
 		p.release(port, key)
-		// The program may have just released the port into a part of the list that was already searched, so search all of it again.
 	} else if w, pending := p.pending[shared]; isShared && pending {
+		// The program may have just released the port into a part of the list that was already searched, so search all of it again.
 		w.from, w.twice, w.missing = p.rotated, true, false
 		p.pending[shared] = w
 	} else if isShared {

@@ -35,7 +35,7 @@ type poolValidation struct {
 
 	known        map[string]bool // the ports that the list has had, or may have had before the agent started
 	hits, misses int             // how many ports of new elements the list had, and how many it never had
-	swapped      int             // how many of the ports that the list never had it did have with swapped bytes
+	swapped      int             // how many of the misses match a known port if their bytes are swapped
 }
 
 // countMiss counts the port of a new element if the free list never had it. Many such ports suggest that the option "free" names
@@ -64,8 +64,9 @@ func (p *pool) problem() error {
 	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here. Remove the line if each host has its own ports, or if a counter allocates them and the queue only recycles them. Otherwise, the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue", p.spec.Target)
 }
 
-// endInheritance runs once, when the initial sync is done. It counts the ports of all entries as ports that the list once had,
-// because a previous agent process may have removed them. The ports of later entries must be seen in the list.
+// endInheritance clears poolValidation.inherits once the initial sync is done. It then counts the ports of all entries as ports
+// that the list once had, because a previous agent process may have removed them. The ports of later entries must be seen in the
+// list.
 func (p *pool) endInheritance(v view) {
 	if p.list == nil || !p.validation.inherits || !v.Live || !v.Filled() {
 		return

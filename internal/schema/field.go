@@ -21,7 +21,7 @@ const (
 	HardwareAddress Kind = "hardware address" // an Ethernet address, which may be that of an interface of this host
 	Local           Kind = "local"            // host-specific bytes; changing only these does not replicate the element
 	Count           Kind = "count"            // a counter that programs add to; each host holds the sum over all hosts
-	Same            Kind = "same"             // the same on every host; only tells the configuration checks so
+	Same            Kind = "same"             // the same on every host, like undeclared bytes; only informs the configuration checks
 )
 
 // Field is a part of a map's key or value that does not mean the same on every host.

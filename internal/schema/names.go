@@ -242,7 +242,7 @@ func (f *field) nameOf(number uint64, h *Host) string {
 }
 
 // Moved reports whether a kernel element is outdated, because one of its interface indexes, row numbers or hardware addresses
-// means something else in the new host facts (is) than in the old ones (was).
+// has lost or changed its meaning between the old host facts (was) and the new ones (is).
 //
 // reused reports that the number stands for something new, so a program may have written it since the change. row reports that
 // the field is a Number. If a foreign hardware address in a key has become this host's own, all three results are true.

@@ -38,9 +38,9 @@ type draft struct {
 // maxGoneRows is how many rows a Table remembers after they are gone.
 const maxGoneRows = 1 << 16
 
-// Learn returns t with the new rows added, but lets no known number change its meaning, because elements still contain it. moved
-// reports that the rows would give a number a new name, or a name a new number. Until the caller calls Move, such a number is
-// read with its old name and is never written.
+// Learn returns t updated with the current rows, but lets no known number change its meaning, because elements may still contain
+// it. moved reports that the rows would give a number a new name, or a name a new number. Until the caller calls Move, such a
+// number is read with its old name and is never written.
 func (t Table) Learn(rows []Row) (_ Table, moved bool) {
 	next, outdated := t.draft().learn(rows)
 	return next.table(), len(outdated) > 0

@@ -32,8 +32,8 @@ func (t *Throttle) Cost(work time.Duration) time.Duration {
 	return time.Duration(t.Factor) * work
 }
 
-// Charge postpones the next piece of work by the Cost of this one. That delay counts from Burst before the time from, or from the
-// end of earlier delays if that is later. If from is when the work started, work gets 1/Factor of the time.
+// Charge postpones the next piece of work by the Cost of this one. The delay starts at "from" minus Burst, or at the end of
+// earlier delays if that is later. If "from" is when the work started, work gets 1/Factor of the time.
 func (t *Throttle) Charge(from time.Time, work time.Duration) {
 	if earliest := from.Add(-t.Burst); t.paid.Before(earliest) {
 		t.paid = earliest
