@@ -9,9 +9,9 @@ import (
 // This file connects the code that merges changes into the store with the rules for the lifetime of connections. That code uses
 // Conns only through the methods here, which are grouped by event. The rules are in the other files conn_*.go.
 //
-// A method whose comment says "It acts in all maps" also matters in a map that has no options. The other methods do nothing in a
-// map that has never had an option about lifetime or deletes, unless its host takes part in a handover (a planned move of the
-// traffic from an outgoing to an incoming host). "Never" matters, because some state outlasts a reload that removes its option.
+// Some methods are needed even in a map without options, and their comments say so. The other methods do nothing in a map that
+// has never had an option about lifetime or deletes, unless its host takes part in a handover (a planned move of the traffic from
+// an outgoing to an incoming host). "Never" matters, because some state outlasts a reload that removes its option.
 
 // Conns decides which host owns an element, and how long the element lives. The owner is the host that last wrote or used the
 // element. Most parts of Conns matter only if the elements are connections. The exceptions are Options.Expire and the rules for
@@ -46,7 +46,7 @@ func (cs *Conns) attach(m *Map) {
 	cs.Undone = Undone{options: o, owners: &cs.Owners}
 }
 
-// Events of every merge into the store, and changes of the options, in map.go and options.go.
+// The methods below handle every merge into the store, and changes of the options. See map.go and options.go.
 
 // optionsChanging is called before a reload replaces the map's options by o. It forgets the observations that are valid only
 // under the present options.
@@ -56,7 +56,8 @@ func (cs *Conns) optionsChanging(o *Options) {
 		cs.Uses.firstWatermark = 0
 	}
 	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
-		// The earlier uses were detected by a means that the new options lack or change.
+		// Activity.last proves that packets use the elements. The new options drop Options.Refresh or handle timers differently,
+		// so that proof is not valid for them.
 		cs.Activity.last = 0
 	}
 	if m.options.Deadlines && !o.Deadlines {
@@ -110,13 +111,13 @@ func (cs *Conns) merged(slot crdt.Slot, deleted bool) {
 	}
 }
 
-// changed notes that the new entry in a slot is about to be saved and sent. It acts in all maps.
+// changed notes that the new entry in a slot is about to be saved and sent. This method is needed even in a map without options.
 func (cs *Conns) changed(slot crdt.Slot) {
 	cs.Preexisting.changed(slot)
 	cs.Deadlines.changed(slot)
 }
 
-// Changes by programs of this host, in record.go, settle.go and stamp.go.
+// The methods below handle changes by programs of this host. See record.go, settle.go and stamp.go.
 
 // needsRefresh reports whether a program's write that leaves the value as it was must still give the entry cur a new version, so
 // that other hosts learn that the element is in use. The write happened at the boot time at, which is the wall time wall.
@@ -136,11 +137,11 @@ func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// ofBackdatedDelete returns the version of the tombstone for a program's delete of a connection. The argument after is the
-// timestamp of the deleted entry. It returns false if the tombstone simply gets the present time, as in a map without options.
+// ofBackdatedDelete returns the version of the tombstone for a program's delete of a connection, given the timestamp of the
+// deleted entry. It returns false if the tombstone simply gets the present time, as in a map without options.
 //
-// Another host may have used the connection without this member's knowledge, during a partition or a restart. So the tombstone
-// is only just newer than the entry, and each later use wins over it.
+// Another host may have used the connection without this member's knowledge, during a partition or a restart. So the tombstone is
+// only just newer than the entry, and each later use wins over it.
 func (s *Stamps) ofBackdatedDelete(after crdt.Timestamp) (crdt.Version, bool) {
 	switch ended := (crdt.Version{Time: after}); {
 	case s.options.Deletes == FateOwn && isPreexisting(ended):
@@ -163,10 +164,10 @@ func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 	return r.deleted && captured < r.captured
 }
 
-// timeOfChange dates a program's change that a lookup has found. It returns corrected values of made, the wall time of the
-// change, and of after, the timestamp that the new version must exceed. The argument kernel is what the lookup read, and captured
-// is the boot time at which the agent first saw the change. ownInPlace is set if a program modified the value of an element that
-// this member owns, without inserting it anew.
+// timeOfChange corrects the two times from which the version of a program's change is built, and returns them: the wall time of
+// the change (made), and the timestamp that the version must exceed (after). The argument kernel is what the lookup of the key
+// has read, and captured is the boot time at which the agent first saw the change. ownInPlace is set if a program modified the
+// value of an element that this member owns, without inserting it anew.
 func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp, ownInPlace bool, captured, now int64, wall func(int64) int64) (int64, crdt.Timestamp) {
 	m := cs.m
 	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Preexisting.watched && m.options.Expire == 0 {
@@ -198,7 +199,7 @@ func (cs *Conns) deleting(key []byte, v crdt.Version) crdt.Version {
 func (cs *Conns) overwriting(slot crdt.Slot) { cs.ImpliedExpiry.timingOut(slot) }
 
 // stamped notes that a program's write of the content c, made at the given boot time, has got a version and is now the entry in
-// slot. It acts in all maps.
+// slot. This method is needed even in a map without options.
 func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted(slot, c, at) }
 
 // insertedOrDeleted schedules lookups of the dependents of an element that a program has inserted or deleted without the kernel
@@ -208,12 +209,12 @@ func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
 	cs.Preexisting.searchDependents(slot, now)
 }
 
-// Entries of other members, in receive.go.
+// The methods below handle entries that other members have sent. See receive.go.
 
 // arrival is what Conns has decided about an incoming entry before the store merges it. The zero value asks for nothing special.
 type arrival struct {
-	// If held is not 0, the element is looked up before it is deleted, and stays if a program has used it. held is then the
-	// fingerprint of the element's value if it is unused.
+	// held is the fingerprint that the element has as long as no program uses it. If held is not 0, the agent looks the element
+	// up before the delete, and keeps the element if a program has used it.
 	held fingerprint
 	how  endCause // why a tombstone ends the present entry
 	// mustWrite forces a write even if the kernel map has the value already. The element has moved to another owner, and a write
@@ -232,8 +233,8 @@ func (a arrival) isBackdated() bool { return a.how == endExpired || a.how == end
 // rejects reports whether the incoming entry e must not be merged over cur, the entry in slot, at least not yet. It may give cur
 // a newer version instead, so that cur wins on all members. The other arguments are those of Map.Receive.
 //
-// It acts in all maps: it defends elements from before the agents ran, and refuses deletes that other members made in this
-// member's name while they took it for absent.
+// Even in a map without options, rejects protects elements from before the agents ran, and refuses deletes that other members
+// made in this member's name while they took this member for absent.
 func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joining bool, now int64) bool {
 	m := cs.m
 	// The conditions before the following calls repeat checks that the called methods make anyway. They save an ordinary update
@@ -270,8 +271,8 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 }
 
 // received notes that the store has accepted e, sent by the member from, as the key's newest entry. The argument known says
-// whether the store had the key before, and same whether the earlier entry had the same content. It acts in all maps, where it
-// records that another host writes the map.
+// whether the store had the key before, and same whether the earlier entry had the same content. Even in a map without options,
+// received records that another host writes the map.
 func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, same bool, now int64) {
 	m := cs.m
 	if !known {
@@ -287,8 +288,8 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 		if !known {
 			cs.Stale.noteMissing(slot, *e, now)
 		}
-		// An element that was written since the boot, and that the first scan did not find, was probably deleted by a program.
-		// The extra second allows for the versions of pre-existing elements, whose time is rounded down.
+		// If the entry dates from after this host's boot, and the first scan did not find its element, a program has probably
+		// deleted the element. The extra second allows for the versions of pre-existing elements, whose time is rounded down.
 		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now)
 	}
 }
@@ -299,9 +300,9 @@ func (cs *Conns) isExpiry(how endCause, from string) bool {
 	return how == endExpired || from == "" && cs.m.options.impliesExpiry()
 }
 
-// ownerChanged notes that e makes another member the owner of an element that this member owned. e has the same value, so it is
-// still the same connection. If e was delayed, as by a partition, packets may have come here since, so this member may claim the
-// element again.
+// ownerChanged notes that the entry e makes another member the owner of an element that this member owned. The value is
+// unchanged, so the element is still the same connection. If e was delayed, as by a partition, this host may have seen packets
+// after e was made. This member may then claim the element again.
 func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 	if !cs.Preexisting.isCopy(slot) {
 		cs.takeBack(slot, *e, now)
@@ -312,7 +313,8 @@ func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 // argument older is the content of the deleted entry, and waiting says that this content never reached the kernel map.
 func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting bool, older *Content, now int64) {
 	if u := cs.deleteUnused(slot, key, in.held, in.how, now); in.savesOlder && u.older == nil && !waiting {
-		// This is saved to disk. After a restart, the agent would otherwise take the element for a new one, and never delete it.
+		// The element's content is saved to disk with the tombstone. After a restart, the agent would otherwise take the element
+		// for a new one, and never delete it.
 		u.older = older
 	}
 }
@@ -321,14 +323,14 @@ func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting 
 // a new connection has taken one of its dependents.
 func (cs *Conns) isLapsed(slot crdt.Slot) bool { return cs.m.keys.is(slot, flagLapsed) }
 
-// defersLapsed is called when e replaces an entry that was left out of the kernel map because its connection was over. The
-// connection may still be over, so defersLapsed leaves it to the Restorer whether to write e, and reports whether it did. The
-// argument same says whether both entries have the same content.
+// defersLapsed reports whether the write of e is put off until the Restorer has checked the connection's deadline. It is called
+// when e replaces an entry that was left out of the kernel map because its connection was over, and may still be. The argument
+// same says whether both entries have the same content.
 func (cs *Conns) defersLapsed(slot crdt.Slot, e *crdt.Entry, same bool, now int64) bool {
 	return (same || cs.Deadlines.of(*e) != 0) && cs.Deadlines.defers(slot, false, now)
 }
 
-// Lookups, in unsettled.go and settle.go.
+// The methods below handle lookups of single keys in the kernel map. See unsettled.go and settle.go.
 
 // delaysDelete reports whether the key's entry is a tombstone whose element stays in the kernel map until a lookup has shown
 // whether a program still uses it.
@@ -343,9 +345,10 @@ func (cs *Conns) delaysLookup(u *unsettledKey) bool {
 	return u.onlyAwaitsDelete() && cs.Uses.parentsKnownUntil() <= u.endedAt
 }
 
-// isChange reports whether the element that a lookup has found must be published as a local change, whatever its value. There are
-// two cases. A program uses an element whose entry is deleted. Or the agent has kept the entry out of the kernel map as stale, so
-// the element must be a new connection with the same key. The argument live is false if the entry is a tombstone.
+// isChange reports whether the element that a lookup has found must be published as a local change, whatever its value. That is
+// so in two cases. In the first, a program uses an element whose entry is deleted. In the second, the agent has kept the entry
+// out of the kernel map as stale, so the element must be a new connection with the same key. The argument live is false if the
+// entry is a tombstone.
 func (cs *Conns) isChange(slot crdt.Slot, known bool, u *unsettledKey, live bool) bool {
 	return u.held != 0 && !live && cs.Uses.revives(slot, u.held, *u.lookup, u.lookupAt) || known && cs.m.keys.is(slot, flagWithheld)
 }
@@ -370,8 +373,8 @@ func (cs *Conns) undoingDelete(slot crdt.Slot, now int64) {
 	}
 }
 
-// defersRestore leaves it to the Restorer whether to write an element that the kernel map lacks, if the connection's deadline may
-// have passed, and reports whether it did. The argument undoes says that the write would revert a program's delete.
+// defersRestore puts off the write of a missing element until the Restorer has checked the deadline of its connection, if there
+// may be one. It reports whether the write is put off. The argument undoes says that the write would revert a program's delete.
 func (cs *Conns) defersRestore(slot crdt.Slot, undoes bool, now int64) bool {
 	return cs.Deadlines.defers(slot, undoes, now)
 }
@@ -379,7 +382,7 @@ func (cs *Conns) defersRestore(slot crdt.Slot, undoes bool, now int64) bool {
 // needsTombstone reports whether the tombstone in a slot must stay in the store, because its element may still be restored.
 func (cs *Conns) needsTombstone(slot crdt.Slot) bool { return cs.DeletedDependents.has(slot) }
 
-// Writes, in backlog.go and ready.go.
+// The methods below handle the agent's writes to the kernel map. See backlog.go and ready.go.
 
 // mayBeTaken reports whether the key of a queued insert must be looked up first, because a new connection may have taken the key
 // without the agent having seen that yet. This applies to connections that may have ended: those that this host wrote earlier,
@@ -405,11 +408,12 @@ func (cs *Conns) withholds(slot crdt.Slot) bool { return cs.Stale.withhold(slot)
 // deleted.
 func (cs *Conns) dueLookups(limit int) []string { return cs.LastLookups.take(limit) }
 
-// writing sets Op.IfAbsent in those writes of the next Ready that must not replace a new connection.
+// writing sets Op.IfAbsent on the writes in Ready.Write that restore a connection, so that they cannot overwrite a new connection
+// with the same key.
 func (cs *Conns) writing() { cs.Deadlines.protect() }
 
-// adopt notes that the element's bpf_timer has the agent's callback from now on, not the program's, because the agent has written
-// the element or taken it over. It does nothing in a map without timers.
+// adopt notes that the element's bpf_timer runs the agent's callback from now on, not the program's. That happens when the agent
+// writes the element, or this host takes over the connection. In a map without timers, adopt does nothing.
 func (cs *Conns) adopt(slot crdt.Slot) { cs.ImpliedExpiry.adopt(slot) }
 
 // deleted notes that the agent has deleted an element from the kernel map at the given boot time.
@@ -423,16 +427,17 @@ func (cs *Conns) written(slot crdt.Slot, kernel Content) { cs.Uses.wrote(slot, c
 // backdatesDeletes reports whether a tombstone has the time of the connection's last use instead of the time of the delete.
 func (cs *Conns) backdatesDeletes() bool { return cs.m.options.connects() }
 
-// evicted notes that the kernel has evicted an element. It acts in all LRU maps.
+// evicted notes that the kernel has evicted an element. This method is needed even in an LRU map without options.
 func (cs *Conns) evicted(slot crdt.Slot) { cs.Deadlines.evicted(slot) }
 
-// Scans, in scan.go.
+// The methods below handle scans of the kernel map. See scan.go.
 
-// importing notes that the first scan has read more elements at the given boot time. It acts in all maps.
+// importing notes that the first scan has read more elements at the given boot time. This method is needed even in a map without
+// options.
 func (cs *Conns) importing(at int64) { cs.Preexisting.watched = at }
 
 // importElement creates the entry for an element that was in the kernel map before the agent ran, and whose age is therefore
-// unknown. It acts in all maps.
+// unknown. This method is needed even in a map without options.
 func (cs *Conns) importElement(key []byte, kernel Content) { cs.Preexisting.importElement(key, kernel) }
 
 // overridesTombstone handles an element that the first scan finds after the kernel map was replaced by a new one. If the key has
@@ -449,21 +454,23 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 	return true
 }
 
-// restoring notes that the agent is about to write the entry in slot over kernel, the content that the first scan has read. Such
-// writes are counted for a log message. It acts in all maps.
+// restoring notes that the agent is about to overwrite an element with the entry in slot. Such writes are counted for a log
+// message. The argument kernel is what the first scan has read in the element. This method is needed even in a map without
+// options.
 func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
 
-// latestUse returns the boot time at which a program of this host last wrote or used an element, or 0. It acts in all maps.
+// latestUse returns the boot time at which a program of this host last wrote or used an element, or 0. This method is needed even
+// in a map without options.
 func (cs *Conns) latestUse() int64 { return cs.Uses.Latest() }
 
-// scanned notes that a scan has read the whole kernel map. It acts in all maps.
+// scanned notes that a scan has read the whole kernel map. This method is needed even in a map without options.
 func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 
-// Restarts and reloads, in restart.go and restart_reload.go.
+// The methods below handle the agent's restarts and reloads. See restart.go and restart_reload.go.
 
 // restored notes that the entry e was loaded from the state that the agent saved before its restart. The argument ours says that
-// a program of this host wrote e. For an entry from before the agents ran, outlived (Standing.Outlived) says that this host had
-// an element with the same key then, too. It acts in all maps.
+// a program of this host wrote e. If e is another host's pre-existing element, outlived (Standing.Outlived) says that the key
+// pre-existed on this host, too. This method is needed even in a map without options.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
 	cs.Stale.resumed = cs.Stale.resumed || m.restored.same && ours && !e.Deleted
@@ -492,12 +499,13 @@ func (cs *Conns) importEnding() {
 	}
 }
 
-// imported notes that the first scan is over. If the map's configured fields have changed since the state was saved, it puts
-// saved tombstones back into the store, for keys that the scan has not found. It acts in all maps.
+// imported notes that the first scan is over. If the configuration of the map's fields has changed since the state was saved,
+// imported puts saved tombstones back into the store, except for keys that the scan has found. This method is needed even in a
+// map without options.
 func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 
 // rebound forgets what was known of the old kernel map, when the agent switches to a new one. The caller has already emptied the
-// Backlog of queued writes. It acts in all maps.
+// Backlog of queued writes. This method is needed even in a map without options.
 func (cs *Conns) rebound() {
 	cs.Preexisting.recalled, cs.DeletedDependents.elements, cs.Stale.resumed = nil, nil, false
 	cs.Deadlines.clear()
@@ -509,12 +517,13 @@ func (cs *Conns) rebound() {
 // keys.
 func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
-// Blocklists and similar maps, and edits by an operator or a script, in list.go and operator.go.
+// The methods below handle maps such as blocklists, and edits by an operator or a script. See list.go and operator.go.
 
-// hasImported reports whether the first scan has found elements from before the agent ran. It acts in all maps.
+// hasImported reports whether the first scan has found elements from before the agent ran. This method is needed even in a map
+// without options.
 func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }
 
-// isPresent reports whether a member is alive, or may be. It acts in all maps.
+// isPresent reports whether a member is not known to be absent. This method is needed even in a map without options.
 func (cs *Conns) isPresent(member string) bool { return cs.Owners.Presence(member).AbsentSince == 0 }
 
 // startsTimers reports whether the agent starts the timers of elements.

@@ -15,7 +15,7 @@ const activityChanges = 3
 // changes counts the changes or deletes of one element.
 type changes struct {
 	count int
-	since int64 // boot time: when the first one happened
+	since int64 // boot time: when the first counted change or delete happened
 }
 
 // activityElements bounds the memory of Activity: once it counts the changes of this many elements, it discards all counts.
@@ -53,12 +53,12 @@ func (s *Activity) Changed() int64 { return s.changed }
 // hold other parts of this map's connections.
 func (s *Activity) SetBeside(at int64) { s.beside = at }
 
-// RecallUse is called at the agent's start if the saved state says that packets leave a trace in the elements. Entries can then
+// RecallUse is called at the agent's start if the saved state says that packets change the map's elements. Entries can then
 // expire by age without new proof of that.
 func (s *Activity) RecallUse(now int64) { s.last = max(now, 1) }
 
-// Changing reports whether a program has changed an element within Options.Expire before the time of the latest SetWatermark. It
-// is always false in a map without Options.Beside. The result is saved for Activity.RecallChange.
+// Changing reports whether a program has changed an element recently: less than Options.Expire before the time that SetWatermark
+// last set. The result is always false in a map without Options.Beside. The agent saves it for Activity.RecallChange.
 func (u *Uses) Changing() bool {
 	return u.activity.changed != 0 && u.activity.besideInUse(u.activity.changed, u.watermark)
 }
@@ -67,30 +67,31 @@ func (u *Uses) Changing() bool {
 // stopped. The map then counts as changed at now.
 func (s *Activity) RecallChange(now int64) { s.changed = max(now, 1) }
 
-// RecallNoUse is called at the agent's start if the saved state says that packets left no trace in any element.
+// RecallNoUse is called at the agent's start if the saved state says that packets changed none of the map's elements.
 func (s *Activity) RecallNoUse() { s.unused = true }
 
-// WasUnused reports whether the saved state said that packets left no trace in any element before the agent's restart.
+// WasUnused reports whether, according to the saved state, packets changed none of the map's elements before the agent's restart.
 func (s *Activity) WasUnused() bool { return s.unused }
 
-// SetUnlinked sets whether this map is unrelated to its neighbours, the maps that might hold parts of the same connections. It is
-// unrelated if no option links it to them, and neither their options nor the agent's earlier run suggest that packets change
-// them. Its entries then expire right from the agent's start, unless Options.Connections is set.
+// SetUnlinked sets whether this map is unrelated to its neighbours, the maps that might hold parts of the same connections. The
+// map is unrelated if no option links it to a neighbour, and no neighbour seems to be changed by packets, judging by the
+// neighbour's options and the agent's earlier run. The entries of an unrelated map expire right from the agent's start, unless
+// Options.Connections is set.
 func (s *Activity) SetUnlinked(is bool) { s.unlinked = is }
 
-// waits reports whether the agent assumes that the neighbouring maps were in use until its start, because it does not know what
-// happened in them before. That can suspend expiry for Options.Expire.
+// waits reports whether the agent assumes that the neighbouring maps were in use up to the agent's start, since it saw none of
+// their earlier changes. The assumption can suspend expiry in this map for as long as Options.Expire.
 func (s *Activity) waits() bool { return !s.unlinked || s.options.Connections }
 
-// ExpireWaits reports whether expiry is holding back old entries because the agent started less than Options.Expire ago. It
-// cannot know yet whether the entries belong to connections that are in use in another map.
+// ExpireWaits reports whether old entries are kept from expiring because the agent started less than Options.Expire ago. The
+// agent cannot know yet whether the entries belong to connections that are in use in another map.
 func (u *Uses) ExpireWaits(now int64) bool {
 	s := u.activity
 	return s.held && s.lacking() && s.waits() && u.firstWatermark != 0 && s.besideInUse(u.firstWatermark, now)
 }
 
-// BlocksExpiry reports whether expiry is holding back old entries because they may be connections in which packets leave no
-// trace.
+// BlocksExpiry reports whether old entries are kept from expiring because they may be busy connections whose packets do not
+// change the elements.
 func (s *Activity) BlocksExpiry(now int64) bool {
 	return s.held && s.lacking() && (s.undeclared() || s.beside != 0 && s.besideInUse(s.beside, now))
 }
@@ -113,7 +114,7 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 		s.changed = now
 	}
 	if s.options.Expire == 0 && !s.options.adoptsTimers() {
-		return // Nothing in this map expires by age, and the neighbouring maps need only s.changed.
+		return // Nothing in this map expires by age. Its neighbouring maps need only the time of the change.
 	}
 	if cur.Version.Time.Wall == 0 {
 		return // cur is from before the agents ran, perhaps on another host, so its times can differ without a packet.
@@ -121,7 +122,8 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	if e.Version.Time.Logical > 0 || e.Version == cur.Version {
 		return // An agent may have made e, to adjust the times in the value after a clock was set (Map.ClocksMoved).
 	}
-	// Where timers delete idle elements anyway, nothing is gained by inferring a use from the mere number of changes.
+	// In a map with timers, repeated changes (see activityChanges) do not count as proof of use. The timers delete idle elements
+	// anyway, so nothing would be gained.
 	timed := s.options.adoptsTimers() || s.options.HasTimer
 	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
@@ -161,9 +163,8 @@ func (s *Activity) besideInUse(changed, at int64) bool {
 // not necessarily idle. It is false for dependents, whose parents show their use.
 func (s *Activity) lacking() bool { return s.options.Expire > 0 && s.options.Kept == 0 && s.last == 0 }
 
-// hides reports whether expiry must be suspended because any element may be in use, however old its entry is. The arguments bound
-// the period, in boot time, for which the agent knows all uses of the neighbouring maps. Both are 0 if there is no such period
-// yet.
+// hides reports whether expiry must be suspended because any element may be in use, however old its entry is. The agent knows all
+// uses of the neighbouring maps between the boot times from and until. Both are 0 if there is no such period yet.
 func (s *Activity) hides(from, until int64) bool {
 	changed := s.beside
 	if s.waits() {

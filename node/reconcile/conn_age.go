@@ -73,8 +73,8 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 		if !same {
 			return
 		}
-		// On standby, if an entry from another host or from before the standby looks used here, the cause is the last packets
-		// before the traffic moved away. They must not make this host the owner.
+		// On a standby, a use does not count if the entry is from another host, or from before this host became a standby. The
+		// use stems from the last packets before the traffic moved away, and must not make this host the owner.
 		if m.options.Refresh > 0 && cs.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
 			// A recent version does not imply a recent value, because agents also renew versions without reading the element (as
 			// Keep does). If the packet time in the entry lags behind, other hosts' programs would take the connection for idle,
@@ -143,16 +143,16 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	cs.Uses.published(slot)
 }
 
-// Overwrites takes the value that an element holds at the boot time at, just before the agent overwrites it. The agent's write
-// would otherwise erase the trace of a packet that came since the last scan. Call it in maps with Options.Refresh whose values
-// contain times. The value is nil if the kernel map lacks the element.
+// Overwrites checks an element for a use just before the agent overwrites it. The write would otherwise hide a packet that came
+// since the last scan. The argument value is what the element holds at the given boot time, or nil if the element is missing.
+// Call Overwrites in maps that have Options.Refresh and times in their values.
 func (cs *Conns) Overwrites(key, value []byte, at int64) {
 	m := cs.m
 	switch slot, known := m.Store.Find(key); {
 	case !known:
 	case value != nil:
 		cs.Uses.saw(slot, cs.Uses.shows(Content{true, value}), snapshotOf(m.keys.moved(slot)), at)
-	case m.keys.prior(slot) != absence: // The write undoes a delete that no scan has seen yet.
+	case m.keys.prior(slot) != absence: // The agent is about to undo a delete that no scan has seen yet.
 		cs.Preexisting.searchDependents(slot, at)
 	}
 }

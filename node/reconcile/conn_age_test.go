@@ -118,8 +118,8 @@ func TestRefreshOfOthersIsWritten(t *testing.T) {
 	}
 }
 
-// TestKeptTimeIsNoUse covers an element whose time of the last packet is later than the one in its entry. If the agent wrote that
-// time for an earlier entry, it shows no use on this host. If a packet here set the time, this host becomes the owner.
+// TestKeptTimeIsNoUse covers an element that has a later packet time than its entry. If the agent itself wrote that time, for an
+// earlier entry, the element does not count as used on this host. If a packet here set the time, this host becomes the owner.
 func TestKeptTimeIsNoUse(t *testing.T) {
 	for _, packet := range []bool{false, true} {
 		m := newAgingMap()

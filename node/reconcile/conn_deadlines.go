@@ -140,7 +140,8 @@ func (d *Deadlines) evicted(slot crdt.Slot) {
 	d.checkOrphan(slot)
 }
 
-// admit ends the wait for a check of the deadline, and queues the write of an entry whose key the kernel map lacks.
+// admit queues the write of an entry that the kernel map lacks. If the write was deferred for a check of the deadline, it stops
+// being deferred.
 func (d *Deadlines) admit(slot crdt.Slot) {
 	m := d.m
 	if d.deferred[slot].undoes || !m.keys.waits(slot) {
@@ -157,8 +158,8 @@ func (d *Deadlines) admit(slot crdt.Slot) {
 	}
 }
 
-// protect sets Op.IfAbsent on the writes in Ready.Write that admit has queued, so that they fail if a program has meanwhile given
-// the key to a new connection.
+// protect sets Op.IfAbsent on those writes in Ready.Write that Deadlines.admit has queued. Such a write then fails if a program
+// has meanwhile given the key to a new connection.
 func (d *Deadlines) protect() {
 	if len(d.admitted) == 0 {
 		return
@@ -211,8 +212,9 @@ func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	}
 }
 
-// noteWrite records the boot time at if a program has then given a dependent another value, as for a new connection. The Restorer
-// then does not restore another member's older connection that refers to the dependent. The store has not merged the change yet.
+// noteWrite records the time of a program's write that gives a dependent another value, as for a new connection. The Restorer
+// then does not restore another member's older connection that refers to the dependent. The argument at is a boot time. The store
+// has not merged the change yet.
 func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
 		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
@@ -240,8 +242,8 @@ func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
 // Applies reports whether the map's elements, or their parents, store a deadline that the agent checks before it restores them.
 func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
 
-// Refills reports whether the kernel map has been replaced by a new one, to which the agent writes the stored entries once its
-// first scan is over.
+// Refills reports whether the kernel map has been replaced by a new one that the agent has yet to fill. The agent writes the
+// stored entries after the first scan of the new map.
 func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbound }
 
 // WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it restores or reports.
@@ -269,7 +271,8 @@ func (d *Deadlines) EndSweep(began, now int64) {
 		}
 		switch {
 		case !d.hasPassed(slot), d.m.Standby.now:
-			// A sweep on standby, as for a rehearsal (a dry run of a failover), must not change what a takeover writes.
+			// On a standby, a sweep must not change which entries a later takeover writes. A standby sweeps, for example, in a
+			// rehearsal (a dry run of a failover).
 		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
 		default:

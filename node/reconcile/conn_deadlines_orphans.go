@@ -32,8 +32,9 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	}
 	for to, key := range m.Conns.links.dependents(cur) {
 		if d.Of == nil && to.Conns.Deadlines.Of != nil {
-			// cur has no deadline, and links to a map that has: the map of its root. Once cur is replaced, no link leads from the
-			// root to the dependents of cur. A later delete of the root would miss them, so they are marked now.
+			// cur has no deadline itself, but links to the map of its root, which has deadlines. Once cur is replaced, no link
+			// leads from the root to the dependents of cur. A later delete of the root would miss them, so they are marked as
+			// orphans now.
 			d.orphanDependents(cur, now)
 			return
 		}
@@ -86,8 +87,9 @@ func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
 }
 
-// awaitsTombstone reports whether an entry has lost its connection so recently that its owner's tombstone can still be expected:
-// less than Options.Kept before the latest sweep, or since. If no tombstone has come by then, the owner still has the element.
+// awaitsTombstone reports whether an entry became an orphan so recently that a tombstone from its owner can still be expected.
+// The wait ends with the first sweep that begins at least Options.Kept after the entry became an orphan. If no tombstone has come
+// by then, the owner still has the element.
 func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
 	at := d.m.keys.last(orphanedAt, slot)
 	return at != 0 && time.Duration(d.swept-at) < d.m.options.Kept && d.m.keys.last(neededAt, slot) < d.swept

@@ -6,7 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// maxParts limits the entries of one connection, and so cuts a chain of links. A real connection has one to three elements.
+// maxParts limits how many entries the Restorer collects for one connection when it follows links. A real connection has one to
+// three elements.
 const maxParts = 8
 
 // Restorer decides whether entries that the kernel maps lack are written again, or stay out because their connection's deadline
@@ -23,7 +24,7 @@ type Restorer struct {
 	Lookup func(m *Map, key []byte) (Content, bool)
 
 	queue []restoration
-	parts []part // The method connection reuses this buffer.
+	parts []part // Restorer.connection reuses this buffer for its result.
 }
 
 // part is one entry of a connection.
@@ -135,7 +136,7 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 		kernel, known := r.Lookup(p.m, p.entry().Key)
 		switch {
 		case !known:
-		case p.m.keys.is(p.slot, flagWrite): // The parents wait for the result of that write.
+		case p.m.keys.is(p.slot, flagWrite): // The write of p is queued already. Its parents wait for the result.
 			r.queue = append(r.queue, next)
 			return false
 		case p.isTaken(kernel, root.entry().Version, wall-now):
@@ -159,9 +160,9 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 }
 
 // isTaken reports whether a program of this host has reused the dependent p for a new connection, so that the old connection must
-// not be restored. The argument root is the version of the old connection's entry with the deadline, and only a reuse since then
-// counts. Only another member's connection can lose a dependent in this way. kernel is what the dependent's element holds, and
-// booted is the wall time of the host's boot.
+// not be restored. Only another member's connection can lose a dependent in this way. The argument root is the version of the old
+// connection's root entry, and only a reuse after that version counts. kernel is what the dependent's element holds, and booted
+// is the wall time of the host's boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {

@@ -30,7 +30,7 @@ type DeletedDependents struct {
 
 	elements map[crdt.Slot]removal
 	latest   int64 // boot time: when the agent last deleted a remembered element
-	read     int64 // boot time: the agent had seen all connections from before then, as of the last Forget
+	read     int64 // boot time given to the latest Forget: the agent has seen all connections that began earlier
 }
 
 type removal struct {
@@ -45,9 +45,9 @@ func (r *DeletedDependents) Len() int { return len(r.elements) }
 // Latest returns the boot time at which the agent last deleted a remembered element, or 0.
 func (r *DeletedDependents) Latest() int64 { return r.latest }
 
-// Forget discards the values of deleted dependents that no connection has turned out to need. Call it each second. The agent must
-// have seen all connections that began on this host before the boot time read. That time takes effect only at the next call, when
-// the lookups that confirm those connections are over.
+// Forget discards the values of deleted dependents that no connection has turned out to need. Call it each second. The argument
+// read is a boot time: the agent must have seen all connections that began on this host before then. Forget applies that time
+// only in its next call, when the lookups that confirm those connections are over.
 func (r *DeletedDependents) Forget(read int64) {
 	before := r.read
 	r.read = read

@@ -41,7 +41,7 @@ type ImpliedExpiry struct {
 	out         *Ready
 	array       bool
 
-	adopts bool  // a bpf_timer in this kernel map has had the agent's callback
+	adopts bool  // the agent has set its own callback on at least one bpf_timer in this kernel map
 	wanted bool  // an entry waits for a mark phase
 	marked int64 // boot time: when the latest complete mark phase began
 }
@@ -71,22 +71,23 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 		return r.stamps.afterPreexisting(e.Version), true
 	}
 	if at := r.keys.last(strandedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
-		// If the dependent has a parent on another host, that entry has arrived after half the timeout.
+		// The delete waits for half of Options.IdleTimeout. If the dependent has a parent on another host, the parent's entry
+		// will have arrived by then.
 		due := max(at, r.keys.last(parentUsedAt, slot)) + int64(timeout/2)
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
 	since := r.owners.abandoned(slot, e, wall)
 	absent := time.Duration(now - since)
-	// The search for parents (the mark phase) is requested after half the timeout already. Its result is then ready in time to
-	// delete the dependents together with their parents.
+	// isUnreferred requests a mark phase (a search for parents) once the owner has been absent for half of Options.IdleTimeout.
+	// The result is then ready in time to delete the dependents together with their parents.
 	if since == 0 || absent < timeout/2 || !r.isUnreferred(slot, since) {
 		return v, false
 	}
 	return byProxy(e.Version), absent >= timeout && ageOf(e.Version, wall) >= timeout
 }
 
-// isDiscarded reports whether a connection that pre-existed on this standby has been missing here for Options.IdleTimeout,
-// while another host was active. Any sooner, a takeover must still restore the connection.
+// isDiscarded reports whether a connection that pre-existed on this standby has been missing here for Options.IdleTimeout, while
+// another host was active. Until that time has passed, a takeover must still restore the connection.
 func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) bool {
 	standby := r.owners.standby
 	if !standby.Idle() || !standby.otherActive || r.mayBeStatic() || r.keys.prior(slot) != absence || !isPreexisting(e.Version) || e.Version.Member != r.owners.member {
@@ -99,14 +100,14 @@ func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) boo
 	return time.Duration(now-r.keys.last(discardedAt, slot)) >= r.options.IdleTimeout
 }
 
-// mayBeStatic reports whether an element of this map may be static, such as a port forward, unless a parent shows that it belongs
-// to a connection. That holds in maps of dependents. With Options.Refresh it is false, because a program's write may then count
-// as a mere use, and go unnoticed.
+// mayBeStatic reports whether this is a map of dependents that may also hold static elements, such as port forwards. Only a
+// parent then shows that an element belongs to a connection. The result is false with Options.Refresh, because a program's write
+// may then count as a mere use, and go unnoticed.
 func (r *ImpliedExpiry) mayBeStatic() bool { return r.options.Kept > 0 && r.options.Refresh == 0 }
 
-// isUnreferred reports whether an entry is known to have no parent. In a map of dependents, that needs a complete mark phase (a
-// pass over all links) that began after the given boot time, and found none. If isUnreferred returns false, it requests another
-// mark phase.
+// isUnreferred reports whether an entry is known to have no parent. In a map of dependents, a complete mark phase (a pass over
+// all links) must have begun after the given boot time, and must have found no parent. If isUnreferred returns false, it requests
+// another mark phase.
 func (r *ImpliedExpiry) isUnreferred(slot crdt.Slot, after int64) bool {
 	if r.options.Kept == 0 || r.marked > max(after, r.keys.last(parentUsedAt, slot)) {
 		return true
@@ -147,9 +148,9 @@ func (r *ImpliedExpiry) strandIfDependent(slot crdt.Slot, at int64) {
 	}
 }
 
-// releaseIfDependent marks a dependent to be deleted if no parent refers to it. The agent has just restored the dependent while
-// this host takes over the traffic of another. The parent may not be restored with it, because the other host hands over the
-// entries of each map separately.
+// releaseIfDependent marks a dependent to be deleted if no parent refers to it. It is called when the agent restores a dependent
+// while this host is taking over another host's traffic. The parent may not be restored with the dependent, because the other
+// host hands over the entries of each map separately.
 func (r *ImpliedExpiry) releaseIfDependent(slot crdt.Slot, at int64) {
 	if r.mayBeStatic() && r.options.impliesExpiry() && r.keys.last(parentUsedAt, slot) != 0 {
 		r.keys.advance(releasedAt, slot, at)
@@ -171,7 +172,7 @@ func (r *ImpliedExpiry) recallDependents(l Links) {
 	}
 }
 
-// strand notes that a dependent stays only as long as a parent refers to it, from the boot time at on.
+// strand marks a dependent to be deleted once no parent refers to it. The argument at is the boot time of the marking.
 func (r *ImpliedExpiry) strand(slot crdt.Slot, at int64) {
 	if r.mayBeStatic() && r.options.impliesExpiry() {
 		r.keys.advance(strandedAt, slot, at)
@@ -187,7 +188,7 @@ func (r *ImpliedExpiry) adopt(slot crdt.Slot) {
 	}
 }
 
-// Adopts reports whether any bpf_timer in this kernel map has had the agent's callback in place of the program's.
+// Adopts reports whether the agent has ever replaced the program's callback by its own on a bpf_timer in this kernel map.
 func (r *ImpliedExpiry) Adopts() bool { return r.adopts }
 
 // RecallAdopts is called at the agent's start if its earlier run had given timers in this kernel map the agent's callback. The
@@ -226,17 +227,17 @@ func (r *ImpliedExpiry) timingOut(slot crdt.Slot) {
 	}
 }
 
-// replacing adds cur to Ready.TimedOut if the incoming entry e is about to replace it with another value, so that the caller
-// passes the dependents of cur to Release. No program will delete the dependents that only the old value referred to. It is
-// called for elements that this host started with, owns, or is taking over.
+// replacing adds cur to Ready.TimedOut if the incoming entry e is about to replace cur with another value. The caller then passes
+// the dependents of cur to Release, because no program will delete those that only the old value referred to. replacing is called
+// if the element pre-existed on this host, if this host owns it, or if this host is taking over the traffic.
 func (r *ImpliedExpiry) replacing(cur, e crdt.Entry, values *Values) {
 	if r.options.impliesExpiry() && e.Compare(cur) > 0 && !values.Same(contentOf(cur), contentOf(e)) {
 		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(cur.Key), Value: bytes.Clone(cur.Value), Version: cur.Version})
 	}
 }
 
-// ended forgets the cleanup state of a deleted entry, such as whose timer it had and when it lost its parent, because the key's
-// next element belongs to another connection.
+// ended forgets what implied expiry knew of a deleted entry, such as whether its timer ran the agent's callback and when it lost
+// its parent. The key's next element belongs to another connection.
 func (r *ImpliedExpiry) ended(slot crdt.Slot) {
 	if r.options.IdleTimeout > 0 {
 		r.keys.reset(adoptedAt, slot)
@@ -261,7 +262,7 @@ func (r *ImpliedExpiry) Release(key []byte, now int64) (crdt.Entry, bool) {
 	r.keys.advance(releasedAt, slot, now)
 	if r.preexisting.startedWith(slot, e) {
 		// This host had the dependent before its agent ran, and another host's connection may refer to the same key for a while.
-		// Marking it as stranded gets it deleted after that connection, too.
+		// The dependent is also marked as stranded, so that the agent still deletes it when that connection has ended.
 		r.keys.advance(strandedAt, slot, now)
 	}
 	r.wanted = true
@@ -284,12 +285,14 @@ func (r *ImpliedExpiry) IsRoot(slot crdt.Slot, wall, now int64) (crdt.Entry, boo
 		return e, false
 	}
 	since := r.owners.abandoned(slot, e, wall)
-	// An absent owner's entry remains a root for half the timeout, because the owner's agent may only be restarting.
+	// The entry of an absent owner remains a root for half of Options.IdleTimeout, because the owner's agent may only be
+	// restarting.
 	return e, since == 0 || time.Duration(now-since) < r.options.IdleTimeout/2
 }
 
-// Mark notes that key is a dependent of an entry that stays, in the mark phase that began at the boot time began. It returns
-// the key's entry and true if the caller must mark that entry's dependents, too.
+// Mark notes that the mark phase has reached the dependent key from an entry that will not be deleted. The argument began is the
+// boot time at which the phase started. Mark returns the key's entry and true if the caller must mark that entry's dependents,
+// too.
 func (r *ImpliedExpiry) Mark(key []byte, began, wall, now int64) (crdt.Entry, bool) {
 	slot, known := r.store.Find(key)
 	if !known {
@@ -305,5 +308,5 @@ func (r *ImpliedExpiry) Mark(key []byte, began, wall, now int64) (crdt.Entry, bo
 	return e, !followed
 }
 
-// Marked notes that the mark phase that began at the boot time began is complete.
+// Marked notes that a mark phase is complete. The argument began is the boot time at which the phase started.
 func (r *ImpliedExpiry) Marked(began int64) { r.marked = max(r.marked, began) }

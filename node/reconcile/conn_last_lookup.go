@@ -16,8 +16,8 @@ import (
 // HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones are then deleted early, and a
 // connection in use lacks its dependent until DeletedDependents has restored it.
 
-// maxLastLookups is how many elements may wait for the lookup before their delete. DeletedDependents also remembers the value of
-// each waiting element, so this limit stays below its own.
+// maxLastLookups is how many elements may wait for the lookup before their delete. It stays below maxDeletedDependents, because
+// DeletedDependents also remembers the value of each waiting element.
 const maxLastLookups = maxDeletedDependents / 2
 
 // LastLookups delays other members' deletes until a last lookup has shown that no program of this host uses the element.
@@ -36,15 +36,15 @@ type LastLookups struct {
 	links     *Links
 
 	all lastLookupQueue
-	// released holds the elements of which a parent was deleted without having been used. They need not wait for a scan of all
-	// parents. They are in the queue all, too.
+	// released holds the dependents of which a parent was deleted without having been used. They need not wait for a scan of all
+	// parents. Each of them is also in LastLookups.all.
 	released lastLookupQueue
 	budget   int  // The next Ready may look up this many of the elements that are due.
-	hurried  bool // No element waits for its parents, see Hurry.
+	hurried  bool // Dependents are deleted without waiting for the uses of their parents to be known, see Hurry.
 }
 
-// lastLookupQueue holds keys that wait for the lookup before their delete, oldest first. It may still hold keys that have stopped
-// waiting because another event has decided them.
+// lastLookupQueue holds keys that wait for the lookup before their delete, oldest first. A key stays in the queue even if another
+// event has ended its wait.
 type lastLookupQueue struct {
 	keys  []lastLookupKey
 	until int64 // boot time: the keys that arrived before this time are due
@@ -76,7 +76,7 @@ func (e *LastLookups) clear() {
 // that the element has as long as no program uses it.
 func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
 	k := lastLookupKey{string(key), &unsettledKey{held: held}, now}
-	// A queued or failed write was that of the deleted entry, and is obsolete.
+	// Any queued or failed write of this key is obsolete, because its entry has just been deleted.
 	e.keys.unset(slot, flagWrite)
 	e.keys.unset(slot, flagFailed)
 	e.unsettled.park(k.key, k.u)
@@ -88,7 +88,8 @@ func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int6
 }
 
 // replacing notes that a tombstone is about to be merged over cur. Normally the dependents of cur wait until a lookup has shown
-// cur unused. If this host's program has deleted the element already, no lookup will read it, so they stop waiting now.
+// that the element of cur is unused. If this host's program has deleted that element already, there will be no such lookup, so
+// the dependents stop waiting now.
 func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
 	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
@@ -117,7 +118,7 @@ func (e *LastLookups) parentDeleted(key []byte, now int64) {
 }
 
 // ParentsKnown lets the deletes of waiting dependents proceed. Call it when no deleted parent is about to be published again (see
-// Unsettled.Reviving). Scans must have shown all uses of parents before the boot time scanned.
+// Unsettled.Reviving). The argument scanned is the boot time up to which scans have shown all uses of parents.
 func (e *LastLookups) ParentsKnown(scanned, now int64) {
 	e.all.until, e.released.until = scanned-parentDelay, now // A parent's tombstone can come a little after that of its dependent.
 }
@@ -134,8 +135,8 @@ func (e *LastLookups) Due() bool { return e.released.due() || e.all.due() }
 // does not stall the event loop.
 func (e *LastLookups) Admit(limit int) { e.budget = limit }
 
-// mayWait reports whether this many dependents can stay in the kernel map for now. They may take at most half of its free
-// capacity, because programs of this host may insert elements, too.
+// mayWait reports whether the given number of dependents can stay in the kernel map while they wait for their delete. They may
+// take at most half of the map's free capacity, because programs of this host may insert elements, too.
 func (e *LastLookups) mayWait(elements int) bool {
 	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
 }
@@ -165,7 +166,8 @@ func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	slot, _ := e.store.Find([]byte(key))
 	switch {
 	case u == nil || !u.parked:
-		// The key was in Ready.LastLookup twice and is decided already, or its running timer has shown a use (Conns.TimerRuns).
+		// The key is not waiting any more: it was in Ready.LastLookup twice and has been handled, or the element's running timer
+		// has shown a use (Conns.TimerRuns).
 	case len(kernel) != 1 || kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
 		e.unsettled.schedule(key, u, now)
 	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
@@ -190,7 +192,7 @@ const (
 	endExpired                   // no member used the element: the tombstone has the version of the entry
 	endByProxy                   // a member deleted the entry in its owner's name, and may not know of a use here
 	endElsewhere                 // another host has deleted the connection, but its packets may just have moved here
-	endUnclear                   // a program of this host may be using the element, and gets time to show that
+	endUnclear                   // a program of this host may be using the element, so the lookup waits for Options.Refresh
 )
 
 // classifyDelete returns why the tombstone e deletes the entry cur, assuming that e is newer. If the element must be looked up
@@ -226,8 +228,8 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 	default:
 		return endDeleted, 0
 	}
-	// A standby may hold cur back until it takes over. Its kernel map then has an older value, whose difference from cur would be
-	// mistaken for a use. Such an element is deleted without a lookup.
+	// A standby may delay the write of cur until a takeover. The element then has an older value, whose difference from cur would
+	// be mistaken for a use. Such an element is deleted without a lookup.
 	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
 		if held = m.keys.moved(slot); held == 0 {
 			held = m.Values.heldFingerprint(contentOf(cur))
@@ -247,7 +249,7 @@ func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how 
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
 		return cs.LastLookups.add(slot, key, held, now)
 	}
-	m.keys.unset(slot, flagWrite) // The queued write was that of the deleted entry.
+	m.keys.unset(slot, flagWrite) // A queued write is obsolete, because the key's entry is deleted.
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
 	u.held, u.endedAt = held, now

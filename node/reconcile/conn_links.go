@@ -34,9 +34,9 @@ const (
 	parentDelay = int64(time.Second)
 )
 
-// Keep keeps the dependent key alive, because a parent that refers to it is in use. The argument by is the version that the
-// parent got for that use. The present is now in boot time, and wall in wall time. Keep returns the slot of the dependent's
-// entry, or false if the store has no entry or a tombstone.
+// Keep prevents the dependent with the given key from expiring, because one of its parents is in use. The argument by is the
+// version that the parent got for that use. now is the present boot time, and wall the present wall time. Keep returns the slot
+// of the dependent's entry, or false if the store has no entry or a tombstone.
 func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
 	m := cs.m
 	slot, known := m.Store.Find(key)
@@ -45,19 +45,20 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		// The dependent's entry is deleted, and recent says whether the parent's use revives it. A parent that another host
-		// merely had before its agent ran proves no use. Reviving the dependent for it would make this member the owner.
+		// The dependent's entry is deleted. The variable recent says whether the parent's use revives the entry. A pre-existing
+		// parent on another host proves no use, and reviving the dependent for such a parent would make this member the owner.
 		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isPreexisting(by))
 		if m.options.Expire == 0 {
-			// If the tombstone is in the name of the parent's owner, as after an absence, that owner revives the dependent
-			// itself, and so stays its owner.
+			// The tombstone may be in the name of the parent's owner, as after that owner was absent. The owner then revives the
+			// dependent itself, and so keeps owning it.
 			//
-			// Another host's use does not show that a value from before this host's agent ran is right, and so does not revive
-			// it.
+			// If the dependent is from before this host's agent ran, a use on another host does not revive it. That use does not
+			// show that the dependent's value here is correct.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
 		}
 		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
-			// The host with the packets revives the dependent. If this host did so, too, it would become the owner.
+			// The host that receives the connection's packets revives the dependent. If this host did so, too, it would become
+			// the owner.
 			recent = false
 		}
 		if recent && by.Member == m.member && !isPreexisting(by) {
@@ -84,8 +85,9 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
-	// A parent from before the agents ran proves no use, and renews nothing. Nor is a dependent from before the agents ran renewed
-	// for a third member's use, because that member's own element may have another value.
+	// A parent from before the agents ran proves no use, and renews nothing. A dependent from before the agents ran is renewed
+	// only if its parent is used by this member, or by the member that published the dependent. Any other member's element may
+	// have another value.
 	if isPreexisting(by) || isPreexisting(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
@@ -127,8 +129,8 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
 		if m.options.Expire > 0 && isPreexisting(cur.Version) {
-			// A version from before the agents ran has no real time. The new one gets the time of the last packet, or it could
-			// expire at once.
+			// The version of cur is from before the agents ran, and has no real time. The new version gets the time of the last
+			// packet. Otherwise the entry could expire at once.
 			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
@@ -139,8 +141,8 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 			cs.ImpliedExpiry.strandIfDependent(slot, now)
 		}
 		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) {
-			// This member becomes the owner, so it must start the element's timer. Only the timer can end the element, and it is
-			// stopped on hosts that do not own it.
+			// This member becomes the owner, so it must start the element's timer. Only the timer can delete the element, and the
+			// timer is stopped on all hosts but the owner.
 			m.out.used(slot, true)
 		}
 		return m.renew(slot, cur, v, now)
@@ -152,18 +154,19 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 		return false
 	}
 	cs.Activity.held = cs.Uses.hidden()
-	// The other members may have discarded the tombstone already. They would then reject a version that is only just newer, so
-	// prolong picks one after the time up to which this member has announced all its writes.
+	// The other members may have discarded the tombstone already, and would then reject a version that is only just newer. So
+	// prolong picks a version after this member's watermark, the time up to which this member has announced all its writes.
 	cs.prolong(slot, cur, cur.Version.Time, now)
 	return true
 }
 
 // prolong gives an entry a new version so that it does not expire, although no use of it is known. The version is later than the
-// timestamp after. It is also later than this member's watermark, the time up to which it has announced all its writes.
+// given timestamp. It is also later than this member's watermark, the time up to which this member has announced all its writes.
 func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	m := cs.m
 	if cs.endsHere(slot, e) {
-		// This host must end the element, so the caller checks its timer: it may never have been started, or be stopped.
+		// Only this host may delete the element, so the caller is asked to check the element's timer. The timer may be stopped,
+		// or may never have been started.
 		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair)
 		e.Version.Member = m.member
 		if cs.Uses.isOrphan(slot) {
@@ -193,13 +196,14 @@ func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool
 	}
 	within := func(at int64, d time.Duration) bool { return at != 0 && now-at < int64(cmp.Or(d, m.options.Kept)) }
 	if cur.Version.Member == m.member && m.options.Refresh == 0 && within(m.keys.recent(slot).since, m.options.Expire) {
-		// Options.Refresh is excluded, because a recent write can then rightly have an old version: that of the last packet.
+		// This host wrote the dependent recently. The rule does not apply with Options.Refresh, where a recent write can rightly
+		// have an old version, with the time of the last packet.
 		return true
 	}
-	// A version is older than the last use, so other members always expire an entry a little early. Refusing that expiry renews
-	// the entry for a whole Options.Expire, and the delay adds up along a chain of links. So an expiry is refused only in the
-	// first two thirds of Expire after the parent's use. In the last third, deleteUnused merely delays the element's delete until
-	// its time is up.
+	// An entry's version is older than its last use, so other members always expire the entry a little early. Refusing that
+	// expiry renews the entry for a whole Options.Expire, and the delay adds up along a chain of links. So an expiry is refused
+	// only in the first two thirds of Expire after the parent's use. In the last third, deleteUnused merely delays the element's
+	// delete until all of Expire has passed.
 	return within(m.keys.last(parentUsedAt, slot), m.options.Expire/3*2)
 }
 

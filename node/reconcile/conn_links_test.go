@@ -79,8 +79,8 @@ func TestKeepRefusesExpiry(t *testing.T) {
 	}
 }
 
-// TestExpiredInOwnName stalls an agent while a program uses a connection. The other members renew the dependent in this
-// member's name for as long as they can, and then let it expire. It must stay here if its parent is in use now.
+// TestExpiredInOwnName stalls an agent while a program uses a connection. The other members renew the dependent in this member's
+// name for a while, and then let it expire. The dependent must stay here if its parent is in use now.
 func TestExpiredInOwnName(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 40 * time.Second, Kept: 10 * time.Second})
@@ -147,8 +147,8 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 	}
 }
 
-// TestEarlyExpiryAddsNoTime lets a dependent expire a little early on another member. The element must stay here for its full
-// time and no longer, unless a parent is used again.
+// TestEarlyExpiryAddsNoTime lets a dependent expire a little early on another member. The element must stay here for
+// Options.Expire after its parent's last use, and no longer, unless a parent is used again.
 func TestEarlyExpiryAddsNoTime(t *testing.T) {
 	for _, keptAgain := range []bool{false, true} {
 		m := newMap(Options{Expire: time.Minute, Kept: 10 * time.Second})
