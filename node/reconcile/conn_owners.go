@@ -23,7 +23,7 @@ import (
 
 // Presence is what this member knows about whether another member is alive. The zero value means that it is alive, or may be.
 type Presence struct {
-	AbsentSince int64 // boot time: no member has had contact with the member since then; 0: it is alive
+	AbsentSince int64 // boot time: when any member last had contact with the absent member; 0 if the member is alive
 	Gone        bool  // the member is absent, and has left, was removed or is forgotten
 	Unmet       bool  // this agent has just started, and does not know yet whether the member is alive
 }
@@ -100,9 +100,9 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 		return false
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
-		// The tombstone is old enough to be an expiry, which applies here, too. The exception is an element that the agent found
-		// at its start and that had a recent packet, which no agent was running to publish. A time in the future, such as the
-		// end of a ban, proves no packet, and does not count against another member's delete.
+		// The tombstone is old enough to be an expiry, so this host applies it, too. The exception is a pre-existing element that
+		// has had a recent packet: no agent was running to publish that use. A time in the future, such as the end of a ban,
+		// proves no packet, so it does not protect the element from a tombstone in another member's name.
 		idle := time.Duration(wall - o.lastPacket(cur))
 		return cur.Version.Member == o.member && isPreexisting(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
 	}
@@ -117,10 +117,12 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
 		fromOwner := e.Version.Member == cur.Version.Member && !o.hasInherited(cur, wall, now)
-		absent := from != e.Version.Member && o.isAbsent(e.Version.Member) // The sender is alive, whatever its cached Presence says.
+		// A member that has just sent e is alive, whatever its cached Presence says.
+		absent := from != e.Version.Member && o.isAbsent(e.Version.Member)
 		return o.options.impliesExpiry() && absent || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
-	// A new owner would have used the element first, and its tombstone would be later. One that directly follows this member's
-	// version is how an earlier release answers an entry whose tombstone it has collected.
+	// The tombstone names another member. A new owner would have used the element first, so its tombstone would have a later
+	// time. A tombstone whose time directly follows this member's version is from an earlier release, which answers in that way
+	// when it receives an entry whose tombstone it has collected.
 	case e.Version.Member != o.member:
 		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
 	case e.Version == cur.Version: // A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
@@ -133,7 +135,7 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 // handover, and no packet has used the element since. The agent restores such an element. But it must not refuse the owner's
 // later delete, because a new connection may have the port by then. u is the state of the key's pending lookup, or nil.
 func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) bool {
-	if cur.Version.Member == o.member || o.options.Refresh == 0 { // without Refresh, a packet would not show
+	if cur.Version.Member == o.member || o.options.Refresh == 0 { // Without Options.Refresh, the agent cannot detect a packet.
 		return false
 	}
 	missing := o.standby.incoming && u != nil && u.scanned != nil && u.scanned.content == absence
@@ -141,8 +143,8 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 }
 
 // isLaterConnection reports whether an element that the agent found at its start is a newer connection than the one that the
-// tombstone e deleted. That is so if its last packet came more than Options.IdleTimeout after e, and less than that before the
-// wall time wall.
+// tombstone e deleted. That is so if the element's last packet came more than Options.IdleTimeout after e, and the element has
+// been idle for less than Options.IdleTimeout. wall is the present wall time.
 func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	packet, timeout := o.values.latest(found.Value), o.options.IdleTimeout
 	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout

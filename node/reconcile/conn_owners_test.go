@@ -104,9 +104,9 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 }
 
-// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The kernel's reports of the
-// two changes arrive in reverse order. The element must stay deleted, although the tombstone of a connection gets a time just
-// after the stored entry's, which is earlier than the change.
+// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The kernel's reports of the two
+// changes arrive in reverse order. The tombstone of a connection gets a time just after the stored entry's, so the tombstone is
+// older than the change. The element must stay deleted nevertheless.
 func TestLateRecordOfUse(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)

@@ -45,7 +45,8 @@ func isPreexisting(v crdt.Version) bool {
 // that an agent has merely found in the kernel map at its start.
 func ShowsUse(v crdt.Version) bool { return !isPreexisting(v) }
 
-// Preexisting decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
+// Preexisting decides which host's element wins if hosts had the same key before their agents ran. It also counts how the agent
+// changes the elements that it found in the kernel map (Overrides).
 type Preexisting struct {
 	m        *Map
 	watched  int64 // boot time: when the first scan read its last element
@@ -53,7 +54,7 @@ type Preexisting struct {
 	disputes map[crdt.Slot]dispute
 	tied     int // how many disputes were tied after the latest Resolve
 	changes  Overrides
-	// A timer that was stopped at the first scan has turned out to mark an element replicated from another host.
+	// copies is set once an element whose timer was stopped at the first scan has turned out to be another member's write.
 	copies      bool
 	othersWrite bool // another member has written or used an element
 	// recalled has the times of the entries from before the map's fields were reconfigured, by key, until the first scan is
@@ -84,7 +85,7 @@ const (
 type Overrides struct {
 	Preexisting Override // changes at the first start
 	Replaced    Override // changes in a kernel map that took the place of another one
-	// Guessed counts those of Preexisting.Overwritten for which no evidence favoured either host, so that the order of the
+	// Guessed is the part of Preexisting.Overwritten for which no evidence favoured either host, so that the order of the
 	// members' names decided.
 	Guessed int
 	Shared  int // elements that were deleted here and added again, because they pre-existed on another host, too
@@ -102,7 +103,7 @@ func (o *Override) count(e crdt.Entry) {
 	}
 }
 
-// Overrides returns the counts since the last call of Reported.
+// Overrides returns how many elements the agent has overwritten, deleted or added since the last call of Reported.
 func (f *Preexisting) Overrides() Overrides { return f.changes }
 
 // Reported sets the Overrides to zero.
@@ -134,8 +135,8 @@ func (f *Preexisting) defends(slot crdt.Slot, cur crdt.Entry) bool {
 	return f.startedWith(slot, cur) && f.m.keys.prior(slot) != absence && !f.isCopy(slot)
 }
 
-// changed handles a new entry in a slot. If the entry is a tombstone, or stems from a write or a use, it stops mattering that
-// the key pre-existed on this host as well as on another one, and changed forgets that.
+// changed is called when the entry in a slot has changed. If the new entry is a tombstone, or stems from a write or a use, it
+// clears the flag that says that the key pre-existed both on this host and on another one.
 func (f *Preexisting) changed(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		e, _ := f.m.Store.At(slot)
@@ -143,8 +144,8 @@ func (f *Preexisting) changed(slot crdt.Slot) {
 	}
 }
 
-// deleted notes that a program has deleted an element whose entry stays. If the key pre-existed both here and on the host that
-// the entry names, this host accepts that host's delete from then on.
+// deleted notes that a program has deleted an element whose entry stays. If the key pre-existed both here and on the host of the
+// entry's owner, this host accepts the owner's delete from then on.
 func (f *Preexisting) deleted(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		f.m.keys.setAlsoPreexisting(slot, false)
@@ -159,16 +160,16 @@ func (f *Preexisting) predates(e crdt.Entry) bool {
 	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down to a second.
 }
 
-// adding counts in Overrides that a new key is added to a kernel map that had elements at the first start. Only an entry from
-// before that start counts: later ones are ordinary replication.
+// adding increments Overrides.Preexisting.Added if the entry e adds a key to a kernel map that had elements at the agent's first
+// start. Only an entry from before that start is counted: later entries are ordinary replication.
 func (f *Preexisting) adding(e crdt.Entry) {
 	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
 		f.changes.Preexisting.Added++
 	}
 }
 
-// restoring counts in Overrides that the entry in a slot changes a kernel map that has taken the place of another one. kernel is
-// what the first scan has read under the entry's key.
+// restoring updates Overrides.Replaced if the kernel map has replaced an earlier one, and writing the entry in a slot changes the
+// new map. kernel is what the first scan has read under the entry's key.
 func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
 	switch e, _ := m.Store.At(slot); {
@@ -194,7 +195,7 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	}
 	switch {
-	// e is pre-existing, but a write or a use has since decided for cur, unknown to the member that made e.
+	// e is pre-existing, but cur stems from a write or a use. The member that made e did not know of cur.
 	case !isPreexisting(cur.Version):
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
 		if owner {
@@ -216,8 +217,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
 		}
 		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
-		// The delete may stem from a flush of the standby's map, so the active host refuses it. A dependent then stays only while
-		// a parent refers to it.
+		// The delete may stem from a flush of the standby's map, so the active host refuses it. If the element is a dependent, it
+		// stays only while a parent refers to it.
 		if taken {
 			m.Conns.ImpliedExpiry.strand(slot, now)
 		}
@@ -227,15 +228,16 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return false
 	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
 		f.claimDependents(cur, now)
-		// The values are equal, and only the host that wins keeps its timer. This host outbids e once: if the other host's timer
-		// is stopped anyway, that host then yields.
+		// The values are equal, and only the host that wins keeps its timer running. This host publishes cur with a greater
+		// version than e, but only once. If the other host's timer is stopped anyway, that host accepts the new version.
 		f.publish(cur, f.next(e.Version), now)
 		return true
-	// e is cur again, with the meaning of a host-specific number that this host could not look up.
+	// Another member has published cur again, only to add the meaning of a host-specific number in the value, such as an
+	// interface index. This host could not look that number up.
 	case m.Numbers.isRepublished(cur, e):
 		m.keys.setAlsoPreexisting(slot, false)
 		return false
-	// This host has only a replicated element, and no traffic here can depend on it.
+	// This host's element is only a copy of another host's, and no traffic on this host uses the copy. So e may replace it.
 	case !here && (!f.Changing() || m.keys.waits(slot)):
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // The value is all zeros, as in most elements of an array, so nothing is lost.
@@ -283,7 +285,8 @@ func (f *Preexisting) count(cur, e crdt.Entry) bool {
 }
 
 // refuseDelete answers e, a tombstone with a pre-existing version, by publishing this host's pre-existing element again. It
-// returns false if the delete counts: the entry has expired, the map has no owners, or another host carries the traffic.
+// publishes nothing and returns false if the delete must be applied: the entry has expired, the map's entries have no owners, or
+// another host carries the traffic.
 func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := f.m
 	switch {
@@ -299,10 +302,10 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 	return true
 }
 
-// showsPacket reports whether a recent packet saves cur, an element that the agent found at its start, from the tombstone e. e
-// must be a mere reply to this member's sending of cur, and the packet must lie within Options.Expire. The role cannot decide
-// this: an agent without state is on standby until it gets its role, even on the active host. A time in the future, such as the
-// end of a ban, proves no packet.
+// showsPacket reports whether the pre-existing element cur has had a packet within Options.Expire, so that this host refuses the
+// tombstone e. It is true only if e is another member's reply to cur (see Stamps.TombstoneFor). This host's role cannot show
+// whether it has the traffic: an agent without state is on standby until it gets its role, even on the active host. A time in the
+// future, such as the end of a ban, proves no packet.
 func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
 	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
@@ -354,18 +357,19 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 		cur, known := m.Store.At(slot)
 		here := known && f.defends(slot, cur)
 		switch {
-		case !known || !bytes.Equal(cur.Key, d.rival.Key) || d.rival.Compare(cur) <= 0: // a write or a use has decided
+		case !known || !bytes.Equal(cur.Key, d.rival.Key) || d.rival.Compare(cur) <= 0: // A write or a use has ended the dispute.
 		case d.opened > began || m.Unsettled.find(cur.Key) != nil:
 			continue
 		case cur.Deleted || !isPreexisting(cur.Version):
 			f.merge(slot, d, now, won)
 		case d.rival.Version.Member == m.member && (busy || m.options.IdleTimeout > 0) && fuller(cur.Value, d.rival.Value, false) >= 0:
-			// The competing entry is from this member's own earlier run, so the element has been written since. A program wrote
-			// it, and no loader: the host still carries traffic, or the map holds connections, which no loader writes.
-			// Connections need no sign of traffic, because they may all be idle while the agent watches.
+			// The rival entry is from this member's own earlier run, so the element has been written since that run. The writer
+			// was a program and not a loader, because the host still carries traffic, or because the map holds connections, which
+			// loaders do not write. A map of connections need not show traffic, because all connections may be idle while the
+			// agent watches.
 			f.publish(cur, f.next(d.rival.Version), now)
-		// The competing entry got its version in a handover, and this host has the traffic: a program has written the element
-		// since.
+		// The rival entry got its version in a handover, and this host has the traffic. So a program has written this host's
+		// element since the handover.
 		case m.isTransferred(d.rival.Version) && !m.Standby.Idle():
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isRecalled(d.rival.Version) && writers[m.member] && !writers[d.rival.Version.Member]:
@@ -437,7 +441,9 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	m := f.m
 	here := f.defends(slot, cur)
 	if by > byTraffic && f.costsTimer(cur, d.rival) && m.Values.holds(contentOf(cur), contentOf(d.rival)) {
-		order = -1 // One of the two timers must stop. Yield, because insisting on weak evidence would only cost another exchange.
+		// The values are equal, but one host's timer must stop. This host yields, because insisting on weak evidence would only
+		// cost another exchange of versions.
+		order = -1
 	}
 	if order > 0 && (here || by <= byTraffic) {
 		f.claimDependents(cur, now)
@@ -447,8 +453,8 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	if here && f.count(cur, d.rival) && by == byName {
 		f.changes.Guessed++
 	}
-	// Note whether this host will still refuse the other host's delete of the key. It will not if traffic has decided for
-	// another value, because this host's connection is then gone.
+	// Note whether this host will still refuse the other host's delete of the key. It will not if the other host's value differs
+	// and has won because that host has the traffic: this host's connection is then gone.
 	m.keys.setAlsoPreexisting(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 	if f.costsTimer(cur, d.rival) {
 		f.setLapse(slot, by, now)
@@ -496,8 +502,8 @@ func (f *Preexisting) version() crdt.Version {
 	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
 }
 
-// reconsider schedules a lookup of each element that the first scan found, and whose entry waits to be written back because a
-// program has removed or changed the element on standby. The difference then counts as a program's change, and is replicated.
+// reconsider schedules a lookup of each pre-existing element that a program has removed or changed on standby. The takeover would
+// restore such an element from its entry. With the lookup, the program's change is replicated instead.
 func (f *Preexisting) reconsider(now int64) {
 	m := f.m
 	found := f.version()

@@ -9,7 +9,7 @@ import (
 // Writers is a set of members whose programs change maps.
 type Writers map[string]bool
 
-// Add adds the members that have written or used a live entry of a store. Members with equal stores agree on that.
+// Add adds the members that have written or used a live entry of a store. Members with equal stores get the same result.
 func (w Writers) Add(store *crdt.Store) {
 	last := ""
 	for slot := range store.Slots() {
@@ -26,8 +26,8 @@ type evidence uint8
 const (
 	byContent evidence = iota // one element is a blank: it has zeros where the other one has data, see fuller
 	byWrites                  // programs change this map on one of the two hosts only
-	byTraffic                 // programs change any map on one of the two hosts only
-	byBytes                   // as byContent, but comparing single bytes in place of words of 4 bytes
+	byTraffic                 // only one of the two hosts has programs that change any map at all
+	byBytes                   // one element is a blank if single bytes are compared, instead of words of 4 bytes
 	// One value has the later time. That is weak, because a loader may write the present time into unused elements.
 	byTime
 	byName // there is no evidence, and the member whose name sorts first wins

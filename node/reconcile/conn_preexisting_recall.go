@@ -28,10 +28,10 @@ func (f *Preexisting) Recall(e crdt.Entry) {
 	o, own := &f.m.options, e.Version.Member == f.m.member
 	switch {
 	case isPreexisting(e.Version):
-	// Of other members' entries, only the tombstones that were applied here are remembered: if the kernel map has such a key
-	// again, this host has written it.
+	// Of other members' entries, remember only the tombstones whose keys the agent has deleted from this kernel map. If the
+	// kernel map has such a key again, a program of this host has written it.
 	case !own && (!e.Deleted || Dropped(e) || o.SendOnly):
-	case o.Expire > 0: // An old time could expire an element whose use the old fields did not show.
+	case o.Expire > 0: // With the old time, an element could expire although it is in use: the old fields may have hidden the use.
 	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
 	default:
 		if f.recalled == nil {
@@ -63,7 +63,7 @@ func (f *Preexisting) endRecall() {
 		if _, known := m.Store.Find([]byte(key)); known || !r.deleted || !r.own && !active || !m.options.sendsAll() {
 			continue
 		}
-		// The only error is another size of the keys.
+		// Merge fails only if the reconfiguration has changed the size of the keys.
 		if slot, won, _ := m.Store.Merge(crdt.Entry{Key: []byte(key), Deleted: true, Version: crdt.Version{Time: r.time, Member: m.member}}); won {
 			m.out.Save = append(m.out.Save, slot)
 		}

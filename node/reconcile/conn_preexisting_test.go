@@ -20,7 +20,8 @@ func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	}
 }
 
-// TestKeepOfPreexisting checks that a pre-existing dependent gets an owner only through a use on a host that has its value.
+// TestKeepOfPreexisting checks that a pre-existing dependent of this member gets an ordinary version if this host uses its
+// parent. A use on another host, or a parent that is itself pre-existing, must leave the dependent's version pre-existing.
 func TestKeepOfPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	used := crdt.Timestamp{Wall: now}
@@ -60,9 +61,9 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingParentSparesNothing lets another member refuse the delete of a connection that pre-existed on its host, and
-// publish it again. The parent arrives here first. That is no use of the connection, so it must not save the deleted dependent
-// and make this member its owner.
+// TestPreexistingParentSparesNothing lets another member refuse the delete of its pre-existing connection, and publish the
+// connection again. The parent arrives here before the dependent. Its arrival is not a use of the connection, so this member must
+// not revive the deleted dependent and become its owner.
 func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
@@ -113,9 +114,9 @@ func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingBeforeTheRole lets an agent without state offer a pre-existing element, and another member answer that the key
-// was deleted. Only a recent packet saves the element, and only with a pre-existing version, which overwrites no other host's
-// write.
+// TestPreexistingBeforeTheRole lets an agent that has no saved state and no role yet send a pre-existing element. Another member
+// answers that the key was deleted. The element must stay only if it has had a recent packet. Its version must remain
+// pre-existing, so that it overwrites no other host's write.
 func TestPreexistingBeforeTheRole(t *testing.T) {
 	for at, stays := range map[time.Duration]bool{-30 * time.Second: true, -30 * time.Minute: false, time.Hour: false} {
 		m, now := newMap(Options{OneHost: true, Pair: true, Refresh: 5 * time.Second, Expire: time.Minute}), agingStart

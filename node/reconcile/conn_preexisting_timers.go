@@ -61,8 +61,8 @@ func (f *Preexisting) copyTimedOut(slot crdt.Slot, now int64) bool {
 }
 
 // costsTimer reports whether merging e, another host's pre-existing entry, would make the agent replace the timer that a program
-// has given to cur's element. The program's callback would then never run, so e is not merged at once even if its value is
-// equal.
+// has set in the element of the stored entry cur. The program's timer callback would then never run. So e is not merged at once,
+// even if it has the same value as cur.
 func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 	m := f.m
 	return m.options.movesTimers() && m.options.impliesExpiry() && isPreexisting(e.Version) && cur.Version.Member == m.member && e.Version.Member != m.member
@@ -78,9 +78,8 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 	f.m.keys.advance(lapsesAt, slot, now)
 }
 
-// lapsed reports whether this host accepts other hosts' deletes of a pre-existing element, because the timer that the agent has
-// stopped would have fired by now, or the evidence against the element was strong (see setLapse). After a restart, Options.Timer
-// counts from the first scan.
+// lapsed reports whether this host has begun to accept other hosts' deletes of a pre-existing element whose timer the agent has
+// stopped. setLapse sets the time at which that begins. After a restart, it begins Options.Timer after the first scan.
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
 	o, keys := &f.m.options, &f.m.keys
 	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))

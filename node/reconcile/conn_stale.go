@@ -14,10 +14,10 @@ import (
 // connection, and the cleanup of a stale connection deletes parts of a live one. So the agent withholds two kinds of entries
 // from the kernel map, until it has observed which host carries traffic.
 //
-// Foreign entries are the pre-existing entries of another member that shows no traffic. That host carried the traffic earlier,
-// or its agent has restarted without state. A host with traffic withholds them all. A host without traffic withholds those whose
-// dependent would be an element of its own. The stores still converge. A use of the entry, or any write of that member, ends the
-// wait.
+// Foreign entries are the pre-existing entries of another member that shows no traffic. That member's host carried the traffic
+// earlier, or its agent has restarted without state. A host with traffic withholds all foreign entries. A host without traffic
+// withholds a foreign entry only if the host has an element of its own under the key of one of the entry's dependents. The stores
+// still converge. An entry stops being withheld once a host uses it, or its member writes any element.
 //
 // Own entries were in this very kernel map, and a program removed them while the agent had no saved state or had not been given
 // its role. On a host with traffic, these removals count as deletes. If the host has no traffic or another one has carried some,
@@ -35,25 +35,25 @@ type Stale struct {
 	traffic   traffic
 	writers   Writers // members that have shown traffic
 	undecided bool    // an entry was withheld since the last Decide
-	decided   int64   // boot time: Decide has handled this member's missing entries that were noted until then
+	decided   int64   // boot time: Decide has handled this member's missing elements whose hadAt is no later than this
 	moved     bool    // the traffic has moved before: the latest takeover was not the first one
-	resumed   bool    // the saved state has elements of this member in this very kernel map
+	resumed   bool    // the kernel map is that of the earlier run, and the saved state has live entries of this member
 	earlier   earlierRun
 }
 
-// earlierRun is what the entries of this member's earlier run say about the kernel map.
+// earlierRun is the result of comparing the kernel map with the entries that this member made in an earlier run.
 type earlierRun struct {
-	missing  bool // the kernel map lacks an entry of the earlier run
-	matching bool // the kernel map has an entry of the earlier run
-	younger  bool // the kernel map was empty, or may have been pinned after a missing entry was made
+	missing  bool // the kernel map lacks the element of at least one of these entries
+	matching bool // the kernel map has the element of at least one of these entries
+	younger  bool // the kernel map was empty at the start, or may be newer than an entry that it lacks
 }
 
-// traffic is what the agent has seen of this host's programs.
+// traffic says whether the agent has seen this host's programs write or use connections.
 type traffic uint8
 
 const (
 	quiet   traffic = iota + 1 // no program has written or used a connection
-	unknown                    // no write or use has shown, but a use may be invisible
+	unknown                    // the agent has seen no write or use, but may be unable to detect a use
 	busy
 )
 
@@ -62,7 +62,7 @@ const (
 type Evidence struct {
 	traffic      traffic
 	inconclusive bool // an element of this host may be missing although no program has deleted it
-	early        bool // a map that holds entries back has not been watched long enough to show traffic
+	early        bool // some map withholds entries, and the agent has not watched that map long enough to detect traffic
 	observed     []*Map
 }
 
@@ -79,7 +79,8 @@ func (e *Evidence) Add(m *Map, scanned, now int64) {
 	case m.Conns.Uses.Latest() != 0:
 		seen = busy
 	case m.Conns.Uses.onlyTimers() && m.Conns.Preexisting.imported && time.Duration(now-m.Conns.Preexisting.watched) < m.options.IdleTimeout:
-		// Packets change only timers, so no use shows. After one idle timeout, only the elements that get packets will be left.
+		// Packets change only timers, so scans cannot detect a use. After Options.IdleTimeout, only the elements that get packets
+		// will be left.
 		seen = unknown
 	}
 	e.traffic = max(e.traffic, seen)
@@ -121,8 +122,8 @@ func (l *Stale) had(slot crdt.Slot, at int64) {
 // noteMissing notes an entry of this member's earlier run that only other members still knew, and that the kernel map lacks.
 func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
-	// An entry this old would have expired, but for a time in the future in its value, for example one read with a wrong unit.
-	// That the kernel map lacks such an entry is no sign of a flush.
+	// An entry older than Options.IdleTimeout does not expire if its value has a time in the future, for example a time that is
+	// read with a wrong unit. If the kernel map lacks such an entry, that is no sign of a flush.
 	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
 	l.earlier.younger = l.earlier.younger || !m.Conns.Preexisting.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
@@ -148,9 +149,9 @@ func (l *Stale) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case !isPreexisting(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	// A host that began with an empty map accepts entries that may be static, such as port forwards.
+	// A host whose kernel map was empty at the start writes the entries that may be static, such as port forwards.
 	case !m.Conns.Preexisting.imported && m.Conns.ImpliedExpiry.mayBeStatic() && !m.options.Keeps:
-	// A host that began with an empty map also accepts all other entries, unless it carries traffic.
+	// A host whose kernel map was empty at the start writes the entries of connections, too, unless it carries traffic.
 	case !m.Conns.Preexisting.imported && !l.resumed:
 		if l.traffic == busy && m.keys.is(slot, flagFresh) {
 			return true
@@ -208,7 +209,8 @@ func (e *Evidence) Decide(writers Writers, now int64) {
 // connections.
 func (l *Stale) decide(evidence *Evidence, writers Writers, now int64) {
 	m := l.m
-	// A standby counts as having no traffic even if packets reach it early, because its takeover must write all entries.
+	// A standby counts as having no traffic even if packets reach it before its takeover, because the takeover must write all
+	// entries.
 	if l.traffic = evidence.traffic; m.Standby.Idle() {
 		l.traffic = quiet
 	}

@@ -17,9 +17,9 @@ func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: t, Member: s.member}
 }
 
-// ofRestore returns the version of a dependent that the agent restores after its tombstone, which has the version ended.
-// Another host may have given the key to a new connection since, so the version loses to each write that this member may not
-// have yet.
+// ofRestore returns the version with which the agent restores a deleted dependent. The argument ended is the version of the
+// dependent's tombstone. Another host may have given the key to a new connection since the delete, so the result loses to each
+// write that this member may not have received yet.
 func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
 	return crdt.Version{Time: crdt.Timestamp{Wall: max(ended.Time.Wall, s.progress.Complete(s.member), s.progress.Floor()) + 1}, Member: s.member}
 }
@@ -44,12 +44,12 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 // TombstoneFor returns the tombstone to send back to a member that has sent e, after Map.Receive has refused e with
 // crdt.ErrDeleted. wall is the present.
 //
-// The tombstone of a long-idle connection is collected at once, because its time is that of the last use. So a member that has
-// missed the delete learns of it only by this answer.
+// The tombstone of a long-idle connection is collected at once, because the tombstone has the time of the connection's last use.
+// So a member that has missed the delete learns of it only by this answer.
 //
-// A tombstone with the very version of e says that e has expired, and a member on which e's parent is in use refuses it. If e is
-// too recent to have expired, a program has deleted it, and the tombstone gets the next version. The owner may have had no part
-// in that delete, so the tombstone is in the owner's name, which lets the owner refuse it (see conn_owners.go).
+// A tombstone with exactly the version of e means that e has expired. A member on whose host e's parent is in use refuses that
+// tombstone. If e is too recent to have expired, a program has deleted it, and the tombstone gets the next version. The owner may
+// have had no part in that delete, so the tombstone is in the owner's name, which lets the owner refuse it (see conn_owners.go).
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {

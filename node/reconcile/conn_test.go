@@ -27,16 +27,16 @@ const (
 	connectionIdle    = 4 * connectionRefresh               // after this idle time, a cleanup daemon deletes a connection
 	connectionUnit    = int64(connectionIdle + time.Second) // the time between two packets
 	connectionExpire  = 2 * connectionIdle
-	connectionUnits   = 4 // how many such intervals pass until the packets end
+	connectionUnits   = 4 // how many times connectionUnit passes before the packets stop
 )
 
 // natKind describes a simulated NAT program and its configuration.
 type natKind struct {
 	name   string
 	tables int
-	timers bool // a timer in the session ends a connection, and no daemon
-	still  bool // packets change nothing but that timer
-	apart  bool // nothing says that the tables belong together, and no program ends a connection
+	timers bool // a timer in the session deletes an idle connection, instead of a cleanup daemon
+	still  bool // packets change nothing but the session's timer
+	apart  bool // the maps have no links, and no program deletes a connection
 	gone   bool // each member believes that the other has left, and has IdleTimeout in place of Expire
 }
 
@@ -49,7 +49,7 @@ type timerOf uint8
 
 const (
 	noTimer       timerOf = iota
-	stoppedTimer          // the timer is not running; the next packet starts it as the agent's
+	stoppedTimer          // the timer is not running; the next packet turns it into agentsTimer
 	programsTimer         // the timer deletes all elements of the connection
 	agentsTimer           // the timer deletes only the session
 )
@@ -64,7 +64,7 @@ type endpoint struct {
 	timer   timerOf
 }
 
-// connection is the state of both hosts after some steps of a story.
+// connection is the state of both simulated hosts after a sequence of connectionSteps.
 type connection struct {
 	natKind
 	now     int64
@@ -95,7 +95,7 @@ func (c *connection) boot(name string) *endpoint {
 		if since := c.now; c.gone {
 			m.Conns.Owners.Update(func(string) Presence { return Presence{AbsentSince: since, Gone: true} })
 		}
-		if i == 0 || c.apart { // Without links, both maps have a time in their values, but packets advance only that of the first.
+		if i == 0 || c.apart { // Without links, both maps have a time in their values, but packets advance only the session's.
 			m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
 				laterBy(0, connectionUnit))
 		}
@@ -143,7 +143,7 @@ func (c *connection) packet() {
 	}
 }
 
-// askTimer tells the session's Map if the timer is running, as the event loop does in a scan and before a lookup.
+// askTimer calls TimerRuns if the session's timer is running, as the event loop does in a scan and before a lookup.
 func (c *connection) askTimer(h *endpoint) {
 	if h.kernel[0].Present && h.maps[0].Conns.AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
@@ -259,7 +259,7 @@ func (c *connection) scan(host int) {
 		m.Conns.AgeUnseen(s, c.now, c.now)
 		c.carryOut(h)
 	}
-	for range 2 { // The event loop repeats each second what it could not do before.
+	for range 2 { // Run twice, because the event loop retries each second.
 		if !slices.ContainsFunc(h.maps, func(m *Map) bool { return m.Unsettled.Reviving() }) {
 			for _, m := range h.maps {
 				m.Conns.Uses.SetWatermark(began - int64(connectionRefresh))
@@ -285,7 +285,8 @@ func (c *connection) tell(from int) {
 	c.carryOut(to)
 }
 
-// connectionSteps are what can happen, by name. Each returns false if it cannot happen now.
+// connectionSteps lists the events of the simulation. Each function returns false if its event is impossible in the present
+// state.
 var connectionSteps = []struct {
 	name string
 	do   func(c *connection) bool
@@ -302,8 +303,8 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
-		// The simulation moves no packets to a host on which the second element has expired and is about to be deleted: without
-		// links, nothing would revive it.
+		// Do not move the packets to a host on which the answer (the element in map 1) has expired and is about to be deleted.
+		// Without links, nothing would revive that element.
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}
@@ -363,7 +364,7 @@ func traceConnection(steps []byte) string {
 	return strings.Join(names, ", ")
 }
 
-// finish ends the packets, and fails unless all elements are then deleted.
+// finish lets time pass without packets, and returns an error unless all elements are then deleted.
 func (c *connection) finish() error {
 	for range 7 {
 		c.now += connectionUnit
@@ -428,8 +429,8 @@ func TestMovedConnection(t *testing.T) {
 	}
 }
 
-// TestConnectionWithoutOwner replays stories with an absent owner that are too long for TestExploreConnection to reach by
-// default.
+// TestConnectionWithoutOwner replays sequences of steps in which the connection's owner is absent. They are longer than those
+// that TestExploreConnection tries by default.
 func TestConnectionWithoutOwner(t *testing.T) {
 	for _, story := range []string{
 		"packet, scan a, packet, a tells b, scan b, packet, turn b", // b must not renew what a's cleanup is about to delete
@@ -438,8 +439,8 @@ func TestConnectionWithoutOwner(t *testing.T) {
 	}
 }
 
-// holdLaw replays the named steps, and then ends the packets. It fails if the host with the packets loses an element, or if an
-// element remains in the end.
+// holdLaw replays the comma-separated steps in story, and then lets time pass without packets. It fails the test if the host that
+// gets the packets loses an element, or if an element remains in the end.
 func holdLaw(t *testing.T, kind natKind, story string) {
 	t.Helper()
 	var steps []byte

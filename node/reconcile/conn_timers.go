@@ -24,9 +24,10 @@ const TimerScans = 8
 // then cannot tell an element in use from an idle one.
 func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.activity.last == 0 }
 
-// losesTimer reports whether e gives an element of this member to another owner. The element's timer must then stop, so e is
-// written even if the kernel map has the same value. The exception is a pre-existing element that equals an e which arrives
-// late. An earlier run may have replicated that element from e, so the next scan checks whether its timer runs at all.
+// losesTimer reports whether the received entry e gives an element of this member to another owner. The element's timer must then
+// stop, so e is written even if the kernel map has the same value. The result is false if the element is pre-existing, e has the
+// same value, and e arrives late (isLate). An earlier run may have replicated that element from e, so the next scan checks
+// whether the element's timer runs at all.
 func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
 	m := cs.m
 	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
@@ -38,10 +39,10 @@ func (o *Options) isLate(e crdt.Entry, wall int64) bool {
 	return e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > o.Timer/TimerScans
 }
 
-// InUseUntilTimer reports whether an element counts as in use for as long as it exists, because packets may change only its
-// timer, which deletes it once it is idle. If so, the caller passes the element's dependents to Keep at each scan, together with
-// the returned version. If this host may not be the one with the packets, that is a pre-existing version, so that the host does
-// not become the dependents' owner. wall is the present.
+// InUseUntilTimer reports whether an element counts as in use for as long as it exists. That is so if packets may change only the
+// element's timer, which deletes the element once it is idle. The caller then passes the element's dependents to Keep at each
+// scan, together with the version by. If the packets may be going to another host, by is a pre-existing version, so that this
+// host does not become the dependents' owner. wall is the present wall time.
 func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
 	m := cs.m
 	if !cs.Uses.onlyTimers() {
@@ -55,9 +56,9 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
 }
 
-// takeBack makes this member the owner of an element again after e has given it to another host, if e arrived late because of a
-// partition or a restart. Packets may have come here since e was made, and the other host's timer would delete the element too
-// early. The timer here starts anew, so it outlasts the last packet of both hosts.
+// takeBack makes this member the owner of an element again, if the entry e that names another owner has arrived late because of a
+// partition or a restart. Packets may have come to this host since e was made, and the other host's timer would delete the
+// element too early. This host's timer starts anew, so it outlasts the last packet of both hosts.
 func (cs *Conns) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := cs.m
 	wall := cs.booted + now
@@ -86,8 +87,8 @@ func (cs *Conns) AsksTimer(key []byte) bool {
 	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || cs.Preexisting.isOwnCopy(slot, e))
 }
 
-// TimerRuns makes this member the owner of an element whose running timer shows a use. AsksTimer has just returned true for the
-// key. wall is the present.
+// TimerRuns makes this member the owner of an element whose timer is running, which shows that a packet has used it. Call it only
+// directly after AsksTimer has returned true for the key. wall is the present wall time.
 func (cs *Conns) TimerRuns(key []byte, wall, now int64) {
 	m := cs.m
 	slot, _ := m.Store.Find(key)
@@ -151,13 +152,13 @@ func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 		return false
 	}
 	// A standby accepts the delete. But an agent without state is on standby until it gets its role, even on the active host. So
-	// for a pre-existing element, it still refuses an ordinary tombstone unless that follows a program's write. Such a tombstone
-	// is one logical step after the write, whose logical time is normally 0.
+	// a standby refuses an ordinary tombstone for a pre-existing element, unless the tombstone directly follows a program's
+	// write. A write normally has the logical time 0, so the tombstone that follows it has the logical time 1.
 	return !o.standby.Idle() || isPreexisting(cur.Version) && !isPreexisting(e.Version) && e.Version.Time.Logical > 1
 }
 
-// lastPacket returns a wall time at or after which an element from before the agent's start has had a packet. In a pair, the
-// agent stops no timer. So an element that still existed at the start had a packet within Options.Timer before it.
+// lastPacket returns a lower bound for the wall time of the last packet of a pre-existing element. In a pair, the agent stops no
+// timer. So an element that still existed when the agent started had a packet within Options.Timer before that start.
 func (o *Owners) lastPacket(found crdt.Entry) int64 {
 	packet := o.values.latest(found.Value)
 	if o.options.Pair && o.options.adoptsTimers() {

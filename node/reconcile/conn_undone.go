@@ -49,15 +49,16 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	}
 	c.count++
 	u.deletes[slot] = c
-	// The last-packet times that were replicated to this host lag up to two refreshes behind the owner's. So this host's cleanup
-	// may delete an element that much earlier than a living owner does, which is no problem to report.
+	// The last-packet times that are replicated to this host lag behind the owner's by up to twice Options.Refresh. So this
+	// host's cleanup may delete an element that much earlier than the owner's cleanup does. While the owner is alive, that is
+	// normal and is not reported.
 	early := 2 * max(u.options.Refresh, u.options.Kept/2)
 	if c.count >= undoneDeletes && (u.owners.isAbsent(u.owners.store.VersionAt(slot).Member) || time.Duration(now-c.since) > early) {
 		u.latest.slot, u.latest.at = slot, now
 	}
 }
 
-// ended stops counting for the entry in a slot, which has been deleted.
+// ended forgets the undone deletes of the entry in a slot, because the entry has been deleted.
 func (u *Undone) ended(slot crdt.Slot) {
 	if len(u.deletes) == 0 {
 		return

@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// lateRefreshes is how many periods of Options.Refresh this member's knowledge of its host's uses may lag behind. A program
-// deletes an element only after at least four such periods without a packet. So if another member deletes an element that showed
-// no use here until lateRefreshes periods ago, the element is not in use here.
+// lateRefreshes is by how many periods of Options.Refresh the agent may lag in noticing that this host uses an element. A program
+// deletes an element only after at least four such periods without a packet. So when another member deletes an element, the
+// element is not in use here if this host had not used it up to lateRefreshes periods ago.
 const lateRefreshes = 3
 
 // Uses knows which elements the programs of this host use, and which dependents have a parent in use. It only answers
@@ -26,7 +26,8 @@ type Uses struct {
 	keys     *keyTable
 	activity *Activity
 
-	// Between these two boot times, every use of a parent was reported to its dependents (Conns.Keep). 0 means not yet.
+	// Every use of a parent between the boot times firstWatermark and watermark was reported to the parent's dependents
+	// (Conns.Keep). Both are 0 until the first SetWatermark.
 	firstWatermark, watermark int64
 	misled                    bool  // any dependent may be in use unnoticed, for example because a link leads to wrong keys
 	written                   int64 // boot time: when a program last wrote an element
@@ -51,19 +52,19 @@ const (
 	rankedAt                       // the wall time, not boot time, that decides which entries an LRU map should hold
 	adoptedAt                      // not 0: the agent, not a program, has set up the element's timer
 	strandedAt                     // when the agent restored the element after its owner's program had deleted it, see ImpliedExpiry
-	releasedAt                     // when a parent was deleted by the agent's timer, which leaves dependents behind
+	releasedAt                     // when the dependent lost a parent and was left behind, see ImpliedExpiry.released
 	rewrittenAt                    // when a program gave the element another value during a handover, see standby_reuse.go
 	hadAt                          // when the agent learned that this kernel map has had the element, see Stale
 	stoppedCopyAt                  // when a stopped timer showed that an earlier run replicated the element to this host
 	lapsesAt                       // from when this host accepts other hosts' deletes of the pre-existing element
 	discardedAt                    // when the kernel map of a standby first lacked the element, see ImpliedExpiry
-	undoneAt                       // when the agent undid a program's delete while this host took over in a handover
+	undoneAt                       // when the agent undid a program's delete on the incoming host of a handover
 	parentDeletedAt                // when the agent deleted an unused parent of the element, see LastLookups
 	neededAt                       // when a connection whose deadline had not passed last referred to the entry, see Deadlines
-	expiredAt                      // when a pass over the store found the entry in a connection whose deadline had passed
-	graceAt                        // as expiredAt, but the owner may still publish a later deadline
+	expiredAt                      // when Restorer.Sweep found that the entry's connection was past its deadline
+	graceAt                        // when Restorer.Sweep found a passed deadline that the owner may still extend
 	orphanedAt                     // when the connection that the dependent belonged to was deleted
-	takenAt                        // when a program gave the dependent another value, see Restorer
+	takenAt                        // when a program overwrote the dependent with a different value, see Restorer
 	useTimes
 )
 
@@ -121,8 +122,8 @@ func (u *Uses) published(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^s
 
 // wrote stores the snapshot of an element that the agent has just written. The argument kernel is the element's new content.
 func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
-	// The snapshot stays unknown. Either none is needed, or it would have to cover fields that are not replicated, which the
-	// agent has not read.
+	// Store no snapshot if none is needed, or if it would have to cover fields that are not replicated: the agent has not read
+	// those fields.
 	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present {
 		u.keys.see(slot, 0)
 	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
@@ -132,9 +133,9 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
-// reread corrects an element's snapshot after a host-specific number in it, such as an interface index, has got another meaning.
-// The element's bytes are the same, but they translate to another content: the arguments are the old and the new one. Without
-// the correction, the next scan would take that difference for a use.
+// reread corrects an element's snapshot after a host-specific number in the element, such as an interface index, has changed its
+// meaning. The element's bytes are unchanged, but they translated to the content was before, and translate to is now. Without the
+// correction, the next scan would take that difference for a use.
 func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	if seen := u.keys.seen(slot); seen&^snapshotUnpublished == u.shows(was) {
 		u.keys.see(slot, u.shows(is)|seen&snapshotUnpublished)
@@ -167,15 +168,16 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	if !u.saw(slot, is, snapshotOf(u.keys.moved(slot)), at) {
 		return false
 	}
-	// Another host may have used the element later. Only clocks can tell, and they cannot if the version lies in the future.
+	// Another host may have used the element later than this host. Only the times can show that, and they are useless if the
+	// entry's version lies in the future.
 	packet, _ := u.values.later(kernel.Value, e.Value)
 	return packet == 0 || packet > madeAt(e.Version) || madeAt(e.Version) > wall
 }
 
 // mayBeInUse reports whether programs of this host have lately used an element or a parent of it. It is also true if that is
-// unknown, because the agent has stalled, has just started, or has not scanned since the last takeover. tookOver is the boot
-// time of that takeover. Set found if the map had elements before the agent started: only the second scan shows which of them
-// have a parent in use.
+// unknown, because the agent has stalled, has just started, or has not scanned since the last takeover. tookOver is the boot time
+// of that takeover. The argument found says that the map had elements before the agent started: only the second scan shows which
+// of those elements have a parent in use.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
 	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
 		return true
@@ -193,8 +195,8 @@ func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 }
 
 // revives reports whether a program uses an element whose entry is deleted, so that the element must stay. held is the
-// fingerprint that the element has as long as no program uses it, or spared if a use is known already. kernel is the element's
-// content, read at the boot time at.
+// fingerprint that the element has as long as no program uses it. If a use is known already, held is the constant spared. kernel
+// is the element's content, read at the boot time at.
 func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
 	switch seen := u.keys.seen(slot); {
 	case held == spared:
@@ -219,12 +221,12 @@ func (u *Uses) SetWatermark(at int64) {
 	u.watermark = at
 }
 
-// SetMisled says whether dependents may not learn that their parents are used: a link may compute wrong keys, or the use of a
-// parent does not show. Any element may then be in use.
+// SetMisled sets whether the use of a parent can go unreported to its dependents, because a link may compute wrong keys or
+// because scans cannot detect that use. If so, any element may be in use.
 func (u *Uses) SetMisled(misled bool) { u.misled = misled }
 
-// mayExpire reports whether an element that is old enough may expire: no parent, and nothing that may be a parent, has been in
-// use within Options.Expire. The uses before the first SetWatermark are unknown.
+// mayExpire reports whether an element that is old enough may expire. It may not if a parent, or an element that could be its
+// parent, has been in use within Options.Expire. The uses before the first SetWatermark are unknown.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
 	if u.options.Kept == 0 {
 		return !u.hidden()

@@ -23,14 +23,15 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 		return Standing{Waiting: true}
 	}
 	if b.keys.is(slot, flagRetained) {
-		// The entry was removed from the store only, and its element must stay. Waiting or Older would make an earlier release
-		// delete the element.
+		// The entry was dropped from the store to save memory, and its element must stay in the kernel map. With Waiting or Older
+		// set, an earlier release would delete the element.
 		return Standing{Outlived: true}
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)} // Earlier releases ignore Outlived without Older.
+	// An earlier release can read this Standing safely, because it ignores Outlived if Older is empty.
+	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)}
 }
 
 // restored is the state that the agent's earlier run has left. Once the first scan of the kernel map is over, Map.restored is
@@ -48,8 +49,9 @@ type restored struct {
 	// it returns what a scan reads from an element that was written before that change.
 	moved []func(dst, value []byte) []byte
 
-	// staleValues and staleDeletes say that a differing value, or a missing element, is no new change of a program, so that the
-	// entry wins. For example, the options before a reload kept such changes local.
+	// staleValues says that a stored entry overwrites a differing value in the kernel map, and staleDeletes that it restores a
+	// missing element. They are set if such a difference is not a new change of a program, for example because the options before
+	// a reload did not replicate such changes.
 	staleValues, staleDeletes bool
 
 	behind *Behind // nil unless the disk had stalled, so that the saved state lacks recent changes
@@ -83,8 +85,8 @@ func (r *restored) mayBeUnwritten(slot crdt.Slot) bool {
 	return mayBeUnwritten
 }
 
-// hasOlder reports whether a scanned content is what the kernel map held before a restored entry. If not, a program has written
-// the key since.
+// hasOlder reports whether kernel, the content that a scan has read, is older than the restored entry in slot. If not, a program
+// has written the key since the entry was made.
 func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	if r == nil {
 		return false
@@ -97,7 +99,8 @@ func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	return s.Waiting || slices.ContainsFunc(s.Older, holds) || r.hasMoved(slot, kernel)
 }
 
-// hasMoved reports whether a scanned content is another member's entry with the times from before a clock change.
+// hasMoved reports whether the entry in slot is another member's, and the scanned content kernel differs from it only in time
+// fields that were written before a clock change.
 func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
 	if r == nil {
 		return false
@@ -106,7 +109,8 @@ func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
 	return known && e.Version.Member != r.member && r.holdsMoved(kernel, contentOf(e))
 }
 
-// holdsMoved reports whether a scanned content equals c, except that its times are from before a clock change.
+// holdsMoved reports whether the scanned content kernel differs from c only in time fields that were written before a clock
+// change.
 func (r *restored) holdsMoved(kernel, c Content) bool {
 	if !kernel.Present || !c.Present {
 		return false
@@ -152,7 +156,8 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	}
 	m.LRU.restored(slot, &e)
 	if Dropped(e) {
-		// The entry was removed from the store only, and its element stayed. Whatever that element holds is no new change.
+		// The entry was dropped from the store to save memory, and its element stayed in the kernel map. The element's content
+		// must not count as a new change.
 		s.Waiting = s.Waiting || s.Outlived
 	}
 	// An entry with this member's version came from the kernel map, so the kernel has had it. There are three exceptions. A
@@ -188,8 +193,8 @@ func (m *Map) Imported() {
 // Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.
 func (m *Map) Unbind() { m.unbound = true }
 
-// Rebind switches to another kernel map, whose contents are unknown until its first scan. That scan gives the time t to the
-// elements for which the store has no entry.
+// Rebind switches to another kernel map, whose contents are unknown until its first scan. If that scan finds an element for which
+// the store has no entry, the element's version gets the time t.
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
 	m.Conns.rebound()
@@ -203,8 +208,8 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 }
 
 // assumeEmpty marks every live entry as not yet written, as if the kernel map were empty. The first scan corrects that. While
-// there is no kernel map, assumeEmpty assumes instead that the next one will hold the present values. If a key is then deleted
-// before the first scan, its tombstone is kept until that scan, so the old value cannot return.
+// there is no kernel map, assumeEmpty assumes instead that the next kernel map will hold the values that the store has now. If a
+// key is then deleted before the first scan, its tombstone is kept until that scan, so the old value cannot return.
 func (m *Map) assumeEmpty() {
 	prior := absence
 	for slot := range m.Store.Slots() {
@@ -224,7 +229,7 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 		return
 	}
 	if !m.options.SendOnly && m.restored.hasMoved(slot, kernel) {
-		// Only the element's times are outdated, by a clock change. Backlog.WriteMoved rewrites such elements later.
+		// The element differs from its entry only in times from before a clock change. Backlog.WriteMoved rewrites it later.
 		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel))
 		return
 	}

@@ -15,7 +15,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 type Behind struct {
 	Progress crdt.Report // Progress is the replication progress that was saved with the state.
 	Now      int64       // Now is the present wall time.
-	TookOver bool        // TookOver means that the state is from before the end of a takeover, so a missing element is no delete.
+	TookOver bool        // TookOver means that the state was saved before a takeover ended. A missing element is then not a delete.
 }
 
 // undated is a difference of unknown age between the kernel map and a saved state that lacks recent changes. It has the
@@ -45,7 +45,8 @@ func (b *Behind) completeUntil(member string) int64 {
 	return b.Progress.Floor
 }
 
-// wouldExpire reports whether a saved entry would expire at once, although the disk may have missed its renewal.
+// wouldExpire reports whether a saved entry is old enough to expire at once. Its element may still be in use, because the disk
+// may have missed the entry's later versions.
 func (b *Behind) wouldExpire(e crdt.Entry, o *Options) bool {
 	return !e.Deleted && o.Expire > 0 && ageOf(e.Version, b.Now) >= o.Expire
 }
@@ -64,8 +65,8 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	b := m.restored.behind
 	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved.Version))}
 	if m.options.Refresh > 0 && kernel.Present {
-		// Date the change by its last packet, so that an element in use does not expire early. Subtract one Refresh, so that an
-		// element that was merely replicated here loses to the owner's entry.
+		// Give the change the time of the element's last packet, so that an element in use does not expire early. Subtract
+		// Options.Refresh, so that an element that was merely replicated here loses to the owner's entry.
 		if packet := m.Values.latest(kernel.Value) - int64(m.options.Refresh); packet <= b.Now {
 			t.Wall = max(t.Wall, packet)
 		}
@@ -79,7 +80,8 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 // backdate returns the version of the change that a lookup has read. That is v, unless the change has an unknown age because the
 // saved state lacked recent changes: it then gets the earlier version that noteUndated has set.
 func (m *Map) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
-	m.noteUndated(key, u, *u.lookup) // A record from before this run can cause a lookup before the first scan has read the key.
+	// Call noteUndated here, too: a record from before this run can cause a lookup before the first scan has read the key.
+	m.noteUndated(key, u, *u.lookup)
 	if d := u.undated; d != nil && u.touched == 0 && d.content == m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
 		return d.version
 	}

@@ -4,7 +4,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // A reload of the configuration that leaves the kernel map in place is like a restart with state: the differences that the next
 // scan finds are changes of programs. The exception is a kind of change that the old options did not replicate, such as deletes
-// that stayed on this host. Such a difference can be of any age, so the entry wins.
+// that stayed on this host. A change of that kind can be of any age, so the stored entry overwrites it.
 
 // Reconfigured prepares the Map to compare the same kernel map with the store anew after a reload, as the first scan after a
 // start does. Call it after SetOptions. The argument was holds the options before the reload, and imported says whether the

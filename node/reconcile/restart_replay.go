@@ -10,9 +10,9 @@ import (
 // of them before its first scan.
 //
 // Most of these changes were made while no agent ran. They are newer than the saved entries, like any change that follows a
-// write. The others are replayed: the earlier run may have saved the change already, or written an entry over it. It is unknown
-// when that run wrote which key, so the clocks decide as between two hosts, and a lookup shows what the kernel map needs. A
-// second replay of a record changes nothing.
+// write. The other records are replayed: the earlier run may have saved their change already, or written an entry over it. It is
+// unknown when that run wrote which key. So the later timestamp wins, as it does between two hosts, and a lookup shows whether
+// the kernel map must be written. A second replay of a record changes nothing.
 
 // ExpectReplay announces that a pinned ring buffer has records of changes from before this run, which began at the boot time
 // now. Call it after EndRestore. It reports whether the Map needs these records before its first scan.
@@ -43,7 +43,7 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 			written = append(written, m.Values.fingerprint(older))
 		}
 	}
-	since := m.keys.recent(slot).since // since is not 0 if an earlier record of the replay has made the entry.
+	since := m.keys.recent(slot).since // since is nonzero if the entry stems from an earlier replayed record.
 	later := wall > cur.Version.Time.Wall || since != 0 && c.Captured >= since
 	if later {
 		_, won = m.mergeRecord(c, m.Stamps.ofReplay(got, wall, cur.Version.Time), same, m.before(slot), crossed, now)
@@ -52,9 +52,9 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	u := m.Unsettled.add(c.Key, now)
 	switch f := m.Values.fingerprint(got); {
 	case later:
-	case r.mayBeUnwritten(slot) && cur.Version.Member != m.member: // the kernel may never have got the entry
+	case r.mayBeUnwritten(slot) && cur.Version.Member != m.member: // The saved entry may never have reached the kernel map.
 		written = append(written, f)
-	default: // If the kernel map still has the change, it followed the entry, whatever the clocks say.
+	default: // If the kernel map still holds the recorded change, that change is newer than the entry, whatever the clocks say.
 		u.scanned = &scanRead{f, c.Captured}
 	}
 	r.written[slot], u.written, u.removedBy[byProgram] = written, written, !got.Present
@@ -62,8 +62,9 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	return slot, won
 }
 
-// ofReplay returns the version of a change that the earlier run may have given a version already. The change gets the same time
-// again. The clock would give it a time after all versions of that run, and so make an old change look new.
+// ofReplay returns the version of a recorded change that the earlier run may have handled already. The version gets the time of
+// the record, as it did in that run. The hybrid clock would return a time after all versions of that run, and so make an old
+// change look new.
 func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
 	t := crdt.Timestamp{Wall: wall}
 	if t.Compare(after) <= 0 {

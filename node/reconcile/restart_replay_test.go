@@ -40,7 +40,7 @@ func TestReplay(t *testing.T) {
 		}
 		m.EndRestore()
 		m.ExpectReplay(began)
-		if test.inherited && test.made > 0 { // the earlier run has stamped another key since
+		if test.inherited && test.made > 0 { // The earlier run has given a later version to another key.
 			if err := m.Stamps.clock.Resume(crdt.Timestamp{Wall: saved + 100}, began); err != nil {
 				t.Fatal(err)
 			}

@@ -68,8 +68,9 @@ func TestStandingUntilWritten(t *testing.T) {
 	}
 }
 
-// TestStandingAfterOverwrite checks that a write clears the older content from the Standing, even if the key stays unsettled.
-// Otherwise, if a later entry never reached the kernel, the next run would take the written value for a program's change.
+// TestStandingAfterOverwrite checks that the Standing forgets the kernel's older content once the agent has overwritten that
+// content, even if the key still waits for a lookup. Otherwise, if the agent stopped before it wrote a later entry, the next run
+// would take the value that the agent wrote for a program's change.
 func TestStandingAfterOverwrite(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

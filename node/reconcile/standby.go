@@ -13,16 +13,16 @@ import (
 //   - Updates of other members wait in the store until TakeOver. Their deletes are applied.
 //   - A removal from the kernel map is not replicated as a delete. The program there sees no packets, takes flows for idle and
 //     removes them, but the other host still carries them. The entry waits until TakeOver, too.
-//   - A difference that only a scan finds, and that the kernel has not reported in a record, is not replicated. A program made
-//     it in place while this host still carried the traffic, and the other host has gone on since.
+//   - A difference that only a scan finds, and that the kernel has not reported in a record, is not replicated. A program changed
+//     the element in place while this host still carried the traffic, and the other host has handled the packets since.
 //
 // A write that the kernel does report is replicated, because packets may arrive before the agent is told to take over. It is an
 // entry like any other, and its removal is a delete: otherwise the other members would never delete a standby's own flows.
 //
-// Agents start on standby, also beside a program that carries traffic. If only this host's programs have written the map since,
-// and no host has been active, the traffic has not moved. The first TakeOver then restores no pre-existing connection: what
-// programs did to those connections counts after all. If no program has written the map yet, Stale decides whether the
-// connections are restored.
+// Agents start on standby, even on a host whose program carries traffic. If only this host's programs have written the map since
+// that start, and no host has been active, the traffic has not moved. The first TakeOver then restores no pre-existing
+// connection, and replicates the programs' changes and deletes of those connections instead. If no program has written the map
+// yet, Stale decides whether the connections are restored.
 
 // Standby holds the role of a map, active or on standby, and its part in a handover.
 type Standby struct {
@@ -43,7 +43,7 @@ type Standby struct {
 	steady       bool  // since outgoingFrom, this host's traffic has never paused for a few seconds (see observation)
 
 	tookOver    int64 // boot time: when this host last became the only active one; 0: before this run
-	hadActive   bool  // this host or another one has been active, or another one has written the map
+	hadActive   bool  // some host of the pair has been active, or another host has written the map
 	otherActive bool  // another member is active now
 	relieved    bool  // In this run, this host has given up the active role, or has seen another host in it.
 
@@ -72,7 +72,7 @@ func (s *Standby) pass(watermark int64) {
 	s.changes = slices.DeleteFunc(s.changes, func(change int64) bool { return change <= watermark })
 }
 
-// StandBy puts the map on standby. wall is now as wall time.
+// StandBy puts the map on standby. now and wall are the present as boot time and as wall time.
 func (m *Map) StandBy(now, wall int64) {
 	if m.Standby.Idle() {
 		return
@@ -82,7 +82,7 @@ func (m *Map) StandBy(now, wall int64) {
 	}
 	m.Standby.now, m.Standby.filledAt, m.Standby.relieved = true, math.MaxInt64, m.Standby.hadActive
 	m.Standby.from = crdt.Timestamp{Wall: wall}
-	for slot := range m.Store.Slots() { // An own entry may be later than wall, if a clock was ahead.
+	for slot := range m.Store.Slots() { // An entry of this member may have a time after wall, if a clock was ahead.
 		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
 			m.Standby.from = e.Version.Time
 		}
@@ -95,8 +95,9 @@ func (m *Map) StandBy(now, wall int64) {
 	}
 }
 
-// TakeOver ends the standby. wall is now as wall time. It returns the entries that wait to be written. The caller passes them
-// to Backlog.Fill, in this order and some at a time, and then calls Standby.Filled.
+// TakeOver ends the standby, and returns the entries that are not yet written to the kernel map. The caller passes them to
+// Backlog.Fill, in this order and in batches, and then calls Standby.Filled. now and wall are the present as boot time and as
+// wall time.
 func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	if !m.Standby.alone() {
 		m.Standby.tookOver = now
@@ -111,15 +112,16 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		m.Conns.Preexisting.reconsider(now)
 	}
 	m.Standby.hadActive = true
-	// Ask for a pass over all parents: entries arrive in any order, so nothing else shows which dependents have one.
+	// Ask ImpliedExpiry for a mark phase, which follows the links of all parents. Entries arrive in any order, so nothing else
+	// shows which dependents have a parent.
 	m.Conns.ImpliedExpiry.wanted = m.options.impliesExpiry()
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
-		if m.keys.pending(slot) { // The few tombstones are included, because leaving them out would mean reading each entry.
+		if m.keys.pending(slot) { // This includes a few tombstones. Filtering them out would mean reading each entry.
 			slots = append(slots, slot)
 		}
 	}
-	if m.Capacity.lru { // The entries may be more than the kernel map can hold, and it retains those that are written last.
+	if m.Capacity.lru { // If not all entries fit, an LRU map retains those that are written last.
 		m.LRU.Cache.sortByRecency(slots)
 		m.LRU.Cache.overfilled = m.Capacity.elements() > m.Capacity.limit
 	}
@@ -178,16 +180,16 @@ func (s *Standby) Resume(from crdt.Timestamp) {
 // scan after Map.TakeOver is over.
 func (s *Standby) TrustsRemovals() bool { return s.filledAt == 0 }
 
-// Filled notes that Backlog.Fill has received every entry of a takeover, and that the kernel has taken them before now. It does
-// nothing if the map was active already.
+// Filled notes that Backlog.Fill has received every entry of a takeover, and that these entries were written to the kernel map
+// before the boot time now. It does nothing if the map was active already.
 func (s *Standby) Filled(now int64) {
 	if !s.now {
 		s.filledAt = min(s.filledAt, now)
 	}
 }
 
-// scanned notes the end of a scan. began is the boot time at which the scan began, and used the one at which a program of this
-// host last wrote or used an element.
+// scanned notes the end of a scan that started at the boot time began. The argument used is the boot time at which a program of
+// this host last wrote or used an element.
 func (s *Standby) scanned(began, used int64) {
 	s.steady = s.steady && began-max(used, s.outgoingFrom) < observation
 	if began >= s.filledAt {
@@ -213,7 +215,8 @@ func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, conne
 	// The key was removed and is back, so the element is a new connection, even if it has the value of the old one.
 	case present && removed && (s.Outgoing() || connections && (s.now || u.removedBy[onStandby])):
 		k.holds = holdsChange
-	case connections && s.hasReleased(e): // An earlier run has passed the entry to the host that takes over, so k stays as it is.
+	// An earlier run has passed the entry to the incoming host, so the lookup needs no correction.
+	case connections && s.hasReleased(e):
 	// On standby, a difference counts as a change only if the kernel has reported the write.
 	case (s.now || u.removedBy[onStandby]) && (u.touched == 0 || !present) && s.inherited(e):
 		k.cause = onStandby

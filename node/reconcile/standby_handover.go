@@ -25,7 +25,8 @@ func (s *Standby) SetHandover(successor string, incoming bool) {
 	}
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {
-		// Count all entries of this member as written on standby, so that their changes are still replicated.
+		// Treat this member's entries as if they were all written on standby, because changes of such entries are still
+		// replicated.
 		s.from = crdt.Timestamp{}
 	}
 }
@@ -100,8 +101,8 @@ func Claim(m *Map, links Links) *Transfer {
 	return &Transfer{m: m, passes: []pass{count, claim}}
 }
 
-// Release returns the Transfer that passes to the incoming host the entries that programs of the outgoing host have
-// removed. It begins with Prune.
+// Release returns the Transfer that makes the incoming host the owner of the entries whose elements were removed on the outgoing
+// host. The Transfer first does the work of Prune.
 func Release(m *Map, links Links) *Transfer {
 	t := Prune(m, links)
 	t.passes = append(t.passes, func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
@@ -117,13 +118,14 @@ func (t *Transfer) isRemoved(slot crdt.Slot, e crdt.Entry) bool {
 	return t.m.Standby.Outgoing() && t.m.keys.prior(slot) == absence && t.m.Unsettled.find(e.Key) == nil
 }
 
-// wasOwn reports whether this host is handing over, and its kernel map lacks an element that the host owns, or owned until
-// Release passed it to the other host.
+// wasOwn reports whether this host is handing its traffic over, and the element of e is its own and is missing from its kernel
+// map. An element that Release has passed to the incoming host still counts as this host's own.
 func (t *Transfer) wasOwn(slot crdt.Slot, e crdt.Entry) bool {
 	return (e.Version.Member == t.m.member || t.m.Standby.hasReleased(e)) && t.isRemoved(slot, e)
 }
 
-// end deletes an entry that the outgoing host has removed. Any use that is still on its way wins over the tombstone.
+// end deletes an entry whose element the outgoing host has removed. A use that this member has not received yet wins over the
+// tombstone.
 func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 	t.m.Conns.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
@@ -137,7 +139,8 @@ func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version
 	return crdt.Version{Time: e.Version.Time.Next().Next(), Member: owner}
 }
 
-// Step does the next part of the Transfer, and returns true when all is done. wall is now as wall time.
+// Step does the next part of the Transfer, and returns true when all is done. now and wall are the present as boot time and as
+// wall time.
 func (t *Transfer) Step(now, wall int64) (done bool) {
 	m := t.m
 	if len(t.passes) == 0 || m.options.Updates != FateSpread || m.unbound || m.restored != nil {

@@ -35,22 +35,22 @@ func Prune(m *Map, links Links) *Transfer {
 type linkCount struct {
 	round   uint32
 	kept    map[*Map]*dependentMap
-	parents map[*Map]*dependentMap // the counts that other maps have made of their dependents in this map
+	parents map[*Map]*dependentMap // for each map with dependents in this map: how many parents each dependent has there
 
 	held, heldBefore *int  // how many elements the kernel map had in the latest round and in the one before; each round has its own counter
-	used             int64 // boot time of the latest write or use on this host, as of when heldBefore was set
-	flushed          bool  // an earlier round has shown a flush
+	used             int64 // boot time: the value of Uses.Latest when heldBefore was set
+	flushed          bool  // showsFlush was true after an earlier round
 }
 
-// showsFlush reports whether the kernel map has lost more than half of its elements from one round of counting to the next. In a
-// map without links in which packets change only timers, consecutive rounds without a write count as one. The timers empty such
-// a map gradually once the traffic has moved away.
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round of counting to the next. If
+// Uses.hidesUse is true, the loss is summed over consecutive rounds in which no program has written the map, because the timers
+// empty such a map gradually once the traffic has moved away.
 func (c *linkCount) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
-// rareSharing sets how many dependents may have several parents before no dependent of the map is trusted to have just one: more
-// than one in rareSharing. A few are tolerated, because a port that is reused during a scan looks like two parents.
+// If more than one in rareSharing dependents of a map have several parents, no dependent of that map is trusted to have just one
+// parent. A few are tolerated, because a port that is reused during a scan looks like a dependent with two parents.
 const rareSharing = 100
 
 // dependentMap holds the counts of a linkCount for one map of dependents.
@@ -89,7 +89,8 @@ func (k *dependentMap) share(slot crdt.Slot) bool {
 	return counted
 }
 
-// addParent returns new, empty counts for the map m, whose entries have dependents in this map.
+// addParent registers m as a map whose entries have dependents in this map. It returns an empty dependentMap, in which m counts
+// the parents of these dependents.
 func (c *linkCount) addParent(m *Map) *dependentMap {
 	if c.parents == nil {
 		c.parents = make(map[*Map]*dependentMap)
@@ -98,8 +99,8 @@ func (c *linkCount) addParent(m *Map) *dependentMap {
 	return c.parents[m]
 }
 
-// isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may
-// be nil.
+// isExclusive reports whether the given round of counting, or a later one, has found a parent of the dependent in a slot, and
+// nothing suggests that connections share the dependent. k may be nil.
 func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
 }

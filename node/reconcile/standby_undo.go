@@ -15,19 +15,21 @@ import "github.com/mapgossip/mapgossip/crdt"
 // The flushed connections are then deleted, as they would be without the agent. So are the connections that have timed out here
 // in a map that shows no use, or while the incoming host is absent and this host has had other traffic all along.
 
-// Undo serves a handover that is called off, so that the outgoing host becomes active again. It decides for all maps at once
-// whether the elements that the host removed meanwhile count as deleted. Run Prune and Review for each map, and then Delete.
+// Undo holds the state for calling off a handover, after which the outgoing host is active again. It decides for all maps at once
+// whether the elements that the host removed during the handover count as deleted. Run Prune and Review for each map, and then
+// Delete.
 type Undo struct {
 	Incoming bool // the other host is handing the traffic back to this one, and may still carry it
 
 	used         bool // programs of this host have written or used an element during the handover
-	steady       bool // programs of this host have done so without a pause
+	steady       bool // this host's traffic has never paused during the handover
 	absent       bool // the incoming host is absent
 	inconclusive bool // the traffic may have been on the other host, so the removals may be a flush
 }
 
-// hidesUse reports whether packets change only timers, so that no use shows, and no link leads from the map to the other
-// elements of a connection. Restoring an element of such a map may restore half of a connection, which is worse than losing it.
+// hidesUse reports whether scans cannot detect a use because packets change only timers, and the map also has no link to the
+// other elements of a connection. Restoring an element of such a map may restore half of a connection, which is worse than losing
+// the connection.
 func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 
 // Review returns the Transfer that collects one map's signs of whether the traffic moved to the other host during the handover.
@@ -45,9 +47,9 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	return t
 }
 
-// Delete returns the Transfer that deletes the connections which this host removed from one map during the handover, if the signs
-// that Review has collected say that the traffic has stayed here. Otherwise the takeover restores them, and the Transfer makes
-// this member their owner again: the other host's cleanup must not delete what packets may use here.
+// Delete returns the Transfer for the connections that this host removed from one map during the handover. If Review has found
+// that the traffic stayed on this host, the Transfer deletes these connections. Otherwise the takeover restores them, and the
+// Transfer makes this member their owner again: the other host's cleanup must not delete what packets may use here.
 func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
 	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0
