@@ -37,7 +37,7 @@ type Backlog struct {
 	// They are saved once nothing is left to write.
 	restated []crdt.Slot
 	refusal  error // the error of the latest write that the kernel refused
-	tries    int   // how many keys of retries the kernel is likely to accept now, see Retry
+	tries    int   // how many refused writes the kernel is likely to accept now, see Retry
 }
 
 // clear forgets all entries.
@@ -137,7 +137,7 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 	if b.keys.is(slot, flagFailed) {
 		b.restated = append(b.restated, slot)
-		b.gainCapacity(2) // The kernel accepts refused entries again, so it will probably accept more.
+		b.gainCapacity(2) // The kernel has accepted an entry that it refused before, so it will probably accept more.
 	}
 }
 
@@ -173,7 +173,7 @@ func (b *Backlog) mayRetry(slot crdt.Slot) bool {
 	return !b.options.SendOnly && b.keys.waits(slot) && !b.keys.is(slot, flagWrite|flagEvicted) && !b.HoldsBack(slot)
 }
 
-// retryWindow is how many keys Retry may make unsettled, or have looked up, at a time.
+// retryWindow limits the lookups that one call of Retry schedules. Keys that are unsettled already count against the limit.
 const retryWindow = 8 << 10
 
 // Retry schedules lookups of keys whose write has failed or was postponed. Settling such a key queues its entry again, unless a
@@ -229,14 +229,15 @@ func (b *Backlog) refusedAsFull(slot crdt.Slot) bool {
 // Retrying reports whether refused entries are due for another attempt, so that even Retry(0, now) has work to do.
 func (b *Backlog) Retrying() bool { return b.tries > 0 && b.keys.failed > 0 }
 
-// gainCapacity lets Retry try this many more of the refused entries, because the kernel is likely to accept them.
+// gainCapacity allows Retry the given number of further attempts at refused entries, because the kernel is likely to accept
+// them.
 func (b *Backlog) gainCapacity(entries int) {
 	if b.keys.failed > 0 && entries > 0 {
 		b.tries = min(b.tries+entries, b.keys.failed)
 	}
 }
 
-// full reports whether the kernel has refused entries, the latest one because the map was full.
+// full reports whether there are refused entries, and the kernel's latest refusal was because the map was full.
 func (b *Backlog) full() bool { return b.Refused() > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
 
 // evict marks the entry in a slot as evicted: it waits, but is not written again.

@@ -27,7 +27,7 @@ type Capacity struct {
 
 	lru        bool   // the kernel map is an LRU map
 	limit      int    // how many elements the kernel map can hold
-	writable   int    // how many of those elements the agent can insert
+	writable   int    // how many elements the agent's own writes can put into the kernel map
 	evictsFrom int    // the number of elements from which the kernel may evict, see mapwatch.Shape.EvictsFrom
 	most       [2]int // the peak number of elements since the latest scan, and between the two latest scans
 }
@@ -66,7 +66,7 @@ func (r *Capacity) expects(slot crdt.Slot, known bool) bool {
 // had notes that the kernel map had this many elements at some moment, which may raise the peak.
 func (r *Capacity) had(elements int) { r.most[0] = max(r.most[0], elements) }
 
-// scanned starts a new period for the peak, because a scan has read the whole map.
+// scanned notes that a scan has read the whole map. It starts a new period for measuring the peak number of elements.
 func (r *Capacity) scanned() { r.most = [2]int{r.elements(), r.most[0]} }
 
 // mostElements returns the peak number of elements since the start of the latest complete scan, or since a little earlier.
@@ -98,8 +98,8 @@ func (r *Capacity) private() int {
 // delete does less harm than a false one.
 func (r *Capacity) mayHaveEvicted(u *unsettledKey, waits bool) bool {
 	deleted := u.scan == scanDrained || u.removedBy[byProgram] && !u.removedBy[byKernel]
-	// Only scans count the elements that are not replicated, so the map may be fuller than is known. The record of an eviction
-	// is therefore believed.
+	// Only scans count the elements that are not replicated, so the map may be fuller than Capacity knows. An eviction that the
+	// kernel has recorded therefore counts as one, even if the map seems too empty to evict.
 	recorded := u.removedBy[byKernel] && r.Private != nil
 	return !deleted && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
 }

@@ -109,8 +109,8 @@ func TestCapacityOfLRU(t *testing.T) {
 	}
 }
 
-// TestEvictionAfterLookup lets the kernel evict a key that was looked up and is not settled yet. The eviction must count
-// without a scan, whether or not its record is ordered with that of the insertion.
+// TestEvictionAfterLookup lets the kernel evict a key that was looked up and is not settled yet. The Map must mark the key as
+// evicted without a scan, whether or not the insertion and the eviction ran in the same execution context.
 func TestEvictionAfterLookup(t *testing.T) {
 	for _, evicter := range []mapwatch.Context{1, 2} {
 		m := newMapOf(mapwatch.TypeLRUPerCPUHash, Options{PerCPU: true, AnyCPU: true})

@@ -63,7 +63,7 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 			}
 			return 1
 		case slices.Contains(older, m.Values.fingerprint(c)):
-			return 2 // The copy is older, and the entry must be written over it.
+			return 2 // The copy is older than the entry, which must overwrite it.
 		}
 		return 3
 	}
@@ -80,7 +80,8 @@ func (b *Backlog) writeCopies(slot crdt.Slot, before fingerprint) {
 	b.write(slot)
 }
 
-// has notes that a program has written a key's entry to the kernel map. If the key has further copies, it queues their write.
+// has notes that the kernel map already holds a key's entry, because a program wrote that value. If the key has several copies,
+// has queues a write of the entry over the other copies.
 func (b *Backlog) has(slot crdt.Slot, before fingerprint) {
 	if b.options.Copies {
 		b.writeCopies(slot, before)

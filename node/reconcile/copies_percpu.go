@@ -26,7 +26,8 @@ func (m *Map) recordSome(c *mapwatch.Change, now int64) bool {
 		return false
 	}
 	if known && m.keys.replaced(slot) != 0 {
-		m.keys.replace(slot, 0) // A program may have written the replaced value again.
+		// Forget which value the agent's latest write replaced, because a program may just have written that value again.
+		m.keys.replace(slot, 0)
 	}
 	m.Unsettled.touch(c.Key, c.Captured, now)
 	return true
@@ -60,7 +61,9 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	if known {
 		recorded = u.touched > m.keys.recent(slot).since
 		waits = m.keys.waits(slot) && slices.ContainsFunc(u.cpus, func(c Content) bool { return m.Values.Same(c, entry) })
-		if entry.Present || m.array { // Otherwise the element was created after the agent had deleted it.
+		// If the entry is a tombstone, a program created the element after the agent's delete, so the value that the agent
+		// replaced does not matter.
+		if entry.Present || m.array {
 			replaced = m.keys.replaced(slot)
 		}
 	}
@@ -69,7 +72,7 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	var best Content
 	bestRank, bestAge := 0, 0
 	other := -1             // a CPU that does not have the entry
-	var unknown fingerprint // the sum of the fingerprints that may be newer than the entry
+	var unknown fingerprint // the sum of the fingerprints of all values that may be newer than the entry
 	for i := range u.cpus {
 		cpu := (int(u.cpu) + i) % len(u.cpus)
 		c := u.cpus[cpu]
@@ -96,7 +99,9 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	}
 	if note := ^unknown; bestAge == present && unknown != 0 && replaced != note {
 		if u.scan != scanNone {
-			m.keys.replace(slot, note) // The next scan overwrites the minority if it finds these same values.
+			// Remember the values of the CPUs that differ from the entry. They are overwritten if the next scan finds them
+			// unchanged.
+			m.keys.replace(slot, note)
 		}
 		return entry, false
 	}
@@ -109,7 +114,8 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	return best, false
 }
 
-// writeOthers queues the write of an entry that came from one CPU's value, if other CPUs have another value.
+// writeOthers is called after one CPU's value has become the key's entry. If another CPU has a different value, writeOthers
+// queues a write of the entry to all CPUs.
 func (m *Map) writeOthers(slot crdt.Slot, u *unsettledKey) {
 	f := m.Values.fingerprint(*u.lookup)
 	for _, c := range u.cpus {

@@ -30,9 +30,9 @@ type cpuHost struct {
 		on           bool
 		overwritten  bool // the value was overwritten between the read and the store
 	}
-	writing byte // the rule that somebody writes for one CPU after another; 0: none
+	writing byte // the rule that is being written to one CPU after another; 0: none
 	rules   byte // how many different rules were written so far
-	last    byte // the rule that was written last, by any writer; 0: deleted
+	last    byte // the rule (the replicated byte of the value) of the latest write, local or remote; 0: deleted
 }
 
 func newCPUHost(t *rapid.T) *cpuHost {
@@ -50,7 +50,8 @@ const cpusOfHost = 3
 
 // write stores a rule in the values of some CPUs, as a program does. The rule 0 deletes the element.
 func (h *cpuHost) write(rule byte, cpus ...int) {
-	if h.counting.overwritten && h.m.options.AnyCPU { // A stale store could count as a new write, see Map.newest.
+	// Let the counting program store its old value first. Later, that store could count as a new write, see Map.newest.
+	if h.counting.overwritten && h.m.options.AnyCPU {
 		h.endCount()
 	}
 	h.counting.overwritten = h.counting.on
@@ -97,7 +98,7 @@ func (h *cpuHost) contents() (cpus []Content) {
 	return cpus
 }
 
-// turn carries out each Ready of the Map.
+// turn performs the lookups and writes that Map.Ready asks for, until none are left.
 func (h *cpuHost) turn() {
 	for r, more := h.m.Ready(1); more; r, more = h.m.Ready(1) {
 		for _, slot := range r.Lookup {
@@ -173,7 +174,8 @@ func TestPerCPU(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newCPUHost(t)
 		remote := func(rule byte) {
-			if len(h.records) > 0 || h.m.Unsettled.Len() > 0 { // Otherwise the entry would be concurrent with the local write.
+			// Finish handling earlier local writes, so that the remote entry is not concurrent with them.
+			if len(h.records) > 0 || h.m.Unsettled.Len() > 0 {
 				h.rest()
 			}
 			h.now++
@@ -194,7 +196,8 @@ func TestPerCPU(t *testing.T) {
 			if !h.recorded { // between two scans, the order of writes is not known
 				h.rest()
 			}
-			if h.m.options.AnyCPU { // A stale store could count as a new write, see Map.newest.
+			// Let the counting program store its old value first. Later, that store could count as a new write, see Map.newest.
+			if h.m.options.AnyCPU {
 				h.endCount()
 			}
 			h.now++
@@ -215,7 +218,7 @@ func TestPerCPU(t *testing.T) {
 				if h.m.options.AnyCPU || h.cpus == nil && !h.array {
 					local(next(), rapid.IntRange(0, 2).Draw(t, "cpu"))
 				}
-			case "write each": // as system calls can since Linux 7
+			case "write each": // One CPU after another gets the value, as system calls allow since Linux 7.
 				if h.m.options.AnyCPU {
 					continue
 				}
@@ -223,7 +226,7 @@ func TestPerCPU(t *testing.T) {
 				h.rest()
 				rule := next()
 				if h.recorded && rule > 2 && h.last != rule-2 && rapid.Bool().Draw(t, "again") {
-					rule -= 2 // an earlier rule
+					rule -= 2 // Write a value again that the key has had before.
 				}
 				h.last, h.writing = rule, rule
 				scanned := false
@@ -237,7 +240,7 @@ func TestPerCPU(t *testing.T) {
 						h.lookUp()
 						h.takeRecords()
 					case "scan":
-						if !scanned { // See the HAZARD of Map.newest.
+						if !scanned { // Two scans could undo the writes so far, see the HAZARD of Map.newest.
 							h.scan()
 							h.lookUp()
 							h.takeRecords()
@@ -256,7 +259,9 @@ func TestPerCPU(t *testing.T) {
 			case "remote delete":
 				remote(0)
 			case "count":
-				if h.cpus != nil && !h.counting.on && (len(h.contents()) == 1 || !h.m.options.AnyCPU) { // See the HAZARD of Map.newest.
+				// With AnyCPU, a program starts to count only while all CPUs agree. Otherwise the old value that it stores
+				// could count as a new write, see the HAZARD of Map.newest.
+				if h.cpus != nil && !h.counting.on && (len(h.contents()) == 1 || !h.m.options.AnyCPU) {
 					c := &h.counting
 					c.on, c.overwritten, c.cpu, c.element = true, false, rapid.IntRange(0, 2).Draw(t, "cpu"), h.elements
 					c.read = h.cpus[c.cpu]
@@ -288,7 +293,8 @@ func TestPerCPU(t *testing.T) {
 	})
 }
 
-// endCount lets the program store what it has read, with one packet more.
+// endCount lets the packet-counting program finish: it stores the value that it read earlier, with the packet count raised by
+// one.
 func (h *cpuHost) endCount() {
 	if c := &h.counting; c.on {
 		c.overwritten = false

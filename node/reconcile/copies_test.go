@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestExploreCopies is TestExplore for a key with two copies, with and without a fallback map. It explores one in 20 of the
-// scenarios (see story). An exhaustive run takes all, and some with three writes.
+// TestExploreCopies is TestExplore for a key with two copies, with and without a fallback map. By default, it explores one in
+// 20 of the scenarios with two writes (see story). The environment can select more or all of them, and some with three writes.
 func TestExploreCopies(t *testing.T) {
 	need.Long(t)
 	gone := Content{}

@@ -51,17 +51,17 @@ func AuthorOf(id uint64) (a Author) {
 
 const countBytes = 8 // the size of one total in an entry, which is big endian
 
-// Counts has what each author has added to the counters in the elements of one map. Its entries
-// are spread and saved like those of any Map, and no kernel map has them.
+// Counts stores what each author (one kernel map on one host) has added to the counters in the elements of one map. Its entries
+// are replicated and saved like those of any Map, but are never written to a kernel map.
 type Counts struct {
 	Map      *Map
 	counters int
 	author   Author              // the author of this host's kernel map; zero: there is no kernel map
 	authors  map[Author]struct{} // all authors that have had entries; some may have none left
 	sums     map[string]*sum     // indexed by the element's key
-	below    bool                // a sum has been below 0
-	reported bool                // FellBelowZero has reported the negative sum, which it does once
-	counting bool                // programs have counted since the agent started, see Exchanged
+	below    bool                // a counter's sum over all authors has been negative
+	reported bool                // FellBelowZero has returned true, which it does only once
+	counting bool                // programs of this host have changed a counter since the agent started, see Exchanged
 	due      []string            // the elements whose counters must be read and updated in the kernel map
 }
 
@@ -89,7 +89,8 @@ func CountsShape(keyBytes, counters int) mapwatch.Shape {
 	return mapwatch.Shape{Type: "counts", KeyBytes: keyBytes + len(Author{}), ValueBytes: countBytes * counters}
 }
 
-// SetAuthor names the kernel map that this host has now, and queues all elements for Due, so that this map gets their sums.
+// SetAuthor sets the Author that identifies this host's current kernel map. It queues all elements (see Due), so that this
+// kernel map gets their sums.
 func (c *Counts) SetAuthor(a Author) {
 	c.author = a
 	for element := range c.sums {
@@ -219,7 +220,7 @@ func (c *Counts) Elements() iter.Seq[string] {
 	}
 }
 
-// Latest returns the latest version of an element's counts.
+// Latest returns the newest version among the entries that all authors have for an element.
 func (c *Counts) Latest(element []byte) (latest crdt.Version) {
 	for author := range c.authors {
 		if e, known := c.Map.Store.Get(append(slices.Clip(element), author[:]...)); known && e.Version.Compare(latest) > 0 {
@@ -229,14 +230,14 @@ func (c *Counts) Latest(element []byte) (latest crdt.Version) {
 	return latest
 }
 
-// Read queues an element for Due because programs of this host have changed its counters, which are then published. Call it
-// only now and then, so that a busy counter is not sent all the time.
+// Read queues an element (see Due) because programs of this host have changed its counters. Exchanged then publishes this
+// host's totals. Call Read only now and then, so that a busy counter is not sent all the time.
 func (c *Counts) Read(element []byte) {
 	c.Touch(element)
 	c.sums[string(element)].read = true
 }
 
-// Touch queues an element for Due because the kernel map may lack the present sum of its counters.
+// Touch queues an element (see Due) because its counters in the kernel map may differ from the sum over all authors.
 func (c *Counts) Touch(element []byte) {
 	s := c.sums[string(element)]
 	if s == nil {
@@ -343,7 +344,7 @@ func (c *Counts) End(element []byte) {
 	s := c.sums[string(element)]
 	if s != nil && s.unsent != nil {
 		s.unsent = nil
-		c.Touch(element) // Exchanged then forgets the element.
+		c.Touch(element) // Queue the element, so that Exchanged removes it from c.sums.
 	}
 	if s == nil || s.live == 0 {
 		return

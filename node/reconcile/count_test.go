@@ -32,7 +32,7 @@ type countingHost struct {
 	*Counts
 }
 
-// boot gives the host a new kernel.
+// boot simulates a boot of the host, which gets a new kernel with an empty map.
 func (h *countingHost) boot(t *rapid.T) {
 	k := fake.NewKernel(nil)
 	h.kernel = k.AddMap(mapwatch.Shape{Target: "/m", Type: mapwatch.TypeArray, ValueBytes: 12, MaxEntries: countedElements})
@@ -93,9 +93,9 @@ func (h *countingHost) merge(t *rapid.T, entries []crdt.Entry) {
 
 func elementKey(i int) []byte { return binary.NativeEndian.AppendUint32(nil, uint32(i)) }
 
-// TestCounts compares the counters of all kernels with a plain sum beside them. Programs of all
-// hosts add and set to zero, whether their agent runs or not. Agents are killed at any moment, and
-// can lose their disk if others have its entries. Hosts boot. Frames are lost, late and repeated.
+// TestCounts compares the counters in all kernel maps with a sum that the test calculates itself. Programs on all hosts add to
+// the counters and set them to zero, whether their agent runs or not. Agents are killed at any moment, and can lose their disk
+// if other hosts have its entries. Hosts reboot. Frames are lost, delayed and repeated.
 func TestCounts(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var hosts []*countingHost
@@ -172,7 +172,7 @@ func TestCounts(t *testing.T) {
 				syncWith(other, h)
 				h.disk = make(map[string]crdt.Entry)
 				h.start(t)
-				syncWith(h, other) // The caller, too, completes a sync before it exchanges counters.
+				syncWith(h, other) // A real agent also completes a sync before it exchanges counters.
 			},
 		})
 		for range 2 {
@@ -200,8 +200,8 @@ func TestCounts(t *testing.T) {
 	})
 }
 
-// shown returns the value that kernel maps have for a sum, which is never negative. Programs on several hosts that set a
-// counter to zero at once subtract more than there was.
+// shown returns the counter value that kernel maps have for a sum: the sum itself, or 0 if it is negative. A sum becomes
+// negative when programs on several hosts set a counter to zero at once.
 func shown(sum uint64) uint64 { return uint64(max(0, int64(sum))) }
 
 // checkSums compares the sums that Counts maintains with a recount of all entries.

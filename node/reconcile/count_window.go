@@ -35,11 +35,11 @@ type Window struct {
 	reports []report    // the latest report of each other host
 	own     []uint64    // the totals that programs of this host have counted; nil: not known yet
 	fresh   []uint64    // what programs of this host have counted since the last Exchange
-	rate    []float64   // what programs of this host have counted in about the last second
+	rate    []float64   // for each counter, how much programs of this host have added in about the last second
 
 	readAt     int64 // when the element was last read; 0: never
 	countedAt  int64 // when a read last found new counts
-	reportedAt int64 // the time of the latest report
+	reportedAt int64 // the latest time at which another host has reported its totals, see Report
 	polledAt   int64 // when the caller last chose the element to be read and published
 }
 
@@ -58,7 +58,7 @@ type windowCPU struct {
 // report holds the totals that one author had counted at some moment.
 type report struct {
 	author Author
-	at     int64 // whatever a later report adds to totals was counted after this time
+	at     int64 // a lower bound of when the author read totals; any further growth happened after this time
 	totals []uint64
 }
 
@@ -103,7 +103,8 @@ func (w *Window) Report(author Author, at int64, totals []uint64) {
 	}
 }
 
-// Prepare fills in the operations that read the element and add what is due, one for each CPU.
+// Prepare fills in one operation for each CPU. The operation reads the element, and adds the counts of other hosts that are
+// proven to belong to the current window.
 func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	for cpu, c := range w.cpus {
 		ops[cpu].CPU, ops[cpu].Only = cpu, c.since
@@ -111,7 +112,8 @@ func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	}
 }
 
-// Read takes the results of the operations of Prepare, which ended before now. It reports whether counts have become due.
+// Read takes the results of the operations of Prepare, which ended before now. It reports whether counts of other hosts are
+// ready to be added by the next operations.
 func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 	for i := range w.rate {
 		w.rate[i] *= max(0, 1-time.Duration(now-w.readAt).Seconds())
@@ -123,7 +125,8 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 			// A program's non-atomic addition can undo the agent's, so a counter can fall within a window.
 			by := max(count, c.counts[i]) - c.counts[i]
 			switch {
-			case w.readAt == 0: // the counter may include other hosts' counts
+			// At the first read, the counter may include other hosts' counts, so none of it is taken as this host's.
+			case w.readAt == 0:
 				by = 0
 			case !same && count < c.counts[i]:
 				by = count
@@ -181,8 +184,9 @@ func (c *windowCPU) advance(counted bool) (due bool) {
 	return due
 }
 
-// Exchange writes this host's totals into entry, the numbers that this host publishes. The first half has the total of each
-// counter. The second half has the totals of about a second before, which only members of earlier releases read.
+// Exchange updates entry, the list of numbers that this host publishes for the element. The first half of the list has this
+// host's total for each counter. The second half has the totals of about a second before, which only members of earlier
+// releases read.
 func (w *Window) Exchange(entry []uint64) {
 	n := len(w.fresh)
 	if w.own == nil {
@@ -200,7 +204,7 @@ func (w *Window) Exchange(entry []uint64) {
 	}
 }
 
-// Shared reports whether programs of this host and of another host count in the element.
+// Shared reports whether both this host and another host have added to the element's counters within the last activeSpan.
 func (w *Window) Shared(now int64) bool {
 	return min(w.countedAt, w.reportedAt) > max(0, now-activeSpan)
 }
@@ -212,7 +216,8 @@ func (w *Window) Urgency(now int64) float64 { return (w.rate[0] + 1) * float64(n
 // Polled notes that the caller is about to read and publish the element.
 func (w *Window) Polled(now int64) { w.polledAt = now }
 
-// Has reports whether the value of a CPU is as the last read left it, and its counts are published.
+// Has reports whether nothing is left to read or publish for a CPU: its window time and counters are unchanged since the last
+// Read, and this host's counts are published.
 func (w *Window) Has(cpu int, since uint64, counts []uint64) bool {
 	return w.countedAt <= w.polledAt && w.cpus[cpu].since == since && slices.Equal(w.cpus[cpu].counts, counts)
 }

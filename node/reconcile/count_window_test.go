@@ -20,7 +20,8 @@ func newWindowRig(cpus int) *windowRig {
 	return &windowRig{Window: NewWindow(1, cpus), now: int64(time.Hour), since: slices.Repeat([]uint64{1}, cpus), counts: make([]uint64, cpus)}
 }
 
-// read does what the agent and the kernel do together, and reports whether counts have become due.
+// read simulates one read of the element by the agent, in which the kernel also adds other hosts' counts. It returns the result
+// of Window.Read.
 func (r *windowRig) read() bool {
 	ops := make([]mapwatch.WindowOp, len(r.counts))
 	for cpu := range ops {
@@ -36,7 +37,7 @@ func (r *windowRig) read() bool {
 	return r.Read(ops, r.now)
 }
 
-// hear passes on a report of the given age, in which another host has counted n more.
+// hear reports to the Window that another host's total has grown by n, as of age ago. It then reads the element.
 func (r *windowRig) hear(n int64, age time.Duration) {
 	r.other += uint64(n)
 	r.Report(Author{1}, r.now-int64(age), []uint64{r.other})
@@ -86,7 +87,7 @@ func TestWindowOfCPUs(t *testing.T) {
 	r := newWindowRig(3)
 	r.read()
 	r.hear(0, 0)
-	r.counts[0], r.counts[1] = 30, 9 // the first count has the weight 27 after the second
+	r.counts[0], r.counts[1] = 30, 9 // CPU 0's weight decays from 30 to 27 when CPU 1 is weighed, so the ratio is 3 to 1.
 	r.read()
 	r.hear(40, 0)
 	for cpu := range 3 {

@@ -15,13 +15,13 @@ type facts struct {
 type holding uint8
 
 const (
-	holdsEntry holding = iota // both are the same
-	// holdsMoved means that both are the same, but a write is due: the element's times are outdated, or the write saves the
-	// element from eviction (lru_rewrite.go).
+	holdsEntry holding = iota // the kernel's content equals the entry
+	// holdsMoved means that the kernel's content equals the entry, but a write is due: the element's times are outdated, or the
+	// write saves the element from eviction (lru_rewrite.go).
 	holdsMoved
-	holdsDue     // both are the same, but the entry is due for a new version
-	holdsKnown   // they differ for a known reason, which needs no action
-	holdsUnknown // only a lookup can show how they compare
+	holdsDue     // the kernel's content equals the entry, but the entry is due for a new version
+	holdsKnown   // the kernel's content differs from the entry for a known reason, which needs no action
+	holdsUnknown // only a lookup can show how the kernel's content compares with the entry
 	holdsOlder   // the kernel's content is older than the entry
 	holdsChange  // the kernel's content results from a change on this host
 )
@@ -32,7 +32,7 @@ type cause uint8
 const (
 	byProgram cause = iota
 	byKernel        // the kernel evicted the key
-	onStandby       // a program removed or changed the element on standby, which does not count: see standby.go
+	onStandby       // a program changed or removed the element on a standby host; that is not replicated, see standby.go
 )
 
 // verdict is the action that a key needs.
@@ -67,7 +67,7 @@ func decide(k facts) verdict {
 		return verdictStamp
 	case k.policy == FateUndo:
 		return verdictUndo
-	case k.waits: // The local change could stay, but the waiting entry is newer.
+	case k.waits: // The policy lets the local change stay, but a newer entry has yet to be written to the kernel map.
 		return verdictWrite
 	}
 	return verdictInSync

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// later appends how a value reads after the clocks have moved. It is the argument reread of Map.ClocksMoved.
+// later appends value to dst, with the simulated time in its last byte advanced by 100. It serves as the argument reread of
+// Map.ClocksMoved.
 func later(dst, value []byte) []byte {
 	value = append(dst, value...)
 	value[len(value)-1] += 100
@@ -20,7 +21,7 @@ func later(dst, value []byte) []byte {
 // mean now, and lose to whatever another member has written since. Other members' entries are written again, but not at once,
 // and their outdated elements count as no change meanwhile.
 func TestClocksMoved(t *testing.T) {
-	// The kernel map stays as it is. Its value n is read as n+100 by now.
+	// The clock change leaves the kernel map as it is, but a time n in an element is read as n+100 afterwards.
 	m, moved := newMap(Options{}), false
 	m.Values.SetNormal(func(dst, value []byte) []byte {
 		value = append(dst, value...)

@@ -32,8 +32,8 @@ type Names interface {
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
 type Renumbering struct {
-	Key, Value []byte // the element with names in place of numbers, by their earlier meaning
-	Now        []byte // the same value, with the names that its numbers stand for now
+	Key, Value []byte // the element, with each number replaced by the name that the number had before
+	Now        []byte // the element's value, with each number replaced by the name that the number has now
 
 	IsEntry    bool // the element equals the entry, except for times and local fields
 	Row        bool // the number selects a row of a table
@@ -69,14 +69,16 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		u.held, ended = m.Values.heldFingerprint(is), true
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
-	// In a handover to this host, an entry that no program here has used was only passed on by the outgoing host, see Release.
+	// During a handover to this host, an entry that no program here has used does not count as this host's own. The outgoing
+	// host has only transferred it, see Release.
 	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0
 	lostRow := own && element.Row && element.Unresolved && !released && !element.AgentOnly
 	// An element whose interface was renamed still works. An element whose table row has changed would send packets to another
 	// server, so it is removed unless a write corrects it. A standby makes no such write.
 	remove = element.Row && (element.Unresolved && !lostRow || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
-	// This copy is in the fallback map, and the caller has already passed the copies in the maps that programs write. If those
-	// calls have queued the entry or left it alone, this copy only has to be removed where it would mislead.
+	// This copy of the element is in the fallback map. The caller has already called Renumbered for the copies in the maps that
+	// programs write. If those calls have queued the entry or left it alone, this copy only has to be removed where it would
+	// mislead programs.
 	if element.AgentOnly && (m.keys.pending(slot) || own && !m.keys.waits(slot)) {
 		return remove || element.Row && !m.keys.is(slot, flagWrite)
 	}
@@ -85,20 +87,23 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		prior = m.Values.fingerprint(is)
 	}
 	if !element.IsEntry && m.keys.pending(slot) && m.keys.prior(slot) == m.Values.fingerprint(was) {
-		m.keys.wait(slot, prior) // the entry waits to replace the element
+		m.keys.wait(slot, prior) // The entry still has to replace the element. Only the element's fingerprint has changed.
 		return remove
 	}
 	written := madeAt(e.Version)
-	if element.Row && element.IsEntry && m.Values.later != nil { // Without a record, only later times show that the element may be a new one.
+	// Without a record of a write, the only sign that a program has written the element anew is a time field that is later than
+	// the entry's.
+	if element.Row && element.IsEntry && m.Values.later != nil {
 		later, _ := m.Values.later(element.Value, e.Value)
-		written = max(written, later+int64(time.Second)) // times are rounded down
+		written = max(written, later+int64(time.Second)) // The added second allows for times that were rounded down.
 	}
 	stays := !element.IsEntry || lostRow && element.NewKey || own && element.Reused && written >= since
 	if e.Deleted || stays && !element.AgentOnly {
 		return false
 	}
 	if lostRow {
-		m.keys.see(slot, m.Conns.Uses.shows(is)) // Packets so far went to the lost row, so they must not count as a new use.
+		// Earlier packets used the table row that is gone now, so their changes to the element must not count as a new use.
+		m.keys.see(slot, m.Conns.Uses.shows(is))
 	}
 	m.keys.wait(slot, prior)
 	m.keys.unset(slot, flagEvicted)
@@ -107,8 +112,8 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 }
 
 // gainedRow reports whether an element only seems changed, because its number had no table row and has one now, and so
-// translates to another name. e is another member's entry that waits to replace the element. The result is false if the element
-// has had a packet since e.
+// translates to another name. e is another member's entry that has yet to replace the element. The result is false if the
+// element's time fields show a packet that is later than the times in e.
 func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 	m := n.m
 	if n.Names == nil || !kernel.Present || e.Deleted || e.Version.Member == m.member || m.keys.prior(slot) == absence {
@@ -118,7 +123,8 @@ func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 	return packet != 0 && packet <= m.Values.latest(e.Value) && n.readsWithoutRow(kernel.Value, m.keys.prior(slot))
 }
 
-// readsWithoutRow reports whether a value would have the fingerprint f if one of its numbers had no table row, or if none had.
+// readsWithoutRow reports whether a value would have the fingerprint f if the table lacked one of the rows that the value
+// refers to, or all of them.
 func (n *Numbers) readsWithoutRow(value []byte, f fingerprint) bool {
 	return slices.ContainsFunc(n.Names.WithoutRows(value), func(before []byte) bool { return n.m.Values.fingerprint(Content{true, before}) == f })
 }
@@ -153,8 +159,8 @@ func (n *Numbers) isRepublished(cur, e crdt.Entry) bool {
 		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
-// excuses reports whether a failed write is excused: the entry waits for a table row that no host is known to use, which is no
-// fault of this host. An ignorable entry is excused, and no failover needs it.
+// excuses reports whether the write error why is no fault of this host (excused): the entry refers to a missing table row that
+// no host is known to use. ignorable means that, in addition, no failover needs the entry.
 func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	if n.Names == nil {
 		return false, false
@@ -164,8 +170,8 @@ func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), ignorable
 }
 
-// Excuse decides anew whether the write error why is no fault of this host, because no host is known to use the missing table
-// row. It updates the counts of the Backlog, and returns the decision.
+// Excuse checks again whether a failed write is no fault of this host, because no host is known to use the missing table row.
+// The argument why is the error of that write. Excuse updates Backlog.Excused and Backlog.Ignorable, and returns the result.
 func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
 	excused, ignorable := n.excuses(slot, why)
 	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || ignorable != n.m.keys.is(slot, flagIgnorable)) {
@@ -194,8 +200,8 @@ func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)
 }
 
-// keepNames edits c, which is about to replace the entry in a slot, so that unchanged numbers keep the names that they have in
-// that entry.
+// keepNames edits the value of c, which is about to replace the entry in a slot. Wherever both values stand for the same number
+// on this host, c gets the name that the entry has for that number.
 func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
 	m := n.m
 	if n.Names != nil && c.Present {
@@ -214,6 +220,7 @@ func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at in
 		return
 	}
 	if is := m.Conns.Uses.shows(kernel); m.Conns.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
-		m.keys.synced(slot) // packets go to the number's new row, so the next scan finds a change
+		// Packets now go to the table row that the element's number has gained, so the next scan must find a local change.
+		m.keys.synced(slot)
 	}
 }

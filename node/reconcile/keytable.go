@@ -24,10 +24,10 @@ type keyTable struct {
 	evicted   int // waiting keys that the kernel has evicted, or that are treated as if it had
 	withheld  int // waiting keys that stay out because their connection may have ended
 	excused   int // failed keys that lack a table row, through no fault of this host
-	ignorable int // excused keys that no failover needs
+	ignorable int // keys with flagExcused whose entry no failover needs
 	missed    int // evicted keys that are so recent that a failover would miss them
 	lapsed    int // evicted keys that stay out because their connection is over
-	retained  int // evicted keys that were only dropped from the store, and whose element is still there
+	retained  int // keys with flagRetained: the store has dropped the entry, but the kernel map still has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
@@ -143,7 +143,7 @@ func (t *keyTable) recent(slot crdt.Slot) (r recent) {
 	return r
 }
 
-// remember returns a key's page, and protects the page's history from the next call of forget.
+// remember returns a key's page, and marks the page as used at now, so that forget keeps the history of its keys.
 func (t *keyTable) remember(slot crdt.Slot, now int64) *keyPage {
 	p := t.makePage(slot)
 	if p.since == nil {
@@ -191,7 +191,7 @@ func (t *keyTable) replaced(slot crdt.Slot) fingerprint {
 	return 0
 }
 
-// replace sets the fingerprint that replaced returns.
+// replace records older as the fingerprint of the value that the agent's latest write of a per-CPU key has overwritten.
 func (t *keyTable) replace(slot crdt.Slot, older fingerprint) {
 	p := t.makePage(slot)
 	if p.older == nil {
@@ -222,8 +222,8 @@ func (t *keyTable) waits(slot crdt.Slot) bool { return t.prior(slot) != 0 }
 // pending reports whether the kernel lacks a key's entry for another reason than an eviction.
 func (t *keyTable) pending(slot crdt.Slot) bool { return t.waits(slot) && !t.is(slot, flagEvicted) }
 
-// hadEntry reports whether the kernel has had the key's entry, even if it has evicted it or a clock change has outdated its
-// times.
+// hadEntry reports whether the kernel map has had the key's entry. That includes an element that was evicted since, and an
+// element whose times a clock change has outdated.
 func (t *keyTable) hadEntry(slot crdt.Slot) bool {
 	return !t.pending(slot) || t.moved(slot) != 0 && !t.is(slot, flagFresh)
 }
@@ -273,8 +273,8 @@ func (t *keyTable) waitMoved(slot crdt.Slot, prior, held fingerprint) {
 	p.moved[slot%pageKeys] = held
 }
 
-// moved returns the heldFingerprint of an element whose times a clock change has outdated, or 0 if the key does not wait for
-// that reason.
+// moved returns the heldFingerprint of an element that must be written again because a clock change has outdated its times. It
+// returns 0 for any other element.
 func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.moved != nil {
 		return p.moved[slot%pageKeys]
@@ -302,7 +302,7 @@ func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 	p.seen[slot%pageKeys] = s
 }
 
-// last returns one of the boot times that are remembered for an element, or 0 if it is not set.
+// last returns the time of the given kind (see useTime) that is remembered for an element, or 0 if it is not set.
 func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
 	if p := t.page(slot); p != nil && p.times[which] != nil {
 		return p.times[which][slot%pageKeys]
@@ -327,7 +327,7 @@ func (t *keyTable) reset(which useTime, slot crdt.Slot) {
 	}
 }
 
-// unrank forgets the time that Cache.recency has assigned to an entry whose version only says that it is in use.
+// unrank forgets the time by which Cache.recency ranks an entry that is marked as in use (see inUseStep).
 func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 
 // position returns a pointer to a key's place in the insertion order of an LRU map, which the caller may modify.
@@ -398,7 +398,7 @@ func (t *keyTable) set(slot crdt.Slot, flag waitCell) bool {
 	return true
 }
 
-// count updates the totals when flag is set or cleared.
+// count adjusts the number of keys that have flag. by is 1 if the flag was set, and -1 if it was cleared.
 func (t *keyTable) count(flag waitCell, by int) {
 	switch flag {
 	case flagFailed:

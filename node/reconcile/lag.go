@@ -52,8 +52,8 @@ func (h *Lags) Total() (count uint64, upTo map[float64]uint64) {
 	return count + h.counts[lagBuckets], upTo
 }
 
-// Begin starts to measure the lags of entries that are stamped after wall, the present. Call it once the kernel map has been
-// read and has had its initial sync. Later calls do nothing.
+// Begin starts to measure lags, for entries that are stamped from now on. wall is the present wall time. Call Begin once the
+// kernel map has been read and has had its initial sync. Later calls do nothing.
 func (h *Lags) Begin(wall int64) {
 	if h.from == lagOff {
 		h.from = wall

@@ -15,7 +15,7 @@ const (
 )
 
 // List detects three dangers to a blocklist or a similar map, so that the user can be warned:
-//   - A program deletes most entries of other members at once (a purge), and so on all hosts.
+//   - A program deletes most entries of other members at once (a purge), which removes them from all hosts.
 //   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
 //   - Deleted elements return after a restart without state.
 type List struct {
@@ -29,7 +29,7 @@ type List struct {
 	fixed    bool   // the map is an array, or holds the totals of a Counts
 
 	deleted       int   // how many entries of other members the programs of this host have deleted in the current series
-	began, latest int64 // boot time: the first and the latest delete of that series
+	began, latest int64 // boot times of the first and the latest delete in the current series of deletes
 }
 
 // NeedsTombstones reports whether only tombstones keep deleted elements from returning after a restart without state. It is

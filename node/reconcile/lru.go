@@ -22,7 +22,7 @@ type LRU struct {
 	m *Map
 }
 
-// attach connects the parts to m.
+// attach makes l the LRU of m, and initializes its Cache.
 func (l *LRU) attach(m *Map) {
 	l.m, l.Cache = m, Cache{options: &m.options, store: m.Store, keys: &m.keys, capacity: &m.Capacity}
 }
@@ -66,15 +66,16 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	return true
 }
 
-// isBackdated reports whether a version only says that its entry is in use, and so has the time of an earlier write. It applies
-// to maps of every type.
+// isBackdated reports whether t is the timestamp of a version that marks its entry as in use (see inUseStep). Such a version
+// keeps the wall time of an earlier write. isBackdated applies to maps of every type.
 func (*LRU) isBackdated(t crdt.Timestamp) bool { return saysInUse(t) }
 
 // toleratesDeleted reports whether Map.Receive must not return crdt.ErrDeleted for e. The entry may only have been dropped from
 // the store to free space, and a member of an earlier release would answer the error by deleting its element.
 func (l *LRU) toleratesDeleted(e *crdt.Entry) bool { return l.Cache.peers.Earlier && l.readmits(*e) }
 
-// restored notes e, an entry that the agent's earlier run has saved. A drop (see Dropped) is noted in maps of every type.
+// restored updates the Cache for e, an entry that the agent's earlier run has saved. If e is a drop (see Dropped), it does so
+// in maps of every type.
 func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 	m := l.m
 	if Dropped(*e) {
@@ -139,9 +140,9 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 	return c.peers.Earlier || entries >= m.Capacity.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
 }
 
-// readmit takes an entry that may have been dropped earlier back into the store, as an evicted one. While a member of an
-// earlier release is present, readmit never returns crdt.ErrDeleted: that member would delete its element on getting the
-// answer.
+// readmit takes an entry that may have been dropped earlier back into the store. It marks the entry as evicted, so that it is
+// not written to the kernel map. While a member of an earlier release is present, readmit never returns crdt.ErrDeleted,
+// because that member would react by deleting its element.
 func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
 	m := l.m
 	merge := m.Store.Merge
@@ -156,14 +157,15 @@ func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 	return slot, won, err
 }
 
-// answersForDrop reports whether the tombstone e may stand for a drop, and so must not delete the element. A member of an
-// earlier release that has collected a drop answers the live entry cur with an ordinary tombstone of the same version. This
-// applies to a map of any type from which a member has dropped entries.
+// answersForDrop reports whether the tombstone e may stand for a drop, and so must not delete the element. After a member of an
+// earlier release has collected a drop, it replies to the live entry cur by sending an ordinary tombstone of the same version.
+// This applies to a map of any type from which a member has dropped entries.
 func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
 	return e.Deleted && !cur.Deleted && e.Version == cur.Version && l.Cache.peers.Earlier && l.Cache.Horizon() > 0 && l.m.options.Expire == 0
 }
 
-// reinsertCopy schedules the write of another member's entry, if the kernel has evicted its copy.
+// reinsertCopy schedules another write of the entry in a slot, if the entry is another member's and the kernel has evicted its
+// element.
 func (l *LRU) reinsertCopy(slot crdt.Slot, now int64) {
 	m := l.m
 	e, _ := m.Store.At(slot)

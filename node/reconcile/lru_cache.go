@@ -38,14 +38,15 @@ import (
 
 const (
 	rankSamples = 4096 // how many entries are sampled to estimate the ranks of all
-	// A ranking pass reads each slot, so it runs only after enough changes to pay for it. It runs at once when the number of
-	// new values exceeds both entries/entriesPerValue and slots/slotsPerValue. The check that is made once a second needs only
-	// slots/slotsPerChange changes.
+	// A ranking pass reads each slot of the store, so it runs only after enough changes to pay for it. It runs at once when
+	// Cache.values exceeds both entries/entriesPerValue and slots/slotsPerValue. In the call of LRU.Maintain that is made once
+	// a second, it is enough that Cache.changes exceeds slots/slotsPerChange.
 	entriesPerValue, slotsPerValue, slotsPerChange = 12, 256, 1024
 	// These constants limit how often one version is written again after an eviction. Recent entries get more attempts, so that
 	// they are written last and remain if the map cannot hold all rewritten entries.
 	rewrites, recentRewrites = 1, 3
-	// A logical time from inUseFrom on marks a version that only says that its entry is in use. No clock counts that far.
+	// Logical times above inUseFrom are reserved for versions that mark an entry as in use and stand for no write (see
+	// inUseStep). No clock counts that far.
 	inUseFrom = 1 << 31
 	// A map still counts as large enough if it is smaller than that of another member by 1/sizeTolerance of that size.
 	sizeTolerance = 20
@@ -77,7 +78,7 @@ type Cache struct {
 	peers Peers
 
 	insertions uint32      // insertions into the kernel map minus deletes; it wraps around
-	evictedAt  uint32      // the latest position.at of an element that the kernel has evicted
+	evictedAt  uint32      // the value of position.at for the most recently written element that the kernel has evicted
 	evictions  []crdt.Slot // the entries that were evicted since the last LRU.Maintain
 	overfilled bool        // the latest takeover had more entries than the kernel map holds
 	credit     int         // limits renewUsed: each new key adds 1, and each renewal costs 1 per living member
@@ -85,10 +86,10 @@ type Cache struct {
 	times    []int64 // the recency of the sampled entries at the latest ranking pass, in ascending order
 	newest   int64   // wall time: the time of the newest live entry
 	entries  int     // how many live entries there were at the latest ranking pass
-	foreign  int     // how many of those entries other members wrote
+	foreign  int     // how many live entries had another member as their writer at the latest ranking pass
 	unranked int     // how many new keys were inserted since the latest ranking pass
-	values   int     // how many live versions were merged since the latest ranking pass
-	changes  int     // how many versions and evictions there were since the latest ranking pass
+	values   int     // how many entries other than tombstones were merged since the latest ranking pass
+	changes  int     // how many entries were merged or evicted since the latest ranking pass
 	stale    bool    // a ranking pass is due, however few the changes are
 
 	// sweptMissed is how many recent entries were still missing after the latest check of all deadlines (Restorer.Sweep), which
@@ -99,13 +100,13 @@ type Cache struct {
 	dropped int64 // wall time: the time of the newest entry that was dropped, see DroppedUpTo
 }
 
-// position is a key's place in the order of insertion. The zero value means that the element was there at the first scan, or
-// never.
+// position is a key's place in the order in which elements were inserted into the kernel map. The zero value means that the
+// element was already there at the first scan, or that the kernel map has never had it.
 type position struct {
 	at       uint32 // Cache.insertions when the element was last written
 	state    residence
 	rewrites uint8 // how often the entry's version was written again after an eviction
-	own      bool  // this member made the last version with a value
+	own      bool  // this member wrote the key's latest entry, not counting tombstones
 }
 
 // residence is the stage of an element's life in an LRU map.
@@ -114,7 +115,7 @@ type residence uint8
 const (
 	unwritten residence = iota
 	written
-	inUse    // the element has outlasted later ones, so programs look it up
+	inUse    // the kernel has kept the element while it evicted newer ones, so programs must be looking it up
 	evicted  // the kernel has evicted the element, and whether it is written again is still open
 	staysOut // the element is not written again until its entry gets a new version
 )
@@ -163,7 +164,8 @@ func (c *Cache) restart() {
 	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
 }
 
-// changed updates the counts and the key's position for the new entry e. own means that this member made it.
+// changed notes that the store has the new entry e. It counts the change towards the next ranking pass, and updates the key's
+// position. own means that this member wrote e.
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.changes++
 	switch {
@@ -180,13 +182,15 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 // vacated removes a deleted element from the order of insertion.
 func (c *Cache) vacated(slot crdt.Slot) {
 	p := c.keys.position(slot)
-	if p.state == written || p.state == inUse { // An element that came and went has pushed nothing out.
+	// The delete frees the element's space, so its insertion has brought no other element closer to eviction.
+	if p.state == written || p.state == inUse {
 		c.insertions--
 	}
 	*p = position{}
 }
 
-// noteValue resets a key's rank and rewrites, because the store has the new live entry e.
+// noteValue notes that the store has the new live entry e. It resets the key's count of rewrites after evictions, and forgets
+// the time that recency has assigned to the previous entry.
 func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	p := c.keys.position(slot)
 	p.rewrites, p.own = 0, own
@@ -245,8 +249,8 @@ func (c *Cache) pushedOut(slot crdt.Slot) bool {
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
 	later := c.capacity.limit / 8
-	// The kernel adds a CPU's latest elements to its LRU list only when that CPU inserts more, so they can outlast later
-	// elements without being used. The margin allows for that.
+	// The kernel adds a CPU's latest elements to its LRU list only when that CPU inserts more. Such elements can outlast newer
+	// ones without being used, so the margin (the variable later) is widened to allow for them.
 	if c.capacity.evictsFrom > 0 {
 		later = max(later, min(3*(c.capacity.limit-c.capacity.evictsFrom), c.capacity.limit))
 	}
@@ -260,7 +264,9 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
 	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
-	step := crdt.Slot(c.entries/rankSamples) | 1 // The step is odd, because the two elements of a connection often alternate.
+	// The step is odd, because the two entries of a connection often have adjacent slots. An even step would sample only one
+	// kind.
+	step := crdt.Slot(c.entries/rankSamples) | 1
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
 			c.times = append(c.times, c.recency(slot, e))
@@ -282,10 +288,10 @@ func (c *Cache) cut(rank int) int64 {
 // can pass through them. Their keys then decide, in the same way on all members.
 type line struct {
 	recency int64
-	buckets int // an entry with exactly this recency is on the older side if its key's bucket is below this number
+	buckets int // breaks ties: an entry with exactly this recency counts as older if crdt.BucketOf(key) < buckets
 }
 
-// lineAt returns the line whose older side began with the given rank at the latest ranking pass.
+// lineAt returns the line that separates the newest rank entries from all older ones, as of the latest ranking pass.
 func (c *Cache) lineAt(rank int) line {
 	cut := c.cut(rank)
 	if cut == math.MinInt64 {
@@ -297,7 +303,7 @@ func (c *Cache) lineAt(rank int) line {
 	return line{cut, crdt.Buckets * behind / (end - first)}
 }
 
-// passed reports whether e, the entry in a slot, is older than the rank that l marks.
+// passed reports whether e, the entry in a slot, is on the older side of the line l.
 func (c *Cache) passed(l line, slot crdt.Slot, e crdt.Entry) bool {
 	at := c.recency(slot, e)
 	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
@@ -320,8 +326,8 @@ func (c *Cache) outOfOrder(p *position, rank int) bool {
 	return since > rank+c.capacity.limit/16 && since >= c.capacity.limit/4 && c.capacity.elements() >= c.capacity.evictsFrom/2
 }
 
-// isRecent reports whether an entry with the given recency is so new that the kernel map must have it. The kernel gives
-// elements that no program has used yet only half of the map, minus what the CPUs keep in reserve.
+// isRecent reports whether an entry with the given recency is so new that the kernel map must have it. Elements that no program
+// has used yet can occupy only half of an LRU map, minus the free elements that the CPUs keep in reserve.
 func (c *Cache) isRecent(recency int64) bool {
 	recent := c.capacity.limit / 4
 	if c.capacity.evictsFrom > 0 {
@@ -341,8 +347,8 @@ func (c *Cache) Demand(size int) int {
 	return size
 }
 
-// Missing returns how many recent entries the kernel has evicted. excess is how many more entries the largest map of another
-// member holds than this kernel map can hold, or than the agent can insert.
+// Missing returns how many recent entries the kernel has evicted. excess is how many entries of the largest map of another
+// member do not fit here. They exceed either the size of this kernel map, or the part of it that the agent's writes can fill.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.capacity.lru || c.options.Apart {
 		return 0, c.FallbackExcess()
@@ -352,12 +358,12 @@ func (c *Cache) Missing() (recent, excess int) {
 	// The agent can fill only a part of the map, such as the list of one CPU. This host's programs can fill the rest, so only
 	// other members' entries must fit into that part.
 	if c.capacity.writable < c.capacity.limit {
-		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // entries that were not even tried, as on standby
+		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // entries with no write attempt yet, as on a standby host
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.capacity.writable,
 			min(min(c.foreign, c.peers.Largest)-c.capacity.writable, c.keys.lost()))
 	}
-	// When a program deletes expired connections from a full map, a scan takes that for evictions. So no more entries count as
-	// missing than the latest check of the deadlines has left.
+	// When a program deletes expired connections from a full map, a scan mistakes the deletes for evictions. So the result is
+	// capped at the number of entries that were still missing after the latest check for expired connections.
 	if c.options.Deadlines {
 		return min(c.keys.missed, c.sweptMissed), excess
 	}
@@ -397,9 +403,9 @@ func (c *Cache) hasOverflowed() bool {
 	return c.capacity.evicts() && (c.keys.evicted > 0 || entries > c.capacity.limit)
 }
 
-// Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it whenever
-// Cache.Due is true, and once a second with thorough set. It reads the whole store only in a thorough call, or after many
-// changes.
+// Maintain keeps the most recent entries of an LRU map in the kernel map, and drops old entries to limit the size of the store.
+// Call it whenever Cache.Due is true, and once a second with thorough set. It reads the whole store only in a thorough call, or
+// after many changes.
 func (l *LRU) Maintain(thorough bool, now int64) {
 	m := l.m
 	c := &l.Cache
@@ -459,7 +465,7 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	c := &l.Cache
 	p := m.keys.position(slot)
 	if p.state == staysOut && !m.keys.is(slot, flagMissed) || m.keys.is(slot, flagLapsed) {
-		return // Deletes of newer entries do not make this entry recent again.
+		return // An entry that was left out does not become recent again when newer entries are deleted.
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
@@ -483,16 +489,18 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 }
 
-// mayRenew reports whether an element may get a new version only because it is in use here. Where only the owner may delete an
-// entry, this member renews only its own entries, because a new version would make it the owner. Where versions already track
-// the last use, it renews only own entries that were dropped from the store.
+// mayRenew reports whether an element may get a new version only because it is in use here. If only the owner may delete an
+// entry, this member renews only its own entries, because a new version would make it the owner. In a map where the age of
+// entries matters (Options.ages), a version already shows the last use. There, this member renews only its own entries that
+// were dropped from the store.
 func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
-	// Undoing the drop would give the entry a new time, which could win over a write that this member has not received.
+	// The entry was dropped from the store. Restoring it would give it a new time, which could win over a write that this
+	// member has not received.
 	case e.Deleted && l.Cache.peers.Unheard:
 		return false
 	case m.options.ages():
@@ -501,13 +509,15 @@ func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	return own || m.options.Deletes != FateOwn
 }
 
-// renewUsed gives new versions to old entries whose elements are in use here, the oldest first. Other members then write them
-// again, which evicts further entries. So that this dies down, all members together renew at most one entry for each new key.
+// renewUsed gives new versions to old entries whose elements are in use here, the oldest first. Other members then write these
+// entries again, which evicts further entries. To end this chain reaction, all members together renew at most one entry for
+// each new key.
 func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 	m := l.m
 	c := &l.Cache
 	price := max(c.peers.Living, 1)
-	// Renewals get the time of a fairly new entry, not the present, so that a write that is on its way still wins.
+	// A renewed entry gets the time of a fairly new entry, not the present time, so that another member's write that has not
+	// arrived yet still wins.
 	wall := c.cut(m.Capacity.limit / 16)
 	if wall <= 0 || c.credit < price {
 		return

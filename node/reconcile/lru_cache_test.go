@@ -36,8 +36,8 @@ func overflow(maxEntries, keys int) (m *Map, most int) {
 	return m, most
 }
 
-// TestSampledRanks uses a store with more entries than the sample has. The newest entries must stay, and none may count as
-// missing or be renewed.
+// TestSampledRanks uses a store with more than rankSamples entries, so that ranks are only estimated. The newest entries must
+// stay in the store, and no entry may count as missing or be renewed.
 func TestSampledRanks(t *testing.T) {
 	const maxEntries, keys = 3 * rankSamples, 12 * rankSamples
 	m, most := overflow(maxEntries, keys)
@@ -51,9 +51,9 @@ func TestSampledRanks(t *testing.T) {
 	}
 }
 
-// TestRewritesWithTimers lets some entries arrive before older ones, so that they are written again after their eviction. That
-// evicts a newer entry, which came in order. With timers, the newer entry must stay out if the host has a connection of its own
-// to protect.
+// TestRewritesWithTimers delivers some entries before older ones, so that the kernel evicts them too early and the agent writes
+// them again. These rewrites evict a newer entry that arrived in the right order. With Options.Timer, the agent must not write
+// that newer entry again if the host has a connection of its own to protect.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries, newer, early, older = 1000, 300, 100, 200
 	for _, c := range []struct {
@@ -185,8 +185,8 @@ func TestDropLeftToOwner(t *testing.T) {
 	}
 }
 
-// TestDroppedEntriesComeBack lets a member return with entries that were dropped meanwhile, and nothing proves that this store
-// had them. They must push no element out of the full kernel map.
+// TestDroppedEntriesComeBack lets a member return with entries that were dropped while it was away. This store has no trace of
+// these entries. They must push no element out of the full kernel map.
 func TestDroppedEntriesComeBack(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -203,7 +203,7 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 }
 
 // TestUncollectedDrop covers a drop whose tombstone is old enough to be collected, but stays because the kernel map still has
-// the element. A member that offers the dropped entry must get the same answers as after the collection.
+// the element. When a member sends the dropped entry, the Map must respond as if the tombstone had been collected.
 func TestUncollectedDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)

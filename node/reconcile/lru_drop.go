@@ -89,8 +89,8 @@ func (b *Backlog) retain(slot crdt.Slot) {
 	}
 }
 
-// undoDrop publishes an element again whose entry was dropped from the store. It schedules a lookup, which takes the element
-// for a change.
+// undoDrop publishes an element again after its entry was dropped from the store. It schedules a lookup of the key, which then
+// treats the element as a local change.
 func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m := l.m
 	m.keys.synced(slot)
@@ -105,7 +105,7 @@ func (c *Cache) noteDrop(e crdt.Entry) {
 }
 
 // DroppedUpTo returns the wall time of the newest entry that was dropped, or 0 if none was. Tombstones up to that time may be
-// collected regardless of their age: otherwise they would take the memory that the drops were to free.
+// collected regardless of their age. Otherwise dropping entries would free no memory, because tombstones would replace them.
 func (c *Cache) DroppedUpTo() int64 { return c.dropped }
 
 // Crowded reports whether the tombstones of dropped entries, which are not collected yet, keep the store above twice its
@@ -128,8 +128,9 @@ func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
 	return horizon > 0 && e.Version.Time.Wall <= horizon
 }
 
-// TombstoneFor returns the answer to a member that offers e, an entry whose key this store has deleted and forgotten. The
-// answer is that of Stamps.TombstoneFor, or a drop if the key may have been dropped to free space instead of deleted.
+// TombstoneFor returns the tombstone to send to a member that offers e, an entry whose key this store has deleted and
+// forgotten. The tombstone is a drop if the key may have been dropped to free space. Otherwise it is the result of
+// Stamps.TombstoneFor.
 func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	tombstone := l.m.Stamps.TombstoneFor(e, wall)
 	if l.Cache.mayHaveDropped(e) {
