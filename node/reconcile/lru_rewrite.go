@@ -9,7 +9,8 @@ import (
 // Packets look a dependent up without changing it. So the owner's LRU map spares the element, while the maps of other hosts
 // evict their copies by age. The agent therefore writes the copy of a used element again before the kernel can evict it.
 //
-// HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its parent's next version.
+// HAZARD: if new elements replace a quarter of the map within one Options.Refresh, the kernel can evict a copy first. The copy is
+// then missing until its parent gets a new version.
 
 // rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will. The argument by is the
 // version that the parent got for its latest use. A lookup comes first, because a program may have given the key to a new
@@ -22,9 +23,9 @@ func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
 	case c.keys.waits(slot):
 		l.reinsertCopy(slot, now)
-	// The element is still far from eviction, even if all elements that are not replicated were inserted after it.
+	// The copy is far from eviction, even if every unreplicated element of the map is newer than the copy.
 	case c.since(c.keys.position(slot))+c.capacity.private() < c.capacity.limit/4:
-	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
+	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // This use of the parent has caused a write already.
 	default:
 		m.Unsettled.add(e.Key, now).rewrite = true
 	}

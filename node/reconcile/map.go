@@ -20,7 +20,7 @@ type Map struct {
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
-	List      List        // detects how a blocklist can lose entries or deletes
+	List      List        // detects mass deletes and other dangers to a blocklist
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes
 	Counters  Counters
@@ -30,7 +30,7 @@ type Map struct {
 	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string
 	options  Options
-	totals   *Counts // the Counts whose entries this Map stores; nil for a kernel map
+	totals   *Counts // set if this Map stores the counter totals of a Counts instead of a kernel map's entries
 
 	array   bool  // the kernel map is an array, whose elements are zeroed instead of deleted
 	unbound bool  // no kernel map is open at present
@@ -52,8 +52,8 @@ type Counters struct {
 	Echoes       uint64 `json:"echoes"`        // records of this member's own writes, recognised by their content
 	Settled      uint64 `json:"settled"`       // unsettled keys that were looked up and settled
 	SettleWrites uint64 `json:"settle_writes"` // settled keys whose entry was written over an older element
-	SettleStamps uint64 `json:"settle_stamps"` // settled keys that had a local change without a record
-	Undeleted    uint64 `json:"undeleted"`     // local deletes that did not count and were undone
+	SettleStamps uint64 `json:"settle_stamps"` // local changes that a lookup found and no record had reported
+	Undeleted    uint64 `json:"undeleted"`     // local deletes that the agent undid by writing the entry again
 	Refreshed    uint64 `json:"refreshed"`     // new versions that were made only because a program uses the element
 	Expired      uint64 `json:"expired"`       // entries deleted because no member had written or refreshed them
 	Scans        uint64 `json:"scans"`         // scans of the whole map
@@ -133,8 +133,8 @@ func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	return m.Store.Prefetch(m.next)
 }
 
-// renew gives e the new version v without a change by a program, and queues it to be saved and sent. That counts in
-// Counters.Refreshed. renew reports whether v has won.
+// renew gives e the new version v although no program has changed the element, and reports whether v has won. If so, renew queues
+// the entry to be saved and sent, and increments Counters.Refreshed.
 func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
 	e.Version = v
 	_, won, err := m.mergeChange(e, now)

@@ -72,8 +72,8 @@ const (
 	writeLimit           = 4096
 )
 
-// benchElements returns n keys and values end to end, in an order that has
-// nothing to do with how they lie in a store filled from 0 up; n is a power of two.
+// benchElements returns n keys and n values, each laid end to end. Their order is shuffled, so that it differs from the order of
+// the store's slots. n must be a power of two.
 func benchElements(n int) (keys, values []byte) {
 	keys, values = make([]byte, n*benchKey), make([]byte, n*benchValue)
 	for i := range n {
@@ -88,7 +88,7 @@ func benchMap() *Map {
 	return New(mapwatch.Shape{KeyBytes: benchKey, ValueBytes: benchValue}, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 }
 
-// filledMap returns a Map of n applied entries whose kernel holds keys and values.
+// filledMap returns a Map with n entries that are all written to the kernel map, and the keys and values that a scan would read.
 func filledMap(n int) (m *Map, keys, values []byte) {
 	m = benchMap()
 	now := int64(time.Hour)

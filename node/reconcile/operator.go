@@ -38,8 +38,8 @@ func (m *Map) effect(was, is Content) Effect {
 	return EffectChanged
 }
 
-// EditDeletesCount reports whether an operator's delete would last. It would not on standby if the agent manages the map's
-// timers, because the active host lets only its own timers delete elements.
+// EditDeletesCount reports whether an operator's delete would take lasting effect. It returns false on standby if the agent
+// manages the map's timers, because the active host lets only its own timers delete elements.
 func (m *Map) EditDeletesCount() bool {
 	return !m.Standby.now || !m.Conns.startsTimers()
 }
@@ -50,8 +50,8 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
 	effect, prior := m.effect(was, c), m.Values.fingerprint(was)
-	// An owner takes a tombstone that is only one logical step after its entry for an automatic delete, and may refuse it. So
-	// the wall time advances even if this clock is behind.
+	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic delete and may refuse it. So
+	// the edit gets a later wall time than the entry, even if this host's clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
 	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
 	if err != nil {

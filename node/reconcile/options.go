@@ -18,21 +18,22 @@ type Options struct {
 	Apart        bool // entries of other members go to a separate fallback map; only with Copies, for an LRU map
 
 	PerCPU bool // the kernel map has a value for each CPU
-	AnyCPU bool // with PerCPU: any CPU's value counts, and a CPU whose value is all zeros has no element yet
+	AnyCPU bool // with PerCPU: a write on any one CPU is a change of the key, and a CPU with only zeros has no element yet
 
 	Refresh time.Duration // an element that is only used, not changed, gets a new version at most this often; 0: never
 	Expire  time.Duration // entries are deleted once they have had no new version for this long; 0: never
-	// Kept is not 0 if the elements are dependents, which live as long as a parent that links to them is in use. Conns.Keep
-	// reports each such use within this time.
+	// Kept is the longest time that may pass before Conns.Keep reports a use of a parent. It is set only if the elements are
+	// dependents, which live as long as a parent that links to them is in use.
 	Kept   time.Duration
 	Keeps  bool          // the elements are parents: links lead from them to other elements
 	Timer  time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
 	Pair   bool          // two hosts have the roles active and standby, and the active host uses all elements
-	Beside bool          // other maps may hold parts of the same connections, but no link says which: see Activity
+	Beside bool          // other maps may hold parts of the same connections without a link to this map: see Activity
 
 	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never
 
-	Deadlines   bool // connections store when they expire, here or in a parent; not with SendOnly or Apart
+	// Deadlines says that each element or its parent stores when the connection expires. It excludes SendOnly and Apart.
+	Deadlines   bool
 	Connections bool // options or types suggest that the elements are connections: see Activity
 	HasTimer    bool // the values have a bpf_timer
 	Static      bool // the values have no field that packets change, so Refresh cannot see a use

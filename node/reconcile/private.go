@@ -2,14 +2,15 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Reveal starts to replicate an element that the option "only" had left out, because an entry with the version by now refers to
-// it. If that entry is from before the agents ran, or from before a change of the map's fields, the element counts as
-// pre-existing. It may be a standby's old copy, which would win over the owner's element if it got the present time.
+// Reveal starts to replicate an element that the option "only" had excluded, because another entry refers to the element now. The
+// argument by is the version of that entry. If the version predates the agents, or a change of the map's fields, the element
+// counts as pre-existing. Such an element may be a standby's old copy, which would win over the owner's element if it got the
+// present time.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
 	case !isPreexisting(by) && (known || !isRecalled(by)):
 		m.Unsettled.again(key, now)
-		m.Unsettled.touch(key, now, now) // On standby only recorded changes count, so this one must look recorded.
+		m.Unsettled.touch(key, now, now) // A standby replicates only recorded changes, so simulate a record.
 	case !known && m.options.Updates == FateSpread:
 		m.Conns.importElement(key, Content{true, value})
 	default:
@@ -36,7 +37,8 @@ func (m *Map) MayHaveCopy(slot crdt.Slot) bool {
 	return m.keys.pending(slot) && m.keys.prior(slot) != absence || m.keys.is(slot, flagRetained) || m.restored.mayBeUnwritten(slot)
 }
 
-// IsCopy reports whether value is what the kernel map held before the entry in a slot, in this run or in the earlier one.
+// IsCopy reports whether value is the older element that the entry in a slot replaces. That element may be known from this run of
+// the agent or from the saved state.
 func (m *Map) IsCopy(slot crdt.Slot, value []byte) bool {
 	element := Content{true, value}
 	return m.keys.prior(slot) == m.Values.fingerprint(element) || m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting

@@ -95,7 +95,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 //
 // The caller has set Op.Err of each write that failed. If the element had later times than the entry and has kept them (see
 // Conns.Overwrites), the caller has set Op.Value to what the element holds now. With Options.Copies the caller does not set
-// Op.Value, and the next scan takes those times for one more use.
+// Op.Value, so the next scan counts the element's later times as a new use of the element.
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]

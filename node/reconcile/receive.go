@@ -10,9 +10,9 @@ import (
 // won. It does not retain the memory of e. The argument joining says that the sender has not completed a sync of this map since
 // it started.
 //
-// The error is crdt.ErrDeleted if the key was deleted after the entry's version. It is also ErrDeleted if a joining sender
-// offers an unknown key that it found in its kernel map at its start, after the others had stopped waiting for that sender:
-// they may have deleted the key and collected the tombstone. Any other error means that e does not fit the map.
+// The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining sender also gets ErrDeleted for a
+// pre-existing element of its own whose key the store lacks, if the members had stopped waiting for that sender. The members may
+// have deleted the key and collected its tombstone meanwhile. Any other error means that e does not fit the map.
 func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot crdt.Slot, won bool, err error) {
 	if m.totals != nil {
 		return m.totals.receive(e, from)
@@ -106,8 +106,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.keys.setSince(slot, now, now)
 	}
 	if verdict == verdictLookup {
-		// A scan or a record without a value has shown a local write, which may be newer than this entry. If it is not,
-		// settling the key queues the entry.
+		// A scan or a hook has shown a local write whose value no lookup has confirmed yet. That write may be newer than e. If
+		// the write turns out to be older, settling the key queues e for the kernel map.
 		if u.older == nil && !waiting {
 			u.older = older
 		}

@@ -61,8 +61,8 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 }
 
 // recordFacts returns what a record shows about its key. The argument outlives says that the record is a removal on standby,
-// which leaves the entry alive. If two programs changed the key concurrently, the result crossed has the contents that may be
-// the latest one.
+// which leaves the entry alive. If two programs changed the key concurrently, the second result lists the contents that the
+// kernel map may hold now.
 func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
 		return facts{holds: m.afterRemoval(c, slot, known, true), cause: onStandby}, nil
@@ -99,7 +99,8 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		}
 		cur, _ := m.Store.At(slot)
 		crossed = []fingerprint{m.Values.fingerprint(contentOf(cur)), m.Values.fingerprint(got)}
-		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // If cur is not written yet, prior is what the other program wrote.
+		// If the entry is not in the kernel map yet, prior is the content that the other program wrote.
+		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) {
 			crossed = append(crossed, prior)
 		}
 	}
@@ -154,8 +155,8 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		m.Conns.programWrote(slot, got, c.Captured)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
-		// A write made after the kernel got the store's entry is newer than the entry,
-		// whatever clock stamped that. Any other write is concurrent and keeps its time.
+		// A write made after the kernel got the store's entry is newer than that entry, even if the entry has a later timestamp.
+		// Any other write is concurrent and keeps its own time.
 		if (m.keys.hadEntry(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
 			after = cur.Time
 		}

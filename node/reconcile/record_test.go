@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// touchedKey simulates a key whose records lack the value, and the part of the event loop that a Map needs for it. Another
-// member wrote the value 1 there long ago.
+// touchedKey simulates one key whose hook cannot report the new value, and the part of the event loop that a Map needs. The key
+// starts with the value 1, which another member wrote long ago.
 type touchedKey struct {
 	m      *Map
 	kernel Content
@@ -103,7 +103,7 @@ func TestOvertakenCPUs(t *testing.T) {
 	}
 }
 
-// TestWaitsForCPUs checks that an entry goes on waiting while a writer updates one CPU after another.
+// TestWaitsForCPUs checks that the agent postpones the write of a remote entry while a program updates one CPU after another.
 func TestWaitsForCPUs(t *testing.T) {
 	k := newTouchedKey(t, mapwatch.TypePerCPUHash)
 	k.record(7, 100, 100)
@@ -121,9 +121,9 @@ func TestWaitsForCPUs(t *testing.T) {
 	}
 }
 
-// TestCrossedByThreads lets one thread delete a key while another writes it. A second delete follows, whose record the agent
-// does not read. That the kernel lacks the key then does not prove that the first delete came after the write. If the saved
-// state said so, the next run would undo the second delete.
+// TestCrossedByThreads lets one thread delete a key while another writes it. A second delete follows, whose record the agent does
+// not read. The key is then missing from the kernel map, but that does not prove that the first delete came after the write. If
+// the saved state claimed that order, the agent's next run would undo the second delete.
 func TestCrossedByThreads(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

@@ -16,13 +16,11 @@ import (
 
 // This file has the model checker: its states (world), their transitions (step), and the hash that recognises a visited state.
 
-// An exploration runs the Map's own code through every interleaving of
-// local writers, their records (submitted later than the write, so in any
-// order, and one of them lost), remote entries with old, present and future
-// timestamps and their applies, lookups, and a scan at any moment. Once all is
-// quiet and a last scan has run, kernel and store must be equal, and no local
-// write may have lost to one that had ended before it began. At no moment may a
-// remote value have been stamped as a local one.
+// An exploration runs the Map's own code through every interleaving of local writes, their records, remote entries, the agent's
+// writes, lookups and a scan. A record is submitted after its write, so records arrive in any order, and one may be lost. Remote
+// entries have old, present or future timestamps. Once all is quiet and a last scan has run, kernel and store must be equal, and
+// no local write may have lost to one that had ended before it began. At no moment may a remote value have been stamped as a
+// local one.
 //
 // Time is an order and nothing else: any step may take a microsecond or a year.
 
@@ -32,19 +30,19 @@ import (
 // story describes the events that one exploration interleaves.
 type story struct {
 	name    string
-	writes  []Content // what each writer writes, in this order; each has a CPU of its own
+	writes  []Content // one content for each writer; the writers begin in this order, on separate CPUs
 	lost    int       // the writer whose record is lost; -1: none
 	remotes []remoteWrite
-	scans   int  // how many scans may happen in between
+	scans   int  // how many scans may run between the other events
 	base    bool // a remote entry was applied long ago
 	refusal bool // the kernel may refuse one write
 	touched bool // records name the key without its value
-	fields  bool // the second byte of a value is the host's own, see Values.SetNormal
+	fields  bool // the second byte of a value is not replicated, see Values.SetNormal
 	options Options
-	standby bool // the map is on standby until a step ends that
+	standby bool // the map starts on standby, until the step "take over"
 	copies  bool // odd writers write to a second copy of the key, see copies.go
-	// evicts is the writer whose write is an eviction. With 0 no write is an eviction. With a number beyond the last writer,
-	// the map could evict but does not.
+	// evicts is the index of the write that is an eviction, or 0 for none. An index beyond the last write gives an LRU map that
+	// evicts nothing.
 	evicts int
 	roomy  bool // the map could evict, but has too few elements for that
 }
@@ -76,13 +74,14 @@ type remoteWrite struct {
 
 // world is one state of a story.
 type world struct {
-	story     *story
-	now       int64
-	kernel    Content
-	second    Content // with story.copies: the second copy
-	apart     Content // with Options.Apart: what the fallback map holds
-	wrote     int     // how many writers have written
-	open      []int   // writers that are between their write and its record, or, for a record without a value, between the record and the write
+	story  *story
+	now    int64
+	kernel Content
+	second Content // with story.copies: the second copy
+	apart  Content // with Options.Apart: what the fallback map holds
+	wrote  int     // how many writers have written
+	// open lists the writers that have done only one of their two steps: the write and its record. See story.announces.
+	open      []int
 	ring      []int   // writers whose record waits in the ring buffer
 	begun     []int64 // when each writer began
 	times     []int64 // when each record was captured
@@ -92,12 +91,12 @@ type world struct {
 	scans     int
 	ops       []mapwatch.Op // a write of the agent that is in progress
 	start     int64
-	written   int // how many kernel maps have received that write
+	written   int // how many kernel maps have received the write in ops
 	refused   bool
 	standby   Standby // the value of Map.Standby in this world
 	took      int64   // when the standby ended; 0: not yet
 	filling   bool    // Backlog.Fill is still to come
-	held      bool    // Backlog.Fill will include this world's key
+	held      bool    // the key's entry was unwritten at the takeover, so Backlog.Fill gets its slot
 	m         *Map
 	keys      *uint64 // how many keys of the shared Map are taken
 	key       string  // the key of this world
@@ -184,7 +183,7 @@ func (w *world) then(next step) (*world, error) {
 // slot returns the slot of this world's key, and whether the store knows the key.
 func (w *world) slot() (crdt.Slot, bool) { return w.m.Store.Find([]byte(w.key)) }
 
-// waits reports whether the world's entry waits to be applied.
+// waits reports whether the entry of this world's key still has to be written to the kernel map.
 func (w *world) waits() bool {
 	slot, known := w.slot()
 	return known && w.m.keys.pending(slot)
@@ -467,8 +466,8 @@ func (w *world) endsOnStandby(i int) bool {
 	return w.story.standby && !w.story.writes[i].Present && (w.took == 0 || w.times[i] < w.took)
 }
 
-// mayEnd reports whether anything but a removal on standby can have deleted the key. What
-// programs write on standby, they may delete there.
+// mayEnd reports whether the key may rightly end up deleted. A removal on standby is not enough for that, unless a program has
+// also written the key: programs on a standby may delete what they wrote there.
 func (w *world) mayEnd() bool {
 	for i, written := range w.story.writes {
 		if written.Present || !w.endsOnStandby(i) {
@@ -550,7 +549,7 @@ func (w *world) finish() (err error) {
 		w.scan()
 		for rounds := 0; ; rounds++ {
 			steps := w.steps()
-			if len(steps) == 0 { // a lookup is settled after the moment in which it began
+			if len(steps) == 0 { // A key can be settled only once the clock has passed the start of its lookup.
 				w.now++
 				steps = w.steps()
 			}
@@ -591,13 +590,13 @@ func (w *world) finish() (err error) {
 		return fmt.Errorf("a removal on standby became a delete after: %s", w.trace())
 	}
 	if e.Version.Member != w.m.member && slices.ContainsFunc(w.story.remotes, func(r remoteWrite) bool { return w.story.same(r.Content, entry) }) {
-		return nil // a remote entry won, though a local write may have said the same
+		return nil // A remote entry won. A local write may have had the same content, but needs no check.
 	}
 	return w.newest(entry)
 }
 
-// newest checks that a winning local write had not ended before another local write began. Writes of the same content count as
-// one.
+// newest fails if the local write that won had ended before another local write began. Writes of the same content count as one
+// write.
 func (w *world) newest(winner Content) (err error) {
 	for i, written := range w.story.writes {
 		if !w.story.same(written, winner) || !written.Present {
@@ -630,7 +629,7 @@ func (w *world) fingerprint() string {
 		r, prior, failed = w.m.keys.recent(slot), w.m.keys.prior(slot), w.m.keys.is(slot, flagFailed)
 	}
 	if w.evicted() {
-		prior++ // The sum cannot collide: no other fingerprint is one more than absence.
+		prior++ // This marks the key as evicted. No real fingerprint equals absence+1.
 	}
 	var b strings.Builder
 	times := []int64{w.now, w.start, e.Version.Time.Wall, r.applyStart, r.applyEnd, r.since, r.captured}

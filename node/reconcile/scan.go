@@ -31,10 +31,10 @@ type Scan struct {
 	findings *Findings
 	drained  bool
 	elements int // how many elements the scan has read
-	had      int // an upper bound of how many elements the kernel map had before the scan, or has now
+	had      int // an upper bound of the kernel map's number of elements, before and during the scan
 	pace     pace
 	later    []laterChunk // new elements that wait for the deletes, see DeletesFirst
-	freed    int          // deletes that the scan has found, minus postponed elements that it has passed on
+	freed    int          // missing keys found so far, minus the postponed elements that takeLater has handled
 }
 
 // laterChunk holds postponed elements, in the form of the arguments of Map.Scanned.
@@ -140,7 +140,7 @@ func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
 	m.trustScan(key, kernel, at)
 }
 
-// takeLater passes on the next chunk of new elements that DeletesFirst has postponed.
+// takeLater schedules lookups for the next chunk of new elements that DeletesFirst has postponed.
 func (s *Scan) takeLater(m *Map, now int64) {
 	c := s.later[0]
 	s.later[0], s.later = laterChunk{}, s.later[1:]
@@ -170,7 +170,8 @@ func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) f
 	case importing && m.restored.replaced():
 		if m.Values.holds(kernel, entry) {
 			k.holds = holdsEntry
-		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 { // Otherwise the agent or a program has written the key since.
+			// The element is older than the entry, unless the agent or a program has written the key during this run.
+		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 {
 			k.holds = holdsOlder
 		}
 	case prior != 0:
@@ -202,7 +203,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				break
 			}
 			if m.restored.replaced() {
-				if m.keys.waits(slot) { // Otherwise the entry is written already.
+				if m.keys.waits(slot) { // Only an entry that is not written yet needs a write.
 					m.Conns.restoring(slot, Content{})
 					m.writeRestored(slot)
 					unseen++
@@ -278,7 +279,7 @@ func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsett
 type Findings struct {
 	Elements int         // how many elements the kernel map has
 	Open     int         // keys that are still unsettled
-	Differed uint64      // keys that differed in the lookup, too
+	Differed uint64      // keys whose difference a lookup has confirmed
 	Stamped  uint64      // of Differed: local changes without a record
 	Written  uint64      // of Differed: entries that were written to the kernel map
 	writing  []crdt.Slot // entries that were queued to be written and are not in Written yet

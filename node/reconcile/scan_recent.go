@@ -7,7 +7,7 @@ type Origin uint8
 
 const (
 	Inserted  Origin = iota // A program of this host has added the key.
-	Received                // Another member has added the key. On an asymmetric route, the reply changes it here.
+	Received                // Another member has added the key. On an asymmetric route, the reply packet changes this host's copy.
 	Rewritten               // A hook has reported another value, as when a client reuses the port of a closed connection.
 	Origins                 // Origins is the number of kinds.
 )
@@ -65,8 +65,9 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 	return false
 }
 
-// ScannedInserts is Scanned for new keys only. It returns false if it has left some keys to the next regular scan, because they
-// are too many or the map is full. A regular scan limits its pace, and sends deletes before new keys (see Scan.DeletesFirst).
+// ScannedInserts works like Scanned, but handles only new keys. If the new keys are too many or the map is full, it leaves the
+// rest to the next regular scan and returns false. A regular scan limits its pace, and sends deletes before new keys (see
+// Scan.DeletesFirst).
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()

@@ -38,8 +38,8 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	crossed := slices.Contains(u.crossed, f)
 	u.older, u.crossed = nil, u.crossed[:0] // The lookup has ruled out all other contents.
 	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) || slices.Contains(u.written, f) {
-		// The content is certainly older: the agent wrote it, or it was there before the entry. For content that was only
-		// written concurrently, that is not certain, because a program may have written the same again.
+		// The content is certainly older than the entry: the agent wrote it, or the kernel map held it before the entry. The
+		// content of a concurrent change need not be older, because a program may have written that content again.
 		u.older, crossed = &kernel, true
 		m.out.Save = append(m.out.Save, slot)
 	}
@@ -165,8 +165,8 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	return 0, false
 }
 
-// lookupFacts returns what a lookup shows about a key, once Record has received every change from before the lookup. If the
-// CPUs of a per-CPU map differ, it leaves the value that counts in u.lookup.
+// lookupFacts returns what a lookup shows about a key, once Record has received every change from before the lookup. If the CPUs
+// of a per-CPU map differ, lookupFacts sets u.lookup to the value that Map.newest selects.
 func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	var e crdt.Entry
 	entry, older := Content{}, u.crossed
@@ -203,7 +203,8 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Capacity.mayHaveEvicted(u, k.waits):
-		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) { // The takeover has evicted the element, so no program removed it on standby.
+		// If the writes of the takeover have evicted the element, its absence is not a removal on standby.
+		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) {
 			return k
 		}
 	}
@@ -234,7 +235,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 		m.keys.synced(slot) // the kernel has nothing to delete
 	}
 	if m.restored.replaced() && !m.unbound {
-		return true // the new kernel map may hold the key, too
+		return true // The kernel map was replaced since the earlier run, and the new one may hold the key.
 	}
 	if m.Conns.needsTombstone(slot) {
 		return true
@@ -269,7 +270,8 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 			m.Conns.insertedOrDeleted(slot, now)
 		}
 		adopted = cur.Deleted || cur.Version.Member != m.member
-		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.delaysDelete() { // the kernel had the entry, so the change came later
+		// If the kernel map had the entry, the program's change is newer than the entry.
+		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.delaysDelete() {
 			after = cur.Version.Time
 		}
 	}

@@ -44,7 +44,7 @@ func stories() (whole, parts []story) {
 							s.refusal = true
 						case "touched":
 							s.touched = true
-						case "fields": // the second write changes nothing that counts
+						case "fields": // The second write changes only the byte that is not replicated.
 							s.writes = []Content{value("ax"), value("ay"), value("bx")}
 							s.remotes[0].Content, s.remotes[1].Content, s.fields = value("rx"), value("sx"), true
 						case "evict":
@@ -53,7 +53,7 @@ func stories() (whole, parts []story) {
 							s.writes[1], s.evicts, s.touched = gone, 1, true
 						case "evict and delete":
 							s.writes[1], s.writes[2], s.evicts = gone, gone, 1
-						case "evict never": // The map could evict, but does not.
+						case "evict never": // The map is an LRU map, but a program deletes the key.
 							s.writes[1], s.evicts = gone, len(s.writes)
 						case "repeat": // A program writes the same value as a remote entry.
 							s.writes[1] = value("r0")
@@ -78,8 +78,9 @@ func stories() (whole, parts []story) {
 const explored = "MAPGOSSIP_EXPLORE"
 
 // TestExplore checks the promises of the package documentation for one key (see world), over every interleaving of up to three
-// local writers, two remote entries, late records, one lost record, one refused write and a scan. It takes one story in 40, or
-// one in 10 in an exhaustive run. With MAPGOSSIP_EXPLORE=1 it takes all, and some whole ones.
+// local writers, two remote entries, late records, one lost record, one refused write and a scan. It explores one in 40 of the
+// shortened stories, or one in 10 in an exhaustive run. With MAPGOSSIP_EXPLORE=1 it explores all shortened stories and some of
+// full length.
 func TestExplore(t *testing.T) {
 	need.Long(t)
 	whole, all := stories()

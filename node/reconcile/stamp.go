@@ -22,8 +22,8 @@ type Stamps struct {
 // nothing up to that time. Members may collect tombstones up to the announced time, and compare only wall times when they do.
 // So a new stamp needs a later wall time, not just a later logical part.
 //
-// A stamp that had to be raised to the watermark gets a logical part, by which Activity knows that its time is not that of a
-// use.
+// A stamp that had to be raised to the watermark gets a logical part. That part tells Activity that the stamp's wall time is not
+// the time at which a packet used the element.
 func (s *Stamps) SetWatermark(wall int64) {
 	s.watermark = crdt.Timestamp{Wall: max(s.progress.Floor(), wall) + 1}
 }
@@ -67,8 +67,8 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
-// madeAt returns the wall time at which an entry got its version. The version of an element from before the agent ran may have
-// no wall time. madeAt then returns when that agent began to watch the kernel map.
+// madeAt returns the wall time at which an entry got its version. The version of an element from before the agent ran may have no
+// wall time. madeAt then returns when the agent that found the element began to watch its kernel map.
 func madeAt(v crdt.Version) int64 {
 	if start, found := v.Time.FoundAt(); found {
 		return start

@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLateRecordIsAboveTheFloor stalls a writer until the floor, the time up to which tombstones are collected, has passed the
-// time of its record and reached this member's watermark. No member may take the resulting entry for a deleted one, or its
-// tombstone for obsolete.
+// TestLateRecordIsAboveTheFloor delivers a record whose time is older than the floor, the time up to which tombstones are
+// collected. The change must get a version after the floor. Otherwise members would take its entry for deleted, or its tombstone
+// for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300
 	for _, c := range []mapwatch.Change{{Kind: mapwatch.Updated, Value: number(2)}, {Kind: mapwatch.Deleted}} {

@@ -33,36 +33,37 @@ type unsettledKey struct {
 	lookupAt     int64     // boot time: the latest lookup had begun by this time
 	unread       int       // how many lookups in a row had no two equal reads
 	touched      int64     // boot time: when a record last named the key without its value; 0: none has
-	touchedAgain bool      // another record without a value followed the lookup
+	touchedAgain bool      // after the lookup, a hook reported another change but not its value
 	scheduled    bool      // the key is in Unsettled.lookups
 	parked       bool      // the key's delete is queued in LastLookups, and no lookup is scheduled here
 	rewrite      bool      // write the entry even if the kernel map has it, to save it from eviction
 	scanned      *scanRead // what a scan has read at the key; nil once a record or a write has followed
-	// undated is set if the key differs from a saved state that was already behind the kernel map when the agent stopped. It
-	// limits the version that the difference may get.
+	// undated limits the version that a difference between the element and the saved entry may get. It is set only if the saved
+	// state already lacked recent changes of the kernel map when the agent stopped.
 	undated *undated
 	scan    scanResult
 	older   *Content // what the kernel may still hold although it is older than the entry; nil: nothing
 
 	cpus []Content     // the value of each CPU, if they differ; lookup is one of them
-	cpu  uint32        // the CPU of the latest record without a value
+	cpu  uint32        // the CPU that ran the latest write whose value the hook could not report
 	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
 
-	// removedBy says who has removed the key according to the records: a program, the kernel, or either one on standby. A scan
-	// on standby also sets onStandby, for a missing element or for one that a waiting entry will replace.
+	// removedBy says who has removed the key according to the records: a program or the kernel. Any removal while this host is on
+	// standby sets onStandby instead. A scan on standby also sets onStandby, if the element is missing or the key's entry is not
+	// written yet.
 	removedBy [onStandby + 1]bool
 
 	// held is not 0 while the key's delete waits for a last lookup, which checks that no program uses the element
 	// (conn_last_lookup.go). It is normally the heldFingerprint that the element has if it is unused.
 	held    fingerprint
 	endedAt int64 // boot time: when the delete began to wait for its last lookup
-	// had is an upper bound of how many elements the map has had since a scan last read the key. It shows whether the kernel
-	// can have evicted the key, and is 0 if no scan has missed the key.
+	// had is an upper bound of how many elements the kernel map has held since a scan last read the key. The bound shows whether
+	// the kernel can have evicted the key. had is 0 unless a scan has found the key missing.
 	had int
 
 	// crossed are the contents of concurrent changes, whose records may not be in the order of the writes.
 	crossed []fingerprint
-	// written are contents that an earlier run may have left in place of the entry, see restart_replay.go.
+	// written are contents that the kernel map may hold instead of the entry after a restart of the agent, see restart_replay.go.
 	written []fingerprint
 
 	findings *Findings // counts the key's outcome for a scan that a user has requested; nil: no such scan found the key
@@ -119,7 +120,7 @@ func (q *lookupQueue) pop() (key string) {
 // of the oldest such change without a pass over all keys.
 type touchTimes map[int64]int
 
-// count adds n keys whose record has the given boot time, or subtracts them if n is negative. It ignores the time 0.
+// count adds n to the number of keys that a record named at the boot time touched. n may be negative. The time 0 is ignored.
 func (t touchTimes) count(touched int64, n int) {
 	if interval := touched / touchInterval; touched != 0 {
 		if t[interval] += n; t[interval] <= 0 {
@@ -128,7 +129,7 @@ func (t touchTimes) count(touched int64, n int) {
 	}
 }
 
-// age returns a lower bound of the age of the oldest change without a value, or 0 if there is none.
+// age returns a lower bound of the age of the oldest record counted in t, or 0 if t is empty.
 func (t touchTimes) age(now int64) (oldest time.Duration) {
 	for interval := range t {
 		oldest = max(oldest, time.Duration(now-(interval+1)*touchInterval))
@@ -147,11 +148,11 @@ type Unsettled struct {
 	since    int64       // boot time: since when any key has been unsettled, without a break
 	lookups  lookupQueue // keys to look up
 	lookedUp []dueLookup // keys that were looked up and wait for Map.Settle, each with the time of its lookup
-	spared   []string    // deleted keys that have turned out to be in use, see spare; some may be settled already
+	spared   []string    // keys whose entry is deleted but whose element is in use, see spare; some may be settled already
 	drained  int64       // boot time: when Drained was last called
 
-	// watermark is the boot time before which Map.Record has received every change. So any further record is newer than each
-	// event before the watermark. Its order to an event after the watermark is unknown.
+	// watermark is the boot time before which Map.Record has received every change. So a record that arrives from now on is newer
+	// than each event before the watermark, but may be older or newer than an event after the watermark.
 	watermark int64
 }
 
@@ -245,8 +246,8 @@ func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 	return u
 }
 
-// touch makes a key unsettled because a record has named it without its value. Unlike other records, this one does not postpone
-// the lookup. Otherwise a key that is written all the time would never be read.
+// touch makes a key unsettled because a hook has reported a change but could not report the new value. touch never postpones a
+// scheduled lookup. Otherwise a key that is written all the time would never be read.
 func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 	u := s.add(key, now)
 	s.touches.count(u.touched, -1)
@@ -307,8 +308,8 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 	s.schedule(key, u, now+rereadDelay)
 }
 
-// backdateAfterStall makes PendingFor count from the moment at which records stopped arriving, if the capture has stalled. An
-// entry that waits for a lookup may then be much older than the moment at which its key became unsettled.
+// backdateAfterStall makes PendingFor count from the moment at which records stopped arriving, if the capture has stalled. After
+// a stall, a remote entry whose write waits for a lookup may be old although its key has only just become unsettled.
 func (s *Unsettled) backdateAfterStall(now int64) {
 	if now-s.watermark > stalledWatermark {
 		s.since = min(s.since, s.watermark)

@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLookupAfterTrustedScan checks that a key for which a scan stood in for the lookup is looked up again if it changes before
-// it is settled.
+// TestLookupAfterTrustedScan lets a scan's read replace the failed lookups of a key. If the key then changes before it is
+// settled, it must be looked up again.
 func TestLookupAfterTrustedScan(t *testing.T) {
 	m := newMap(Options{})
 	now, key := int64(time.Hour), string(number(1))
@@ -80,8 +80,8 @@ func TestLookupOnce(t *testing.T) {
 	}
 }
 
-// TestPendingForLateRecord lets the agent read an old record without a value after a stall. The change must count as pending
-// until its key is settled, whichever step the key has reached and whatever other keys wait.
+// TestPendingForLateRecord delivers a record a minute late, from a hook that could not report the new value. The change must
+// count as pending until its key is settled, whichever step the key has reached and whatever other keys wait.
 func TestPendingForLateRecord(t *testing.T) {
 	m := newMap(Options{})
 	written := int64(time.Hour)
@@ -108,8 +108,8 @@ func TestPendingForLateRecord(t *testing.T) {
 	}
 }
 
-// TestPendingForPostponedWrite covers an old entry that waits for a lookup after a stall. The key has only just become
-// unsettled, but the kernel map has lacked the entry for long.
+// TestPendingForPostponedWrite receives a remote entry of a minute ago while the capture is stalled, so the entry's write must
+// wait for a lookup. PendingFor must report the whole minute, although the key has only just become unsettled.
 func TestPendingForPostponedWrite(t *testing.T) {
 	m, now := newMap(Options{}), agingStart+int64(time.Minute)
 	m.Settle(agingStart, agingStart, nil)

@@ -72,9 +72,9 @@ type Values struct {
 // program that writes the same value again changes nothing. If normal is nil, all bytes are relevant, and each write is a
 // change.
 //
-// steady is like normal, for Options.Refresh, but also leaves out what changes whenever a program uses the element. Two values
-// that differ only there are the same, too, but the kernel map must still get the newer one. steady is nil if normal leaves all
-// of that out.
+// steady is used with Options.Refresh. It works like normal, but also leaves out the fields that change whenever a program uses
+// the element. Two values that differ only in those fields are the same, too, but the kernel map must still get the newer value.
+// steady is nil if normal already leaves out all those fields.
 //
 // later must be set if steady is. It compares the time fields of the values a and b. Of the fields in which a is later, it
 // returns the latest wall time, and by how much that time is ahead of b's. It returns 0 if there is no such field. A nil b has
@@ -166,6 +166,6 @@ func (v *Values) count(contents []Content, f fingerprint) (n int) {
 	return n
 }
 
-// untimed reports whether Options.Refresh is set and the values have no time fields, so that a use shows only in their local
-// fields. Local fields are not replicated, so each scan must remember them for the next one.
+// untimed reports whether Options.Refresh is set and the values have no time fields. Packets then change only an element's local
+// fields. The store lacks those fields, so each scan must remember them for comparison in the next scan.
 func (v *Values) untimed() bool { return v.refreshed && v.steady == nil }
