@@ -69,16 +69,15 @@ func (a *activity) findTimer(m *feature.Map) {
 	}
 }
 
-// areBeside reports whether two maps may hold parts of the same connection. That is assumed if they are in the same named group
-// and at least one of them expires by itself, or if they have no group and both expire by themselves (see
-// option.Set.AreBeside). Two ungrouped lists of rules (see isList) are an exception.
+// areBeside reports whether two maps may hold parts of the same connection, by the rule of option.Set.AreBeside. As an exception,
+// it returns false if the maps have no group and both are lists of rules (see isList).
 func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
 
-// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. Addresses as keys do not
-// suffice, because a NAT's tables have such keys, too. The map must also be an LPM trie, be known from a profile, or have values
-// of one byte, which cannot hold a NAT's translation.
+// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. An LPM trie is such a list. Any
+// other map must have addresses or ports as keys, but a NAT's tables have such keys, too. So a built-in profile must also describe
+// the keys, or the values must have one byte, which cannot hold a NAT's translation.
 func isList(m *feature.Map) bool {
 	s, declared := m.Shape, m.DeclaredKey().Kind != ""
 	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
@@ -120,7 +119,7 @@ func (a *activity) expireProblem(m *feature.Map) string {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		// The options refresh and fields, if set, reveal no packets, so the advice is worded as if they were missing.
+		// If the options "refresh" and "fields" have revealed no packets, the advice is worded as if they were not set.
 		if m.State.Conns.Activity.HidesUse() {
 			declared.Refresh, declared.FieldList = 0, nil
 		}

@@ -64,7 +64,7 @@ func TestBlocklistExpires(t *testing.T) {
 					wantFirstMapError(t, "", a, b)
 					if age < bans.Expire {
 						nodetest.WantHalves(t, "before expire", true, true, a, b)
-					} else if age > bans.Expire*5/4 { // a scan later
+					} else if age > bans.Expire*5/4 { // allow time for the next scan
 						nodetest.WantHalves(t, "after expire", true, false, a, b)
 					}
 				}
@@ -209,8 +209,8 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// TestNeighbourWithoutExpire checks that a table with the option expire loses no connection if packets change another table in
-// the same group, even though that table lacks expire.
+// TestNeighbourWithoutExpire checks that a NAT's reverse table loses no element to expiry while packets change the forward table.
+// Both tables are in one group, but only the reverse table has the option "expire".
 func TestNeighbourWithoutExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -247,8 +247,8 @@ func TestNeighbourWithoutExpire(t *testing.T) {
 	}
 }
 
-// TestSignInNeighbour checks that deletes=newest on the first table also protects the second from expiry, although packets change
-// only local fields of the first.
+// TestSignInNeighbour checks that deletes=newest on a NAT's forward table also protects the reverse table from expiry, although
+// packets change only local fields of the forward table.
 func TestSignInNeighbour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -263,8 +263,8 @@ func TestSignInNeighbour(t *testing.T) {
 	})
 }
 
-// TestRenewedBanInNeighbour renews a ban in one blocklist so often that it looks like a connection with rare packets. That
-// suspends expiry in a second blocklist, whose status must name a remedy that works.
+// TestRenewedBanInNeighbour renews a ban in one blocklist so often that the ban looks like a connection with rare packets. The
+// agent then suspends expiry in a second blocklist. The status of that list must name a remedy that works.
 func TestRenewedBanInNeighbour(t *testing.T) {
 	for group, problem := range map[string]string{"": "give it a group of its own", "own": ""} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -292,7 +292,7 @@ func TestRenewedBanInNeighbour(t *testing.T) {
 }
 
 // TestRestartDoesNotExtendBan checks that a restart shortly before a ban ends does not extend the ban, if neither of two
-// blocklists changes. Only a named group delays the expiry, and the status says so.
+// blocklists changes. If both lists are in a named group, the restart does delay the expiry, and the status reports the delay.
 func TestRestartDoesNotExtendBan(t *testing.T) {
 	for group, problem := range map[string]string{"": "", "bans": "waits until the agent has run"} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -318,8 +318,8 @@ func TestRestartDoesNotExtendBan(t *testing.T) {
 	}
 }
 
-// TestRestartSparesConnectionWithoutFields checks that a connection survives a restart between two packets, when its element in
-// the second table is older than expire. Both tables have only the option expire.
+// TestRestartSparesConnectionWithoutFields checks that a connection survives a restart between two packets, although its reverse
+// element is old enough to expire. Both tables have only the option "expire".
 func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -83,8 +83,8 @@ func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 	})
 }
 
-// TestExpiredWhileCutOff checks that a flow in use survives, and returns to the others, if they expired it while its host was cut
-// off or its agent stalled. An unused flow ends.
+// TestExpiredWhileCutOff cuts a host off until the other host has expired its flows. A flow in use must survive, and return to the
+// other host after the partition. An unused flow must end.
 func TestExpiredWhileCutOff(t *testing.T) {
 	need.Long(t)
 	for _, untimed := range []bool{false, true} {
@@ -177,8 +177,8 @@ func restartWithoutState(t *testing.T, down int) {
 	}
 }
 
-// TestExpireWithoutFields checks that entries that no program rewrites expire on all members, even on a member without the
-// option, and even if tombstones of that age are already collected.
+// TestExpireWithoutFields checks that entries expire on all members if no program rewrites them. They also expire on a member
+// without the option "expire", and if TombstoneMinAge is shorter than the time to expiry.
 func TestExpireWithoutFields(t *testing.T) {
 	need.Long(t)
 	for _, minAge := range []time.Duration{time.Hour, 5 * time.Second} {
@@ -210,8 +210,8 @@ func expireWithoutFields(t *testing.T, minAge time.Duration) {
 	}
 }
 
-// TestShorterTimes lets a program set a time back, or shorten a timeout. The later time in the other host's copy must not count
-// as activity there.
+// TestShorterTimes lets a program change a time field to an earlier time, as when it shortens a timeout. The other host's copy
+// still has the later time, which must not count as activity on that host.
 func TestShorterTimes(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 10 * time.Minute} {
 		t.Run(ahead.String(), func(t *testing.T) {

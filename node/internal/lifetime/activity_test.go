@@ -27,9 +27,9 @@ func addLastingNAT(r *nodetest.Rig, reverse, flows node.MapOptions) nodetest.Res
 	return n
 }
 
-// TestExpireWithoutKeeps checks that no host loses a NAT's reverse element if both tables have expire but no link, and packets
-// change only the forward table. That holds even if a member expires the element because its reverse table is in a group of its
-// own. The status says why.
+// TestExpireWithoutKeeps checks that a NAT's reverse element survives while packets change only the forward table. Both tables
+// have the option "expire", but no link connects them, so the status must recommend one. A third member has its reverse table in a
+// separate group and expires the element. The other two hosts must keep it all the same.
 func TestExpireWithoutKeeps(t *testing.T) {
 	need.Long(t)
 	flows := node.MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
@@ -66,8 +66,8 @@ func TestExpireWithoutKeeps(t *testing.T) {
 	}
 }
 
-// TestExpireOfRewrittenElements checks that rewriting an element counts as activity without any fields, and that the next run
-// remembers this.
+// TestExpireOfRewrittenElements checks that rewriting an element counts as activity even if no fields are declared. After a
+// restart, the agent must still know that the map shows activity, and let the idle element expire.
 func TestExpireOfRewrittenElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -112,8 +112,9 @@ func TestSignGoesWithItsOption(t *testing.T) {
 	})
 }
 
-// TestFoundElementAgainstOldDelete lets an agent without state find an element that another host deleted longer than expire ago.
-// The element must survive if its time field shows a recent packet, but not if the field is the future end of a ban.
+// TestFoundElementAgainstOldDelete starts an agent without state on an element that another host has deleted. The delete is older
+// than MapOptions.Expire. The element must survive if its time field shows a recent packet, but not if the field holds a future
+// time, such as the end of a ban.
 func TestFoundElementAgainstOldDelete(t *testing.T) {
 	for ahead, stays := range map[time.Duration]bool{-time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -144,9 +145,9 @@ func TestFoundElementAgainstOldDelete(t *testing.T) {
 	}
 }
 
-// TestExpireIsRefused checks that a configuration is refused if it lets connections expire whose activity the agent cannot see.
-// Options that an earlier release accepted only get a warning, because the agent must still start, and the program may show
-// activity by rewriting its elements.
+// TestExpireIsRefused checks the faults and warnings for configurations that could expire connections whose activity the agent
+// cannot see. A configuration that an earlier release accepted gets only a warning: the agent must still start with it, and the
+// program may show activity by rewriting its elements.
 func TestExpireIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		maps             []string
@@ -158,12 +159,12 @@ func TestExpireIsRefused(t *testing.T) {
 		{[]string{"a=id:1,expire=1h,deletes=newest"}, 1, 0},
 		{[]string{"a=id:1,expire=1h,apply=takeover"}, 2, 0}, // The second warning is about a split brain.
 		{[]string{"a=id:1,expire=1h", "b=id:2,deletes=newest,timer=5m,expire=10m"}, 1, 0},
-		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 1, 1}, // b has no expire
+		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 1, 1}, // The parent map "b" lacks the option "expire".
 		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 2, 1},
 		{[]string{"a=id:1,keeps=b=key", "b=id:2,expire=1h,keeps=a=key"}, 2, 2},
 		{[]string{"a=id:1", "b=id:2,keeps=a=key", "timed=id:3,expire=1h,keeps=b=key"}, 0, 0},
 		{[]string{"a=id:1", "b=id:2,deletes=newest,timer=5m,expire=10m,keeps=a=key"}, 0, 0},
-		{[]string{"a=id:1", "b=id:2,deletes=newest,timer=5m,keeps=a=key"}, 1, 0}, // a would never be cleaned up
+		{[]string{"a=id:1", "b=id:2,deletes=newest,timer=5m,keeps=a=key"}, 1, 0}, // Nothing would clean up the map "a".
 		{[]string{"b=id:2,deletes=newest,timer=5m,expire=1m"}, 1, 0},
 	} {
 		c := node.DefaultConfig()
@@ -183,8 +184,8 @@ func TestExpireIsRefused(t *testing.T) {
 	}
 }
 
-// TestExpireWithWrongKeeps checks that no host loses a connection's dependent if keeps links to the wrong elements, and that the
-// status reports the mistake before a failover.
+// TestExpireWithWrongKeeps checks that no host loses a connection's dependent if the option "keeps" links to the wrong elements,
+// and that the status reports the mistake before a failover.
 func TestExpireWithWrongKeeps(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -210,8 +211,8 @@ func TestExpireWithWrongKeeps(t *testing.T) {
 	})
 }
 
-// TestWrongKeepsOfFound checks that no host loses the dependent of a pre-existing connection if keeps links to the wrong
-// elements, even after the connection has moved to another host.
+// TestWrongKeepsOfFound checks that no host loses the dependent of a pre-existing connection if the option "keeps" links to the
+// wrong elements, even after the connection has moved to another host.
 func TestWrongKeepsOfFound(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -235,8 +236,8 @@ func TestWrongKeepsOfFound(t *testing.T) {
 	})
 }
 
-// TestExpireLeavesTimersAlone checks that expire does not end a connection whose packets change only its timer. The running timer
-// ends it.
+// TestExpireLeavesTimersAlone checks that the option "expire" does not end a connection whose packets change only its timer. The
+// timer ends the connection once the packets stop.
 func TestExpireLeavesTimersAlone(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -314,8 +315,8 @@ func TestShortConnection(t *testing.T) {
 	})
 }
 
-// TestNoSignOfUse checks that rewrites in the second table that no packet caused do not count as activity, which would let live
-// elements expire.
+// TestNoSignOfUse rewrites a reverse element a few times while connections begin. The agent must not conclude that the reverse
+// table shows activity, because it would then expire the elements of live connections.
 func TestNoSignOfUse(t *testing.T) {
 	forward, other := nodetest.NATKeys(2)
 	for name, happen := range map[string]func(m *fake.Map) error{

@@ -95,7 +95,7 @@ func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
 	}
 	f.sweeping = true
 	f.host.Loop.Go(func() {
-		_ = f.sweep(ctx) // Both calls fail only if the node stops.
+		_ = f.sweep(ctx) // Both sweep and Loop.Call fail only if the node stops.
 		_ = f.host.Loop.Call(ctx, func() { f.sweeping = false })
 	})
 }

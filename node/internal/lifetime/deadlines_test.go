@@ -106,8 +106,8 @@ func (h *collectedNAT) wantElements(t *testing.T, tracks, flows int) {
 	}
 }
 
-// TestDeadlinePassed checks that a collected connection is neither restored nor reported missing, until its owner extends the
-// deadline.
+// TestDeadlinePassed lets the program's collector delete an expired connection. The agent must neither restore the connection nor
+// report it missing, until the owner extends the deadline.
 func TestDeadlinePassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -145,8 +145,8 @@ func TestDeadlinePassed(t *testing.T) {
 	})
 }
 
-// TestDeadlineJustPassed checks that a collected connection is restored if its deadline passed less than refresh ago, unless a
-// new connection has its port.
+// TestDeadlineJustPassed lets the program's collector delete connections whose deadline passed less than MapOptions.Refresh ago.
+// The agent must restore each connection, unless a new connection has taken its port.
 func TestDeadlineJustPassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)
@@ -182,8 +182,8 @@ func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	})
 }
 
-// TestDeadlineOrphans checks that the evicted elements of a deleted connection end on all hosts. Shared and static elements stay,
-// as do those that the owner still has.
+// TestDeadlineOrphans deletes connections after the owner's kernel has evicted their NAT elements. The standby must delete its
+// copies of those elements. It must keep shared elements, static elements, and elements that the owner still has.
 func TestDeadlineOrphans(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 200}, func(t *testing.T, a, b *collectedNAT) {
 		for client, port := range []int{100, 101, 102} {
@@ -258,7 +258,8 @@ func TestDeadlineEvictedReturns(t *testing.T) {
 	})
 }
 
-// TestDeadlineDeclaredWrongly checks that a time that is never in the future makes no connection expire.
+// TestDeadlineDeclaredWrongly checks that no connection counts as expired if the field that is declared as its deadline never
+// holds a future time.
 func TestDeadlineDeclaredWrongly(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 0)
@@ -293,8 +294,8 @@ func TestDeadlineEvictedByOwner(t *testing.T) {
 	})
 }
 
-// TestDeadlineReloaded checks that members need not agree on a deadline, and that an agent without one restores expired
-// connections.
+// TestDeadlineReloaded checks that members may differ in whether they declare a time field as a deadline. An agent that declares
+// no deadline restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)

@@ -41,8 +41,8 @@ func TestStrandedElementEnds(t *testing.T) {
 	}
 }
 
-// TestWrongKeepsStrandsNothing checks that the restored reverse element of a connection in use does not expire, even if keeps
-// links to the wrong key.
+// TestWrongKeepsStrandsNothing checks that the restored reverse element of a connection in use does not expire, even if the option
+// "keeps" links to the wrong key.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -65,8 +65,8 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 	})
 }
 
-// TestPortForwardReplacesStrandedElement checks that a port forward that another host writes over a restored element stays, even
-// after a connection has used it and ended.
+// TestPortForwardReplacesStrandedElement lets an agent restore a reverse element, which another host then overwrites with a port
+// forward. The port forward must stay, even after a connection has used it and ended.
 func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

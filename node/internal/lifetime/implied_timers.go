@@ -37,7 +37,7 @@ type impliedTimers struct {
 // target, such as a pin.
 type timerEvidence struct {
 	target  string
-	deletes bool          // A timer deletes its element.
+	deletes bool          // The programs' code shows that a timer deletes its element.
 	hidden  bool          // This agent cannot read the programs, or cannot start timers.
 	retryAt int64         // The programs are read again at this boot time, because a loader may load them later than their maps.
 	pause   time.Duration // pause is the wait before retryAt. It doubles with each attempt.

@@ -30,7 +30,7 @@ type Config struct {
 	WasStandby func(*feature.Map) bool
 }
 
-// Scanner is the part of detect.Scanner that connections need.
+// Scanner is the part of detect.Scanner that this package uses.
 type Scanner interface {
 	Start(ctx context.Context, m *feature.Map)
 	Hurry(m *feature.Map, until int64)

@@ -133,9 +133,9 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 	}
 }
 
-// worksInTwin reports whether a link from a map to itself, which finds nothing, works in the map's twin: its counterpart for the
-// other version of IP. If so, the link is right. For example, a program may store both directions of an IPv4 connection, but only
-// one direction of an IPv6 connection.
+// worksInTwin reports whether l, a link from a map to itself, has led to an element in the map's twin. The twin is the same table
+// for the other version of IP. A link that works in the twin is configured correctly, even if it finds nothing in this map. For
+// example, a program may store both directions of an IPv4 connection, but only one direction of an IPv6 connection.
 func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	for name, twin := range k.byName {
 		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.misses < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, linked.view.Name) {

@@ -76,8 +76,8 @@ func TestKeepsNothing(t *testing.T) {
 	})
 }
 
-// TestKeepsOfATwin checks that one keeps line suits two maps, if a program stores both directions of IPv4 connections but only
-// one of IPv6.
+// TestKeepsOfATwin checks that the status reports no error for a link that finds nothing in an IPv6 map, if the same link works in
+// the IPv4 map. A program may store both directions of IPv4 connections, but only one direction of IPv6 connections.
 func TestKeepsOfATwin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -115,7 +115,7 @@ func TestKeepsOfATwin(t *testing.T) {
 	})
 }
 
-// TestKeepsFaults checks that an invalid keeps is refused with an error that names the remedy.
+// TestKeepsFaults checks that an invalid value of the option "keeps" is refused with an error that names the remedy.
 func TestKeepsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -128,7 +128,7 @@ func TestKeepsFaults(t *testing.T) {
 		defer good.Transport.Shutdown()
 		for _, test := range []struct {
 			keeps  string
-			expire time.Duration // of the dependent map
+			expire time.Duration // expire is MapOptions.Expire of the dependents' map.
 			want   string
 		}{
 			{"reverse", 0, `want the name of a map`},

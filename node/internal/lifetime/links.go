@@ -59,8 +59,8 @@ type linkedElement struct {
 	slot crdt.Slot
 }
 
-// use says that a parent element is in use, so its dependents must stay alive. The field by is the version that the write or the
-// packet has caused: in the element's own entry, or in that of a parent further up the chain of links.
+// use says that a parent element is in use, so its dependents must stay alive. A write or a packet has given an entry a new
+// version, which use.by holds. That entry is the element's own, or that of a parent further up the chain of links.
 type use struct {
 	linkedElement
 	by crdt.Version
@@ -135,7 +135,7 @@ func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*featu
 	}
 }
 
-// dependentsOf returns the method dependents in the form that package reconcile takes.
+// dependentsOf wraps linkFollower.dependents for m as a reconcile.Links.
 func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
 	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
 		return func(yield func(*reconcile.Map, []byte) bool) {
@@ -144,7 +144,7 @@ func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
 	}
 }
 
-// noteUsed notes the parents that got a new version, for followUses.
+// noteUsed adds the parents that got a new version to k.used, so that followUses follows their links.
 func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	linked := k.asParent(m)
 	if linked == nil {
@@ -258,8 +258,8 @@ func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Vers
 	return there
 }
 
-// keepPending tries again to keep alive the dependents in m that had no entry when their parent was followed. It waits for a scan
-// of m that began at least a Tick later, and gives each dependent one retry.
+// keepPending retries the pending dependents in m, which had no entry yet when a link led to them. It tries once more to keep each
+// one alive, after a scan of m that began at least a Tick after the first attempt.
 func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64) {
 	for linked := k.byName[m.Name]; len(linked.pending) > 0 && linked.pending[0].at+int64(feature.Tick) < m.Scans.ReadFrom; linked.pending = linked.pending[1:] {
 		if a := linked.pending[0]; k.keepDependent(linked, a.key, a.by, k.host.Wall(now), now) {
@@ -297,8 +297,8 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	}
 }
 
-// hasSilentParent reports whether a map's elements have direct or indirect parents that are connections whose packets the agent
-// cannot detect. Such dependents may be in use however old they are, so they must not expire.
+// hasSilentParent reports whether a map depends, directly or indirectly, on a map of connections whose packets the agent cannot
+// detect. The dependents may then be in use however old they are, so they must not expire.
 func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
 	reached := []*linkedMap{linked}
 	for i := 0; i < len(reached); i++ {

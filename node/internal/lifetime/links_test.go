@@ -112,8 +112,8 @@ func keepsAfterCut(t *testing.T, apply node.Apply) {
 	}
 }
 
-// TestKeepsForOthers checks that other members protect a connection whose owner has no keeps, as in earlier versions. They delete
-// no part of it, neither by expire nor by their cleanup after the connection has moved away from them.
+// TestKeepsForOthers moves a connection to a member that lacks the option "keeps", as members of earlier versions do. The other
+// members have the option, and must keep the whole connection. Neither expiry nor their programs' cleanup may remove a part.
 func TestKeepsForOthers(t *testing.T) {
 	need.Long(t)
 	for name, plain := range map[string]node.MapOptions{
@@ -198,8 +198,8 @@ func TestKeepsOneOfMany(t *testing.T) {
 	})
 }
 
-// TestKeepsInFullMap checks that connections do not expire because another host's reverse map is full, and that this host gets
-// them once it has space.
+// TestKeepsInFullMap checks that one host's connections do not expire because a second host's reverse map is full. The second host
+// must get the connections once its map has space.
 func TestKeepsInFullMap(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -291,7 +291,7 @@ func TestKeptEndsAfterKill(t *testing.T) {
 				nodetest.Pass(5 * time.Second)
 				a.Packet(t, 1)
 				nodetest.Pass(45 * time.Second)
-				agent.Down(false) // the next run has not watched for long enough to delete the element at once
+				agent.Down(false) // A newly started agent has observed the element too briefly to delete it at once.
 				up()
 				forward, reverse := nodetest.NATKeys(1)
 				session, _ := b.Map.Get(forward)

@@ -47,8 +47,8 @@ func TestUnusedConnectionEnds(t *testing.T) {
 	}
 }
 
-// TestKeptElementEndsAlone deletes only a dependent. The other host must wait for a scan, and its status must stay right on
-// standby.
+// TestKeptElementEndsAlone deletes a dependent, but not its parent. The other host must delete its copy only after a scan. If that
+// host goes on standby meanwhile, its status must not count the delete as pending or held.
 func TestKeptElementEndsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(c *node.Config, _ *nodetest.NAT) {
@@ -72,8 +72,8 @@ func TestKeptElementEndsAlone(t *testing.T) {
 	})
 }
 
-// TestChurnInFullKeptMap checks that dependents which wait for their delete displace no new connection, and do not count as
-// pending.
+// TestChurnInFullKeptMap checks that dependents whose delete is delayed do not keep new connections out of a full map, and that
+// the status does not count them as pending writes.
 func TestChurnInFullKeptMap(t *testing.T) {
 	need.Long(t)
 	const live = 50
@@ -122,8 +122,8 @@ func TestKeeperTravelsWithKept(t *testing.T) {
 	})
 }
 
-// TestOthersCountsReviveNothing checks that a connection stays deleted if it ends just after the other host's agent has added its
-// last packet counts to the copy.
+// TestOthersCountsReviveNothing ends a connection just after the other host's agent has added the owner's latest packet count to
+// its copy. That change of the copy must not revive the connection.
 func TestOthersCountsReviveNothing(t *testing.T) {
 	need.Long(t)
 	for delay := time.Duration(0); delay < 4*time.Second; delay += 500 * time.Millisecond {

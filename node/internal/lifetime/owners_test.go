@@ -22,7 +22,7 @@ func TestCleanupWithoutOwner(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"left", "removed", "forgotten", "cut off"} {
 		for _, state := range []bool{true, false} {
-			for _, away := range []time.Duration{0, 30 * time.Second} { // the tombstones are collected by then
+			for _, away := range []time.Duration{0, 30 * time.Second} { // After 30 s, the tombstones are already collected.
 				if how == "cut off" && !state {
 					continue
 				}
@@ -313,7 +313,7 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 		nodetest.Pass(5 * time.Second)
 		a.Packet(t, 1)
 		nodetest.Pass(time.Second)
-		cleanUp(5, "") // a little earlier than the owner's cleanup
+		cleanUp(5, "") // A few deletes are not reported, since a cleanup may run a little earlier than the owner's.
 		cleanUp(10, "name the time of the last packet")
 		a.Agent.Down(true)
 		cleanUp(15, "'mapgossip remove n1'")
@@ -355,8 +355,9 @@ func TestPortsWithoutOwner(t *testing.T) {
 	})
 }
 
-// TestTimedOutElementAgainstOldDelete checks that an agent without state does not spread a pre-existing connection that has timed
-// out, although it is newer than the last delete of its key. Another host has given the port to another client.
+// TestTimedOutElementAgainstOldDelete starts an agent without state on a connection that has timed out, and whose port another
+// host has given to another client. The agent must not spread the connection, although the connection is newer than the last
+// delete of its key.
 func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -14,7 +14,7 @@ import (
 // In a failover, a host that is cut off or whose agent is down cannot be put on standby. So both hosts of a pair are active when
 // they meet again.
 
-// timedPair is a pair whose packets change only timers. Connection 1 has begun on a, which is active.
+// timedPair is an active/standby pair of NATs whose packets change only timers. Host a is active, and has begun connection 1.
 type timedPair struct {
 	*nodetest.Rig
 	a, b nodetest.RestartableNAT
@@ -25,7 +25,7 @@ func patient(c *node.Config, _ *nodetest.NAT) {
 	c.ForgetAfter, c.TombstoneMinAge = node.DefaultForgetAfter, node.DefaultTombstoneMinAge
 }
 
-// eachTimedPair runs a test for each way to configure such a pair.
+// eachTimedPair runs a test on a timedPair twice: with the option "expire", and with the option "idle-timeout".
 func eachTimedPair(t *testing.T, test func(*testing.T, timedPair)) {
 	for name, o := range map[string]node.MapOptions{"expire": {Expire: 4 * nodetest.NATTimeout}, "idle-timeout": {IdleTimeout: nodetest.NATTimeout}} {
 		t.Run(name, func(t *testing.T) {

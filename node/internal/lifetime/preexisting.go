@@ -30,12 +30,12 @@ type preexisting struct {
 
 // preexistingMap is what the feature knows of one map. Times are on the boot clock.
 type preexistingMap struct {
-	resolved int64 // resolved is the start of the latest scan that the method resolve has handled.
+	resolved int64 // The method resolve last acted on the scan that began at this time.
 	withheld bool  // The log has said that seemingly stale connections are kept out of the kernel map.
 
 	counted       reconcile.Overrides // These overrides are not logged yet.
-	began, latest int64               // The first and the latest of them were counted at these times.
-	sharedAt      int64               // The value of shared was last logged at this time, or never if it is 0.
+	began, latest int64               // The first and the latest unlogged override were counted at these times.
+	sharedAt      int64               // sharedAt is when the count in the field "shared" was last logged, or 0 for never.
 	// shared counts the elements, not logged yet, that a program deleted here and the agent added again because they pre-existed
 	// on another host, too.
 	shared int
@@ -52,7 +52,7 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 	on.Maintain.Add(func(ctx context.Context, m *feature.Map, now int64) {
 		if m.State.Conns.Preexisting.Disputes() > 0 || m.State.Conns.Stale.Applies() {
-			f.resolve(m) // The hook Handled above resolves only while no key waits for a lookup, which never happens in a busy map.
+			f.resolve(m) // A busy map always has keys that wait for a lookup, so the Handled hook never calls resolve for it.
 		}
 		if m.State.Conns.Preexisting.Undecided() && m.State.Conns.Preexisting.Observed(now) {
 			f.scan(ctx, m)
@@ -61,8 +61,8 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// resolve decides between conflicting pre-existing elements, and which stale connections stay out of the kernel map. It acts once
-// after each scan.
+// resolve picks the winners among conflicting pre-existing elements. It also decides which stale connections stay out of the
+// kernel map. It acts once after each scan.
 func (f *preexisting) resolve(m *feature.Map) {
 	state := f.maps[m]
 	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
@@ -109,8 +109,8 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	return true
 }
 
-// report logs how many elements of a map the agent has overwritten, deleted or added against what loaders and programs had
-// written. It waits until those changes have paused, see overrideQuiet.
+// report logs the agent's overrides in a map: how many elements it has overwritten, deleted or added, compared with what loaders
+// and programs had written. It waits until the overrides have paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
 	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
 	if state == nil {
@@ -129,7 +129,7 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
-	// This is logged at most once per overrideEvery, because each round of a program's cleanup causes a few such elements.
+	// Each round of a program's cleanup makes the agent add a few elements again, so log them at most once per overrideEvery.
 	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) {
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", m.Name, "added", state.shared)

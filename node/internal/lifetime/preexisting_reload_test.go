@@ -17,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// userPair starts two agents with state. The first host has written the users 0 to 4.
+// userPair starts two agents with state directories on a table of logins. Host a has written the keys 0 to 4.
 func userPair(t *testing.T, options node.MapOptions, capture mapwatch.Mode) (a, b *loadedHost, agent *nodetest.Host) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	hosts := loadedHosts(r, 2, userShape, options)
@@ -36,7 +36,7 @@ func userPair(t *testing.T, options node.MapOptions, capture mapwatch.Mode) (a, 
 	return a, b, agent
 }
 
-// changeUnseen changes the state of one user through a pointer, and deletes the next user.
+// changeUnseen changes the element at key in place, which only a scan can detect. It also deletes the element at key+1.
 func (h *loadedHost) changeUnseen(t *testing.T, key int) {
 	t.Helper()
 	value, _ := h.Map.Get(userKey(key))
@@ -93,7 +93,8 @@ func TestOtherOptionsRollNothingBack(t *testing.T) {
 	}
 }
 
-// TestChangesBeforeReloadCount checks that the old options decide about changes that no scan has seen before a reload.
+// TestChangesBeforeReloadCount lets a program change elements just before a reload, so that no scan has seen the changes yet. The
+// agent must replicate those changes by the old options, not by the new ones.
 func TestChangesBeforeReloadCount(t *testing.T) {
 	need.Long(t)
 	for _, options := range []node.MapOptions{{Direction: node.DirectionReceive}, {Events: node.EventsUpdate}, {Fields: userFields}} {
@@ -113,8 +114,8 @@ func TestChangesBeforeReloadCount(t *testing.T) {
 	}
 }
 
-// TestReloadSpreadsNoOldElement checks that an element older than its entry is not published as a change, even after a reload of
-// refresh has changed which bytes of a value count.
+// TestReloadSpreadsNoOldElement checks that an element that is older than its entry is not published as a change. That also holds
+// after a reload has set the option "refresh", which affects which bytes of a value the agent compares.
 func TestReloadSpreadsNoOldElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := userPair(t, node.MapOptions{Fields: userFields}, mapwatch.ModeScan)

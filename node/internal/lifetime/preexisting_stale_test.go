@@ -77,7 +77,7 @@ func TestLeftovers(t *testing.T) {
 						}
 					}
 				}
-				wantInSync(!c.withheld) // a failover to a would lose the connection
+				wantInSync(!c.withheld) // While host a withholds the connection, a failover to that host would lose it.
 				b.Packet(t, 1)
 				nodetest.Pass(15 * time.Second)
 				wantInSync(true)
@@ -127,8 +127,8 @@ func TestOnePortOnTwoQuietHosts(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileAgentHadNoState restarts an agent without state on a map that lacks one of its connections. That counts as a
-// delete only on a busy host, and only if the kernel map is that of the last run.
+// TestRemovedWhileAgentHadNoState removes a connection while the agent is down, and restarts the agent without state. The missing
+// connection counts as deleted only if the host has traffic, and the kernel map is the same as in the last run.
 func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct{ busy, reloaded, restored bool }{
@@ -142,7 +142,7 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 				a.Agent.Down(true)
 				if a.End(); c.reloaded {
 					a.Map, a.Reverse = a.Kernel.AddMap(a.Map.Shape()), a.Kernel.AddMap(a.Reverse.Shape())
-					a.Packet(t, 3) // as before, so only the age of the pins shows the reload
+					a.Packet(t, 3) // The old maps had this connection, too, so only the pins' age shows that the maps are new.
 				}
 				a.Agent.Disk = fakefs.New()
 				a.Agent.Up()
@@ -161,8 +161,8 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	}
 }
 
-// TestFlushAfterLongDowntime checks that a flush deletes no connection after a long downtime. With expire, an entry may be old
-// only because its agent was down.
+// TestFlushAfterLongDowntime flushes a connection from the kernel map at the end of a long downtime of the agent. The restarted
+// agent must restore the connection. With the option "expire", an entry may be old only because its agent was down.
 func TestFlushAfterLongDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := nodetest.IdleTimeout
@@ -193,8 +193,8 @@ func TestFlushAfterLongDowntime(t *testing.T) {
 	})
 }
 
-// TestRemovedDuringAnUndoneHandover lets the outgoing host remove a connection, and then undoes the handover. The takeover must
-// restore the connection, unless the traffic has evidently stayed on this host.
+// TestRemovedDuringAnUndoneHandover lets a host hand over, remove a connection, and then become active again. Its agent must
+// restore the connection, unless the traffic has evidently never left that host.
 func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct {
@@ -230,8 +230,8 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	}
 }
 
-// TestUndoWithoutTheIncomingHost undoes a handover while the host that was to take over cannot report its packets. Only
-// uninterrupted traffic on the old host then shows that the traffic never moved.
+// TestUndoWithoutTheIncomingHost undoes a handover while the agent of the incoming host is down, and cannot report whether packets
+// arrive there. Only uninterrupted traffic on the outgoing host then shows that the traffic never moved.
 func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	for name, pauses := range map[string]bool{"steady traffic": false, "a pause": true} {
 		t.Run(name, func(t *testing.T) {
@@ -257,7 +257,8 @@ func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	}
 }
 
-// TestUndoBesideATimerMap checks that an empty map whose packets would change only timers is no evidence about the NAT's traffic.
+// TestUndoBesideATimerMap checks that undoing a handover restores a NAT's removed connection if the hosts also have an empty map
+// with the option "timer". The empty map is no evidence of where the NAT's traffic is.
 func TestUndoBesideATimerMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFirstTakeover starts agents on standby beside a NAT whose program then removes a pre-existing connection. The takeover must
-// restore that connection, unless the traffic has evidently stayed on this host.
+// TestFirstTakeover starts two agents on standby. One host's program then removes a pre-existing connection. When that host takes
+// over, its agent must restore the connection, unless the traffic has evidently never left that host.
 func TestFirstTakeover(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

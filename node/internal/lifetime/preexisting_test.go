@@ -88,7 +88,7 @@ func (h *loadedHost) begin(r *nodetest.Rig) { h.Member = r.Start(h.config, h.Ker
 
 // user is an element of a table of logins.
 type user struct {
-	until, seen uint64 // times
+	until, seen uint64 // until is when the login ends, and seen is the time of the last packet.
 	id, state   uint32
 }
 
@@ -111,7 +111,7 @@ func (h *loadedHost) put(t *testing.T, key int, u user) {
 	}
 }
 
-// stateOf returns the state of a user, or -1 if the host has no such element.
+// stateOf returns user.state of the element at key, or -1 if the host has no such element.
 func (h *loadedHost) stateOf(key int) int {
 	value, ok := h.Map.Get(userKey(key))
 	if !ok {
@@ -120,7 +120,7 @@ func (h *loadedHost) stateOf(key int) int {
 	return int(binary.NativeEndian.Uint32(value[20:]))
 }
 
-// packet notes the time in a user's element, in place.
+// packet simulates a packet: it sets user.seen of the element at key to the current time, in place.
 func (h *loadedHost) packet(t *testing.T, key int) {
 	value, _ := h.Map.Get(userKey(key))
 	value = bytes.Clone(value)
@@ -130,8 +130,8 @@ func (h *loadedHost) packet(t *testing.T, key int) {
 	}
 }
 
-// TestStartOrder checks that the pre-existing element with evidence of use wins on all hosts in any start order, and that its
-// host never holds the losing value.
+// TestStartOrder gives hosts conflicting pre-existing elements, and starts their agents in different orders. The element with
+// evidence of use must win on all hosts. The host that had the winning element must never hold the losing value.
 func TestStartOrder(t *testing.T) {
 	need.Long(t)
 	const blank, loggedIn = 0x11, 0x02
@@ -143,7 +143,7 @@ func TestStartOrder(t *testing.T) {
 		options         node.MapOptions
 		kind            string
 		standby, active func(now uint64) user
-		packets         bool // for user 1; user 2 is idle
+		packets         bool // Packets change key 1 on the active host. Key 2 is always idle.
 	}{
 		"content over zeros":           {node.MapOptions{}, "array", func(uint64) user { return user{} }, login, false},
 		"content over an ID":           {timed, "", func(uint64) user { return user{id: 7} }, login, false},
@@ -198,8 +198,8 @@ func TestStartOrder(t *testing.T) {
 	}
 }
 
-// TestStartWithoutEvidence checks that without evidence the same host wins in both start orders. The losing host logs one line,
-// and the remedy in that line works.
+// TestStartWithoutEvidence gives two hosts conflicting pre-existing elements, with no evidence of use on either. The same host
+// must win whichever agent starts first. The losing host must log one line, with a remedy that works.
 func TestStartWithoutEvidence(t *testing.T) {
 	for first := range 2 {
 		synctest.Test(t, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestStartWithoutEvidence(t *testing.T) {
 // between the deletes.
 func TestDeleteOfFound(t *testing.T) {
 	need.Long(t)
-	for _, finders := range [][]int{{0}, {0, 1}, {2, 0, 1}} { // in the order of their deletes
+	for _, finders := range [][]int{{0}, {0, 1}, {2, 0, 1}} { // These hosts have the element, and delete it in this order.
 		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
 			t.Run(fmt.Sprint(finders, mode), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -250,7 +250,7 @@ func TestDeleteOfFound(t *testing.T) {
 						h.restart(t, r, func() {})
 						nodetest.Pass(2 * time.Second)
 					}
-					remove := func(h *loadedHost) { _ = h.Map.Remove(userKey(1), 0) } // it may be gone
+					remove := func(h *loadedHost) { _ = h.Map.Remove(userKey(1), 0) } // The element may be gone already.
 					for n, i := range finders {
 						for range 6 {
 							for j, h := range hosts {
@@ -278,7 +278,7 @@ func TestDeleteOfFound(t *testing.T) {
 	}
 }
 
-// restart stops the agent in order and starts another one. It calls meanwhile in between.
+// restart shuts the agent down gracefully, runs the given function, and starts a new agent.
 func (h *loadedHost) restart(t *testing.T, r *nodetest.Rig, meanwhile func()) {
 	h.Stop()
 	if err := <-h.Ended; err != nil {
@@ -302,14 +302,14 @@ func TestRestartOfActiveHost(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		hosts := loadedHosts(r, 2, userShape, node.MapOptions{Deletes: node.DeletesNewest})
 		a, b := hosts[0], hosts[1]
-		a.put(t, 3, user{state: 1}) // pre-existing in the last run
+		a.put(t, 3, user{state: 1}) // Key 3 is older than the first agent.
 		a.begin(r)
 		b.begin(r)
 		nodetest.Pass(3 * time.Second)
 		for key := range 3 {
 			a.put(t, key, user{state: 1})
 		}
-		_ = a.Map.Remove(userKey(2), 0) // it is there
+		_ = a.Map.Remove(userKey(2), 0)
 		nodetest.Pass(time.Second)
 		a.restart(t, r, func() {
 			for key := 1; key <= 3; key++ {

@@ -93,8 +93,8 @@ func TestPortForwardOfAStandbyStays(t *testing.T) {
 	})
 }
 
-// TestQuietHostTakesTimedConnections checks that a host with a static element and no traffic takes the connections whose packets
-// change only timers.
+// TestQuietHostTakesTimedConnections checks that a host with a static element and no traffic gets copies of another host's
+// connections, even if their packets change only timers.
 func TestQuietHostTakesTimedConnections(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -168,8 +168,9 @@ func startNATs(t *testing.T, pair bool) (a, b nodetest.RestartableNAT) {
 	return a, b
 }
 
-// TestPacketsAfterAnUndoneCleanup checks that a connection without time fields survives if packets reach a host whose agent has
-// just restored it, and the dead owner's entry expires before the next scan.
+// TestPacketsAfterAnUndoneCleanup kills the owner of a connection that has no time fields. Another host's cleanup deletes its
+// copy, the agent restores the copy, and packets then reach that host. The connection must survive, although the dead owner's
+// entry expires before the next scan.
 func TestPacketsAfterAnUndoneCleanup(t *testing.T) {
 	need.Long(t)
 	for _, seconds := range []time.Duration{36, 37, 38} {
@@ -307,7 +308,8 @@ func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 	})
 }
 
-// TestReloadAfterFailover checks that a host gets an inherited pre-existing connection back when its loader replaces the maps.
+// TestReloadAfterFailover moves a pre-existing connection to the standby by a failover. When that host's loader then replaces the
+// kernel maps, the agent must restore the connection.
 func TestReloadAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -29,7 +29,8 @@ import (
 // field cannot harm a host that has carried all traffic. In timers.go, "adopted" means something else: that this host has become
 // the owner of another host's element.
 
-// referencesLimit is how many counts of a map one round of maintenance checks for raising, and how many for lowering.
+// referencesLimit bounds one round of maintenance in a map. The round checks at most this many reference counts that may be too
+// low, and at most this many that may be too high.
 const referencesLimit = 4096
 
 // referenceCounter is the feature that corrects the reference counts in dependents.
@@ -46,7 +47,7 @@ func (c *referenceCounter) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(m *feature.Map) { delete(c.maps, m) })
 }
 
-// references are the counts in the elements of one kernel map.
+// references tracks what the reference counts in one kernel map should be, and which of them may need a correction.
 type references struct {
 	field *hostmap.References
 	self  string // self is this member's node ID.
@@ -77,7 +78,8 @@ type reference struct {
 	link int
 }
 
-// of returns the counts of m, or nil if m has no reference count or no kernel map. The counts start empty for each kernel map.
+// of returns the state for m's reference counts, or nil if m has no such field or no kernel map. Each new kernel map starts with
+// an empty state.
 func (c *referenceCounter) of(m *feature.Map) *references {
 	field := m.Translation().References()
 	if field == nil {
@@ -89,7 +91,7 @@ func (c *referenceCounter) of(m *feature.Map) *references {
 	return c.maps[m]
 }
 
-// fault says why the counts of a map may be wrong.
+// fault returns the error that may have left reference counts in m wrong, or nil.
 func (c *referenceCounter) fault(m *feature.Map) error {
 	if r := c.of(m); r != nil && r.err != nil {
 		return fmt.Errorf("elements count too few or too many references: %w", r.err)
@@ -97,8 +99,8 @@ func (c *referenceCounter) fault(m *feature.Map) error {
 	return nil
 }
 
-// follow corrects the reference counts after the agent has saved and written what r lists, which may include parents and
-// dependents.
+// follow corrects reference counts after the agent has saved the entries in r.Save and written the elements in r.Write. The map m
+// may hold parents, dependents or both.
 func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	if own := c.of(m); own != nil {
 		own.followDependents(m, r)
@@ -141,8 +143,8 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// followDependents adopts the dependents that the agent has written, which means that it corrects their counts from now on. It
-// forgets deleted dependents that have no parent left.
+// followDependents marks the dependents that the agent has written as adopted: the agent corrects their reference counts from now
+// on. A deleted dependent loses that mark if it has no parent left.
 func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
 		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
@@ -158,7 +160,8 @@ func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	r.raise(m, len(r.due)-before)
 }
 
-// note updates the counts after the entry of a parent has changed.
+// note records to which dependent ref leads after the parent's entry has changed, and updates how many parents the old and the new
+// dependent have.
 func (r *references) note(to *feature.Map, ref reference) {
 	is := ""
 	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
@@ -184,7 +187,8 @@ func (r *references) note(to *feature.Map, ref reference) {
 	}
 }
 
-// maintain runs each second. It recounts if the parents' maps have changed, and corrects the counts that are due.
+// maintain runs each second, and corrects the reference counts in m that may be too low or too high. If the parents' maps or their
+// links have changed, it first counts all references again.
 func (c *referenceCounter) maintain(_ context.Context, m *feature.Map, _ int64) {
 	r := c.of(m)
 	if r == nil {
@@ -237,7 +241,8 @@ func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) 
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// raise checks the last dependents in r.due, as many as the argument keys says, and raises their counts if these are too low.
+// raise takes at most the given number of keys from the end of r.due. It raises the reference count of each of these dependents if
+// the count is too low.
 func (r *references) raise(m *feature.Map, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])

@@ -57,7 +57,7 @@ func (h *bindingNAT) count(t *testing.T, by int) {
 		write, n = func(key, value []byte) error { return h.bindings.Write(key, value, 0) }, 0
 	}
 	if n+by <= 0 {
-		_ = h.bindings.Remove(theBinding, 0) // it may be gone
+		_ = h.bindings.Remove(theBinding, 0) // The binding may be gone already.
 	} else if err := write(theBinding, binary.NativeEndian.AppendUint32([]byte("port"), uint32(n+by))); err != nil {
 		t.Error(err)
 	}
@@ -140,7 +140,7 @@ func TestReferencesOfOneHostStay(t *testing.T) {
 		a, b := addBindingNAT(t, r, "", "value[4:8]: local references"), addBindingNAT(t, r, "", "value[4:8]: local references")
 		nodetest.Pass(5 * time.Second)
 		a.flow(t, time.Second, 1, 2, 3)
-		a.count(t, 5) // the number means something else
+		a.count(t, 5) // Simulate a program whose field is not really a reference count.
 		a.flow(t, 2*nodetest.NATTimeout+30*time.Second, 1, 2)
 		if a.references() != 7 || b.references() != 2 {
 			t.Errorf("after a connection has ended, the hosts count %d and %d, want 7 and 2", a.references(), b.references())

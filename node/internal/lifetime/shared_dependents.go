@@ -9,9 +9,9 @@ import (
 )
 
 // sharedDependents is the feature that protects a dependent that a new connection begins to share just as its last known parent
-// ends. The agent may delete the dependent before it has seen the new parent, and must then restore it. So this feature has the
-// parents' maps scanned early, and lets a map forget a deleted dependent only once all inserts from that time are known. The
-// rules are in node/reconcile/conn_deleted_dependents.go.
+// ends. The agent may delete the dependent before it has seen the new parent, and must then restore the dependent. So after such a
+// delete, this feature brings the next scan of the parents' maps forward. A map remembers the deleted dependent until the agent
+// has seen all parents that were inserted before the delete. The rules are in node/reconcile/conn_deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // watermark returns the boot time before which the agent has seen all inserts into a map.
@@ -31,8 +31,8 @@ func (f *sharedDependents) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// followDeletes scans the parents' maps early if a scan has found deleted dependents in m. The program has deleted their parents,
-// too, and other hosts have half of each connection until the agent notices that.
+// followDeletes brings the next scan of the parents' maps forward if a scan has found deleted dependents in m. The program has
+// deleted their parents, too. Until the agent sees those deletes, other hosts have half of each connection.
 func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	deleted := func(slot crdt.Slot) bool { e, _ := m.State.Store.At(slot); return e.Deleted }
 	if m.IdleTimeout == 0 || !slices.ContainsFunc(r.Unrecorded, deleted) {

@@ -15,12 +15,12 @@ type subsets struct {
 	host    feature.Host
 	links   *linkFollower
 	holders []holder
-	current bool // No map or link has changed since holders were made.
+	current bool // current is false if the holders must be rebuilt, as after a change of maps or links.
 }
 
-// holder keeps elements of the map "to" replicated although they do not match its condition, for as long as an entry of the map
-// "from" needs them. With a link, these are the dependents of this member's parents. Without one, both maps are the same, and the
-// elements are the agent's copies of dependents that other members have replicated.
+// holder exempts elements of the map "to" from the condition of MapOptions.Only, for as long as an entry of the map "from" needs
+// them. A holder for a link exempts the dependents of this member's parents. In a holder without a link, "from" and "to" are the
+// same map. That holder exempts the agent's copies of dependents that other members have replicated.
 type holder struct {
 	*hostmap.Holder
 	from, to *feature.Map
@@ -48,7 +48,7 @@ func (f *subsets) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// each calls do with the holders whose exemptions derive from the entries of m.
+// each calls the given function for every holder whose "from" map is m.
 func (f *subsets) each(m *feature.Map, do func(holder)) {
 	for _, h := range f.update() {
 		if h.from == m {
@@ -57,14 +57,14 @@ func (f *subsets) each(m *feature.Map, do func(holder)) {
 	}
 }
 
-// update returns the holders. It makes them anew if maps or links have changed.
+// update returns f.holders, after rebuilding them if maps or links have changed.
 func (f *subsets) update() []holder {
 	if f.current {
 		return f.holders
 	}
 	for _, h := range f.holders {
-		// The old holders end only after the new ones have begun. Otherwise a running scan could take a replicated dependent for
-		// private.
+		// Keep the old exemptions until the new holders exist. Otherwise a running scan could mistake a replicated dependent for
+		// an unreplicated element.
 		defer h.End()
 	}
 	f.holders, f.current = nil, true

@@ -58,7 +58,7 @@ func (h *egress) end(key int) {
 	}
 }
 
-// want checks the flow and the track of a key. Nil means absent.
+// want checks the values that the tables "flows" and "tracks" have at key. Nil means that the element must be absent.
 func (h *egress) want(key int, flow, track []byte) {
 	h.Rig.T.Helper()
 	gotFlow, _ := h.Map.Get(nodetest.Number(key))
@@ -173,7 +173,7 @@ func TestOnlyFound(t *testing.T) {
 		a.open(2, first)
 		b.open(2, first)
 		a.open(3, flowOf(1, 1))
-		for _, h := range []*egress{a, b} { // the dependents are read first
+		for _, h := range []*egress{a, b} { // Swap the maps, so that the agents read the dependents before their parents.
 			h.Config.Maps[0], h.Config.Maps[1] = h.Config.Maps[1], h.Config.Maps[0]
 		}
 		startEgresses(a)
@@ -205,7 +205,7 @@ func TestOnlyEvicted(t *testing.T) {
 	})
 }
 
-// TestOnlyReload checks that changing the condition of only deletes nothing, even while just one member has the new condition.
+// TestOnlyReload checks that changing the option "only" deletes nothing, even while just one member has the new condition.
 func TestOnlyReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -300,8 +300,8 @@ func TestOnlyCircle(t *testing.T) {
 	})
 }
 
-// TestOnlyWrongLink checks that the status reports a wrong link, although the dependent map then has no entry at all. Of two
-// links with one key, either may be right.
+// TestOnlyWrongLink checks that the status reports a wrong link, although the dependents' map then has no entry at all. If two
+// links compute the same key for different maps, the status reports nothing as long as one of them works.
 func TestOnlyWrongLink(t *testing.T) {
 	for keeps, wrong := range map[string]bool{"tracks=value[0:8]": true, "tracks=key[0:8]\nudp=key[0:8]": false} {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, _ *egress) {
@@ -323,8 +323,8 @@ func TestOnlyWrongLink(t *testing.T) {
 	}
 }
 
-// TestOnlyKeptKeyTaken checks that a dependent's entry also stays out of the kernel map while an unreplicated element has its
-// key, even after a restart.
+// TestOnlyKeptKeyTaken checks that a dependent's entry stays out of the kernel map while an unreplicated element has its key, even
+// after a restart.
 func TestOnlyKeptKeyTaken(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -353,7 +353,8 @@ func TestOnlyKeptKeyTaken(t *testing.T) {
 	})
 }
 
-// TestOnlyPartnerWrittenAnew checks that a dependent that the program writes before the takeover wins over the waiting entry.
+// TestOnlyPartnerWrittenAnew lets a standby's program write a dependent just before the takeover. That element must win over the
+// other host's entry for the same key, which the standby has received but not yet written.
 func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -435,9 +436,9 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyDeleteWaitsAtRestart restarts or reloads an agent while it delays the delete of a dependent's copy. Afterwards the
-// agent must not mistake the copy for an unreplicated element of this host, nor replicate such an element that has taken the
-// key since.
+// TestOnlyDeleteWaitsAtRestart restarts or reloads an agent while it delays the delete of a dependent's copy. Afterwards the agent
+// must not mistake the copy for an unreplicated element of this host. If an unreplicated element has replaced the copy meanwhile,
+// the agent must not replicate that element.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -447,7 +448,8 @@ func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 				h.Config.Maps[0].IdleTimeout, h.Config.Maps[1].Refresh, h.Config.Maps[1].Fields = time.Minute, 10*time.Second, "value[4:6]: local"
 			}
 			startEgresses(a, b)
-			for port, h := range []*egress{b, a} { // b has used them lately, so it waits for packets before it deletes
+			// Host b uses both connections first, so it waits for packets before it deletes them.
+			for port, h := range []*egress{b, a} {
 				h.open(1, flowOf(nodetest.SharedAddress, byte(port)))
 				h.open(2, flowOf(nodetest.SharedAddress, byte(port)))
 				nodetest.Pass(3 * time.Second)

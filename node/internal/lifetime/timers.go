@@ -31,8 +31,8 @@ type timers struct {
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
-		// Polling a timer marks the element of an LRU map as used, which delays its eviction. That does no harm here: of these
-		// keys, only those that wait for their delete are polled, and they are deleted unless they are in use.
+		// Checking whether a timer runs marks its element in an LRU map as used, which delays eviction. That does no harm here:
+		// poll checks only the keys whose delete is pending, and those elements are deleted unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
@@ -70,7 +70,7 @@ func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 				armed, err = t.Armed()
 			}
 		}
-	default: // Polling marks an element as used, but that matters only in an LRU map. So poll every element.
+	default: // Checking a timer marks its element as used, which matters only in an LRU map. So check every element's timer.
 		armed = func([]byte) bool { return true }
 	}
 	return hooks
@@ -103,7 +103,7 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 		}
 	}
 	if len(stop) > 0 {
-		_ = t.Stop(stop) // After an error, the next scan stops the timer, or counts the element as in use.
+		_ = t.Stop(stop) // If Stop fails, the next scan either stops the timer or treats its element as in use.
 	}
 	for _, own := range fields.HostKeysOf(m.State.Store, r.Used) {
 		t.Due[string(own)] = true
@@ -111,7 +111,7 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	// An element is adopted if it belonged to another host and is now in use here, so its timer may be stopped. This is unrelated
 	// to the adopted dependents of references.go, whose reference counts the agent corrects.
 	if adopted := fields.HostKeysOf(m.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
-		// Restart has failed, which it can only for elements that had no timer. Start, below, tries those again.
+		// Restart can fail only for elements that had no timer. Queue the elements, so that Start tries again below.
 		for _, own := range adopted {
 			t.Due[string(own)] = true
 		}

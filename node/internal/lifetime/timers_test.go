@@ -46,7 +46,7 @@ func TestAdoptedTimers(t *testing.T) {
 		}
 		hasAll(true, moves, "while b has its packets", b, c)
 		hasAll(true, dies, "without packets", b, c)
-		for range 130 { // a move while both live
+		for range 130 { // The flow moves from b to c while both hosts are up.
 			c.Packet(t, moves)
 			nodetest.Pass(time.Second)
 		}
@@ -79,7 +79,7 @@ func TestOnlyTimersShowUse(t *testing.T) {
 				flow := func(at nodetest.RestartableNAT, seconds int, when string) {
 					t.Helper()
 					for second := 0; second < seconds; second += 3 {
-						_ = at.Map.StartTimer(forward, nodetest.NATTimeout, false) // the program does not look whether that works
+						_ = at.Map.StartTimer(forward, nodetest.NATTimeout, false) // The simulated program ignores errors.
 						nodetest.Pass(3 * time.Second)
 						nodetest.WantHalves(t, fmt.Sprintf("%d s after %s", second, when), true, true, at.NAT)
 					}
@@ -132,8 +132,8 @@ func beginTimed(t *testing.T, h *nodetest.NAT) {
 	}
 }
 
-// TestLateNewsOfAMove sends one packet to another host, and a later one to the owner, which learns of the move only then. The
-// connection must live at least one timeout after the last packet, and at most two.
+// TestLateNewsOfAMove sends one packet of a connection to another host, and a later packet to the owner. The owner learns of the
+// first packet only after the second. The connection must live at least one timeout after the last packet, and at most two.
 func TestLateNewsOfAMove(t *testing.T) {
 	need.Long(t)
 	for _, cut := range []bool{true, false} {
