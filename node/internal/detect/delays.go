@@ -23,8 +23,8 @@ func (d *delays) compared(now int64) {
 	d.inPlace.Read(now)
 }
 
-// NoticeDelays returns how long the agent has lately taken to notice a new element, and a write through a pointer to an old one.
-// Both are whole milliseconds, and 0 only for a map that is not replicated now.
+// NoticeDelays returns how long the agent has lately taken to notice two kinds of change: an insert, and a write through a
+// pointer to an existing element. Both delays are whole milliseconds, and 0 only for a map that is not replicated now.
 func (m *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.Duration) {
 	if m.Stage != feature.Live {
 		return 0, 0

@@ -8,9 +8,9 @@ import (
 )
 
 // Programs change elements in place, through the pointer that a lookup returned. For example, a connection tracker marks a
-// connection as established that way. No hook sees such a write. So each second the Node reads the maps with fields, and compares
-// the elements that have changed since the last read with the store. Times and local fields, which change with each packet, do
-// not count.
+// connection as established that way. No hook sees such a write. So each second the Node reads the maps that have the option
+// "fields". It finds the elements that have changed since the last read, and compares them with the store. Times and local fields
+// change with each packet, so the Node ignores their changes.
 //
 // A BPF program could compare the elements inside the kernel. That would not be faster: most
 // of the time goes into cache misses at the elements (200 ns an element in both ways, on

@@ -8,7 +8,7 @@ const window = int64(5 * time.Second)
 
 // peak is the longest delay of the last few seconds. The zero value has none.
 type peak struct {
-	index             int64 // This is the number of the current window.
+	index             int64 // index identifies the time window that the field current covers.
 	current, previous time.Duration
 }
 

@@ -41,8 +41,8 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 // poll is the polling of one map.
 type poll struct {
 	m feature.Lease
-	// visit is a second lease of the same map, for the call that begins each read. A call through the lease m is dearer: it ends
-	// with a pass of the event loop over all maps.
+	// visit is a second lease of the same map, for the call that begins each read. It costs less CPU time than the lease m,
+	// because after each call through m the event loop iterates over all maps.
 	visit   feature.Lease
 	now     func() int64
 	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]

@@ -49,7 +49,7 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 		f.running[m] = q
 		lease, visit := m.Lease(f.host.Loop.Call), m.Lease(f.host.Loop.Visit)
 		f.host.Loop.Go(func() {
-			ctx := context.Background() // The end of the event loop ends the scans.
+			ctx := context.Background() // The scans need no cancellation: they stop when the event loop stops.
 			f.run(ctx, m, q, lease, visit)
 			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
 		})
@@ -61,8 +61,8 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// needed reports whether a map needs quick scans. It does if scans are its only capture, the operator has not set their interval,
-// and the quick scans of its parents' map do not find its new keys anyway.
+// needed reports whether a map needs quick scans. It does if it has no kernel hooks and the operator has not set a scan interval,
+// unless the quick scans of another map already find its new keys (see travelsWith).
 func (f *quickScans) needed(m *Map) bool {
 	for parent := range f.running {
 		if travelsWith(m, parent) {
@@ -72,16 +72,16 @@ func (f *quickScans) needed(m *Map) bool {
 	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
 }
 
-// travelsWith reports whether quick scans of the parents' map also find the new elements of the dependents' map, because the
-// agent looks up the dependents of each new parent. The dependents' map then needs no quick scans, which leaves more CPU time for
-// the parents' map. A dependents' map that has links itself does not qualify: it may also hold connections to which no parent
-// leads.
+// travelsWith reports whether quick scans of the map parent also find the new elements of the map dependent. They do if parent
+// links to dependent (option "keeps"), because the agent follows the links of each new element. Then dependent needs no quick
+// scans, which leaves more CPU time for parent. The result is false if dependent has links of its own, because it may then also
+// hold connections to which no element of parent links.
 func travelsWith(dependent, parent *Map) bool {
 	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
 }
 
-// noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. That also counts for the maps of its
-// dependents, see travelsWith.
+// noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. It notes the same for each linked map
+// whose new keys that scan also finds, see travelsWith.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
 	for _, m := range f.sc.maps {
 		if m == scanned || travelsWith(m, scanned) {
@@ -105,8 +105,9 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 	return period
 }
 
-// run repeats the quick scans of a map until they would come no more often than regular scans, or the kernel map is replaced or
-// cannot be read. Both leases are of that map; the lease named visit is cheaper, and serves the calls that change no entry.
+// run repeats the quick scans of a map. It returns once they would come no more often than regular scans, or when the kernel map
+// is replaced or cannot be read. Both lease and visit are leases of m. Calls that change no entry use visit, which costs less CPU
+// time.
 func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, visit feature.Lease) {
 	inserts := hostmap.NewInserts(lease.Kernel)
 	for began := f.host.Now(); ; {

@@ -20,7 +20,7 @@ func TestQuickScans(t *testing.T) {
 	for name, c := range map[string]struct {
 		interval, scanTakes time.Duration
 		mostScans           int64
-		least, most         time.Duration // These bound the reported delay.
+		least, most         time.Duration // The delay that the status reports must lie in this range.
 	}{
 		"small map":         {0, 0, 1030, 10 * ms, 12 * ms},
 		"large map":         {0, 10 * ms, 160, 60 * ms, 80 * ms},

@@ -14,7 +14,7 @@ type Request struct {
 	Err  error // Err says why the scan has failed. It is set before Done is closed.
 }
 
-// report returns where the scan counts its findings.
+// report returns the Findings in which the requested scan counts differences, or nil for a nil Request.
 func (a *Request) report() *reconcile.Findings {
 	if a == nil {
 		return nil

@@ -20,7 +20,7 @@ const (
 	// backOffAfter limits useless reads. Once this many keys have shown no change, or this many in a row have turned out to hold
 	// a counter (see maxChanges), the schedule backs off: it reads only a sample of the new keys.
 	backOffAfter = 256
-	// Each key that changes offsets changeWorth keys that do not, in the count for backOffAfter. For example, a few TCP
+	// changeWorth is how much one changed key lowers the count of unchanged keys, see backOffAfter. For example, a few TCP
 	// connections among many UDP flows suffice to keep the schedule from backing off.
 	changeWorth = 512
 	maxCredit   = 32 * changeWorth
@@ -28,7 +28,7 @@ const (
 	sampleOneIn = 16
 	sampleEvery = 250 * time.Millisecond
 	sampleSkips = 5 // A sampled key skips its first sampleSkips reads, because each of them would wake the agent for a single key.
-	// Beyond maxKeys, each new key displaces the oldest one.
+	// maxKeys is how many keys a schedule holds. In a full schedule, each new key displaces the oldest key.
 	maxKeys = 1 << 16
 )
 
@@ -41,7 +41,7 @@ func ageAt(read int) time.Duration {
 // recentKey is a recently inserted key between two reads.
 type recentKey struct {
 	Slot    crdt.Slot
-	read    uint8 // This many reads are done.
+	read    uint8 // read is the index of the key's next read, see ageAt.
 	changes uint8
 	born    int64
 	readAt  int64
@@ -91,8 +91,8 @@ func (r *rereadSchedule) Next() int64 {
 	return next
 }
 
-// Due removes and returns at most limit keys to read now, the youngest first. The caller passes each to Read, in this order, unless
-// the key needs no further reads.
+// Due takes at most limit keys whose read is due out of the schedule, and returns them, recently inserted keys first. The caller
+// passes each key that needs further reads to Read, in the same order.
 func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 	for read := range reads {
 		for len(due) < limit && r.dueAt(read) <= now {

@@ -142,8 +142,8 @@ func TestCrashUnderTraffic(t *testing.T) {
 	}
 }
 
-// TestUnusualHandshakes checks that both hosts soon see a reply that takes a second, a reply on a reused key, and a reply that
-// passes the other host.
+// TestUnusualHandshakes checks that both hosts soon see the reply of a handshake in three cases: the reply takes a second, the
+// key is reused, or the reply arrives at another host than the first packet did.
 func TestUnusualHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := firewalls(t, mapwatch.ModeFexit, mapwatch.Shape{})

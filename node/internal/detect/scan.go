@@ -25,8 +25,8 @@ const (
 	// After each chunk, a scanCompare rests this many times as long as the chunk took. So it
 	// uses a quarter of one CPU.
 	scanRest = 3
-	// maxScanRest is the longest pause after a chunk. If a chunk took so long that its pause would be longer, the host or the
-	// event loop was stalled, and that time is no CPU time to make up for.
+	// maxScanRest is the longest pause after a chunk. A chunk that would need a longer pause was slow because the host or the
+	// event loop stalled, and not because the scan used much CPU time.
 	maxScanRest = time.Second
 )
 
@@ -63,8 +63,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
-		// With DeletesFirst, the new keys of a full map wait until the end of the scan has found the deletes. A scanFinal must
-		// not hold keys back, because it may be cut short before that end.
+		// With DeletesFirst, the scan holds back the new keys of a full map until its end, when it has found the deleted keys. A
+		// scanFinal must not hold keys back, because it may be cut short.
 		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
@@ -143,7 +143,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			m.equal = &snapshot
 		}
 		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
-			// The first scan after a takeover is over, so a missing element means a delete again. The next run must know that.
+			// The first scan after a takeover is over, so a missing element counts as deleted again. The agent must still know
+			// that after a restart.
 			sc.SaveState()
 		}
 		for _, f := range features {
@@ -158,7 +159,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	})
 }
 
-// compare compares some elements with the store, and lets the map refresh or expire their entries.
+// compare compares some elements with the store. It also refreshes or expires their entries, if the map's options ask for that.
 func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool, now int64) {
 	m.State.Scanned(s, e.keys, e.values, e.n, importing, e.readAt, now)
 	sc.SyncClocks()

@@ -19,8 +19,8 @@ type Config struct {
 	MaxClockSkew time.Duration
 	Time         func() time.Time // Time reads the wall clock, for the status.
 
-	SyncClocks func() // SyncClocks must precede Host.Wall, because the wall clock may have been set.
-	// LookUp reads keys from the kernel maps: those that are unsettled (their value is uncertain) and due for a lookup.
+	SyncClocks func() // Call SyncClocks before Host.Wall, because someone may have set the wall clock.
+	// LookUp looks up the unsettled keys that are due in the kernel maps. A key is unsettled while its value is uncertain.
 	LookUp   func()
 	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
 	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From then on a missing element

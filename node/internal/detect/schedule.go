@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hurryShare limits the cost of Hurry: an early scan starts no sooner than about hurryShare times the duration of a scan after
-// the previous one began. So early scans take about 1 % of the time.
+// hurryShare limits the CPU time of the scans that Hurry brings forward to about 1 %. The time from the start of the previous
+// scan to the start of such a scan is at least about hurryShare times the duration of one scan.
 const hurryShare = 100
 
 // StartDue starts the scans that are due.
@@ -26,8 +26,8 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 	}
 }
 
-// outdated reports whether a scan is due. It allows a tenth of the interval less, so that a call of StartDue that comes a little
-// early does not skip the scan.
+// outdated reports whether a scan is due. A scan is already due after nine tenths of its interval, so that a call of StartDue
+// that comes a little early does not skip the scan.
 func (m *Map) outdated(now int64) bool {
 	interval := m.ScansEvery()
 	if m.awaited > m.scanBegan {
@@ -42,7 +42,7 @@ func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
 		if m.awaited = until; m.outdated(sc.host.Now()) {
-			sc.start(context.Background(), m) // The end of the event loop ends the scan.
+			sc.start(context.Background(), m) // The scan needs no cancellation: it stops when the event loop stops.
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	return nil
 }
 
-// StartImport starts the first scan of a kernel map that was bound after the start.
+// StartImport starts the first scan of a kernel map that the Node has opened after its startup. It does not block.
 func (sc *Scanner) StartImport(ctx context.Context, m *Map) {
 	m.Stage = feature.Importing
 	kernel := m.Kernel

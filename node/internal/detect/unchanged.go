@@ -35,8 +35,8 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	began := sc.host.Now()
 	if err := sc.host.Loop.Call(ctx, func() {
 		_, ages := m.ScanLimit()
-		// The scan has more to do than to compare if keys were deleted in bulk (Map.Drained), on standby and just after a
-		// takeover, and if an option refreshes or expires entries.
+		// A full scan does more than compare, and so cannot be skipped, in three cases: keys were deleted in bulk (Map.Drained);
+		// this host is on standby or has just taken over; or an option refreshes or expires entries.
 		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages
 		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
 			was, lease = m.equal, m.Lease(sc.host.Loop.Call)

@@ -16,9 +16,9 @@ import (
 // whole kernel map, but translates and compares only the elements whose bytes have changed lately. Full scans still come as
 // often as the other options need them: they find missing keys and expire idle entries.
 
-// useRepeats is how many further use scans compare an element after its last change. The repeats are needed because the agent
-// publishes a use only once the entry is older than MapOptions.Refresh, which is two scans later at most. The third scan allows
-// for scans that come a little early.
+// useRepeats is how many further use scans compare an element after its last change. The agent tells other members that a packet
+// has used an element only once the entry is older than MapOptions.Refresh. That is at most two scans after the change. The third
+// repeat allows for scans that come a little early.
 const useRepeats = 3
 
 // useScanSuffices reports whether the scan that is due at now can be a use scan.
@@ -26,14 +26,14 @@ func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
 	t := m.Translation()
 	switch mode := sc.Capture.Mode(m.Map); {
 	case !t.HasTimes(), t.ManagedTimers() != nil, len(m.Kernel.Watched()) != 1, m.Into != "":
-		return false // In these maps, a packet may use a key without changing the bytes that a use scan reads.
+		return false // In a map of such a kind, a packet may use a key without changing the bytes that a use scan reads.
 	case mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry, m.recovering, m.Drained, !m.State.Standby.TrustsRemovals():
 		return false // Keys may have been deleted without a kernel hook's record, and only a full scan finds missing keys.
 	case m.Scans.Count < advisor.SampledScans:
 		return false // The advisor, which suggests missing options, samples the elements of the first full scans.
 	}
-	// Scans come only once in ScansEvery, so a full scan cannot run exactly when it is due. It replaces the use scan that is
-	// nearest to that time.
+	// Scans start at intervals of ScansEvery, so a full scan cannot run exactly when it is due. The scan that starts nearest to
+	// the due time becomes the full scan.
 	return time.Duration(now-m.fullFrom)+m.ScansEvery()/2 < min(m.Scans.Interval, m.ExpiryScanLimit())
 }
 

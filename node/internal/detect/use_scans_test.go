@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// startUseScans returns two hosts that compare their whole maps only every ten minutes, and have a refresh of 15 s.
+// startUseScans returns two hosts that run a full scan only every ten minutes. Their MapOptions.Refresh is 15 s.
 func startUseScans(t *testing.T) (a, b *nodetest.Tracker) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	rarely := func(c *node.Config) { c.ScanInterval, c.Maps[0].Expire = 10*time.Minute, time.Hour }
