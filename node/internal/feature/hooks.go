@@ -48,16 +48,16 @@ type Hooks struct {
 	// map whose counters are summed across hosts has a second store for the counts. Saved and Executed also run for that store,
 	// with a Map that Added never announces.
 	Handled  Hook[func(m *Map)]                    // The iteration's event has been passed to the maps.
-	Saved    Hook[func(m *Map, r reconcile.Ready)] // r.Save is on disk, and nothing has been sent or written yet.
+	Saved    Hook[func(m *Map, r reconcile.Ready)] // The entries in r.Save are on disk. Nothing has been sent or written yet.
 	Writing  Hook[func(m *Map, r reconcile.Ready)] // r.Write is not empty, and goes to the kernel next.
 	Executed Hook[func(m *Map, r reconcile.Ready)] // All of r has been carried out.
 	Flushed  Hook[func(m *Map)]                    // The map has nothing left to save, send or write.
-	Finished Hook[func() (again bool)]             // All maps are flushed. A feature that changes a map here returns true.
+	Finished Hook[func() (again bool)]             // Flushed has run for all maps. A feature that changes a map here returns true.
 
 	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks are being attached anew.
-	Tick     Hook[func(now int64)]                              // The Node is about to check which kernel map each target names.
-	Checked  Hook[func(m *Map)]                                 // The Node has checked whether m's kernel map is still at its target.
-	Maintain Hook[func(ctx context.Context, m *Map, now int64)] // The Node has checked all targets.
+	Tick     Hook[func(now int64)]                              // The Node is about to check for new or replaced kernel maps.
+	Checked  Hook[func(m *Map)]                                 // The Node has checked whether m's kernel map was replaced.
+	Maintain Hook[func(ctx context.Context, m *Map, now int64)] // The Node has finished that check for all maps.
 
 	// Fault returns why a map is not served as configured, or nil. The status shows the first error.
 	Fault Hook[func(m *Map) error]

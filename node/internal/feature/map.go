@@ -66,8 +66,8 @@ type Scans struct {
 	// Early means that a feature has brought the latest scan forward. The advisor, which samples the first scans to suggest
 	// missing options, must not count it.
 	Early bool
-	// Count is the number of scans after the kernel map's first, without early ones. It tells whether the advisor's sampling is
-	// over, and so stops at advisor.SampledScans+1.
+	// Count is the number of scans of the kernel map, except its first scan and those that a feature has brought forward. Count
+	// only tells whether package advisor has sampled enough scans, so it stops at advisor.SampledScans+1.
 	Count int
 }
 
