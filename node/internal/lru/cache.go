@@ -18,10 +18,11 @@ import (
 // members.
 
 const (
-	// Before it drops entries, a member asks the legacy members which of them their kernel maps still have. Members take turns,
-	// queryStagger apart, because the drops after the first member's query leave nothing for the others to ask.
+	// Before a member drops entries, it asks the legacy members which of those entries are still in their kernel maps. The
+	// members start these queries queryStagger apart, because once the first member has dropped entries, the others have nothing
+	// left to ask.
 	queryStagger = 2 * time.Second
-	// If the store has not grown, a query is repeated after queryInterval.
+	// queryInterval is how long a member waits before it queries the legacy members again, if the store has not grown.
 	queryInterval = 10 * time.Second
 )
 
@@ -29,9 +30,9 @@ const (
 // maps. See dropUnheld.
 type legacyQuery struct {
 	running bool
-	due     int64 // This member's turn comes at this boot time. It is 0 while no query is needed.
-	ended   int64 // The latest query ended at this boot time.
-	left    int   // The store had this many entries after that query.
+	due     int64 // This member may query the legacy members from this boot time on. It is 0 while no query is needed.
+	ended   int64 // The latest call of dropUnheld finished its work at this boot time.
+	left    int   // The store had this many entries when dropUnheld last finished its work.
 }
 
 // Peers is what a Cache asks the cluster.
@@ -44,7 +45,8 @@ type Peers interface {
 type Cache struct {
 	Host    feature.Host
 	Cluster func() Peers
-	Unmet   func(living int, now int64) bool // Unmet reports whether members that the last run knew may be about to return.
+	// Unmet reports whether members that the agent knew before its restart are still missing, and may be about to return.
+	Unmet func(living int, now int64) bool
 	// RaiseFloor frees the tombstones of the drops that all members have received. It does so by raising the store's floor, the
 	// time up to which the store keeps no tombstone.
 	RaiseFloor func(m *feature.Map, now int64)
@@ -71,7 +73,7 @@ func (c *Cache) Subscribe(on *feature.Hooks) {
 // react ranks the entries of an LRU map by age and drops the oldest from the store, if so much has changed that this cannot wait
 // for the next call of maintain.
 func (c *Cache) react(m *feature.Map) {
-	// The new entries may come from a member that has just joined, whose map size the ranking must know.
+	// Ranking the entries by age needs the map sizes of all members, and new entries may come from a member that has just joined.
 	if m.State.LRU.Cache.RankingDue() {
 		c.updatePeers(m, c.Host.Now())
 	}
@@ -81,13 +83,15 @@ func (c *Cache) react(m *feature.Map) {
 }
 
 // updatePeers tells an LRU map about the other members, such as the sizes of their maps. awaitsLegacy means that an unreachable
-// member is or may be a legacy member. It cannot be queried, so nothing may be dropped for now.
+// member is or may be a legacy member. The agent cannot ask that member what its kernel map holds, and so must drop no entry for
+// now.
 func (c *Cache) updatePeers(m *feature.Map, now int64) (others gossip.Capacities, awaitsLegacy bool) {
 	others = c.Cluster().Capacities(m.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
 	peers.Filled = c.Host.Filled(m.Name) && !others.Living.Unknown
-	// An unreachable member may be a legacy member, which would delete its element for each dropped entry. So drops wait for that
-	// member, but only until the store exceeds its bound by feature.TombstoneLimit entries.
+	// An unreachable member may be a legacy member, which would delete the element of each dropped entry from its kernel map. So
+	// the agent drops nothing while it waits for that member. It stops waiting once the store exceeds its bound by
+	// feature.TombstoneLimit entries.
 	unmet := c.Unmet(others.Living.Members, now)
 	entries, _ := m.State.Store.Len()
 	capacity := m.State.LRU.Cache.Capacity()
@@ -109,8 +113,8 @@ func (c *Cache) owners(m *feature.Map, members []string) func(member string) boo
 	copies, _ := m.Kernel.(*hostmap.Copies)
 	switch {
 	case copies != nil && copies.NeverEvictsInto():
-		// This host's fallback map is a hash map, in which lookups leave no trace. After a failover, programs may use any flow of
-		// the dead host there unnoticed, so this host drops no other member's entries.
+		// This host's fallback map is a hash map, so the agent cannot tell which elements programs look up. After a failover,
+		// programs may use any flow of the failed host. This host therefore drops no other member's entries.
 		return func(string) bool { return true }
 	case c.Host.Targets().NeedsEntries(&m.Parsed):
 		return func(member string) bool {
@@ -121,8 +125,8 @@ func (c *Cache) owners(m *feature.Map, members []string) func(member string) boo
 	return nil
 }
 
-// maintain runs each second. It drops the oldest entries from the store of an LRU map, after a query if there are legacy members.
-// It also frees the tombstones that earlier drops have left.
+// maintain runs each second. It drops the oldest entries from the store of an LRU map. If there are legacy members, it first asks
+// them which of those entries their kernel maps lack. It also frees the tombstones that earlier drops have left.
 func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 	if !m.Shape.Evicts() {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestEvictedAreBoundedForUpdates checks that the store stays bounded even if the option events keeps deletes local.
+// TestEvictedAreBoundedForUpdates checks that the store stays bounded even on a member that sends no deletes (events=update).
 func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 12, simnet.Link{Delay: time.Millisecond})
@@ -35,8 +35,8 @@ func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	})
 }
 
-// TestEvictDeleteThatDoesNotGoOut checks that evict=delete is refused where deletes are not sent. On a map that only receives,
-// the agent would write and the kernel evict indefinitely.
+// TestEvictDeleteThatDoesNotGoOut checks that evict=delete is refused for a map whose deletes are not sent. In a map that only
+// receives, the agent would keep rewriting the elements that the kernel keeps evicting.
 func TestEvictDeleteThatDoesNotGoOut(t *testing.T) {
 	for _, o := range []node.MapOptions{{Direction: node.DirectionReceive, Evict: node.EvictDelete}, {Events: node.EventsUpdate, Evict: node.EvictDelete}} {
 		c := node.DefaultConfig()
@@ -62,7 +62,7 @@ func TestEvictLocal(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		nodetest.Pass(time.Minute) // with scans
+		nodetest.Pass(time.Minute) // Scans run during this minute.
 		r.WaitUntilAgreed(t, time.Second)
 		if a.Map.Len() != nodetest.LRUEntries || b.Map.Len() != nodetest.LRUEntries-10 || b.MapStatus(t).Evicted != 10 || b.MapStatus(t).Evict != node.EvictLocal {
 			t.Fatalf("%d and %d elements, %d evicted", a.Map.Len(), b.Map.Len(), b.MapStatus(t).Evicted)
@@ -223,7 +223,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		elements int // The map has this many elements when a key goes missing.
-		most     int // The map had at most this many before.
+		most     int // The map had this many elements when it was fullest.
 		deleted  bool
 	}{
 		{"few elements", 50, 50, true},
@@ -242,7 +242,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 				t.Errorf("%d entries count as evicted", evicted)
 			}
 		}
-		// fill lets host a write the elements. shrink deletes all but c.elements of them. Key 0 then vanishes on the other host.
+		// fill writes c.most elements on host a, and waits until the members agree.
 		fill := func(t *testing.T, r *nodetest.Rig, a *nodetest.Member) {
 			for i := range c.most {
 				a.Write(t, i, i)
@@ -266,7 +266,7 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 				fill(t, r, a)
 				nodetest.Pass(3*time.Second + 500*time.Millisecond)
 				shrink(t, a)
-				nodetest.Pass(100 * time.Millisecond) // for b to apply that
+				nodetest.Pass(100 * time.Millisecond) // Host b applies the deletes meanwhile.
 				if err := m.Remove(nodetest.Number(0), 0); err != nil {
 					t.Fatal(err)
 				}
@@ -298,8 +298,8 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 	}
 }
 
-// TestEvictedThenEmptied lets a member evict entries, and its programs delete almost all others. The state directory does not say
-// which entries were evicted, so a restart must delete none of them.
+// TestEvictedThenEmptied restarts a member whose map has evicted a few elements, and is almost empty because programs have
+// deleted most others. The state directory does not say which entries were evicted, so the restart must delete no entry.
 func TestEvictedThenEmptied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 9, simnet.Link{Delay: time.Millisecond})

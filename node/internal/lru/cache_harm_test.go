@@ -65,8 +65,8 @@ func TestRestartWithKeptElement(t *testing.T) {
 	}
 }
 
-// TestNoRenewalOverUnseenWrite checks that a host that only looks an element up does not win over a write on the other side of a
-// partition.
+// TestNoRenewalOverUnseenWrite lets one host only look elements up during a partition, while the other host writes or deletes
+// them. The lookups must not undo those changes when the partition heals.
 func TestNoRenewalOverUnseenWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -124,8 +124,8 @@ func TestUnrecordedDeleteStays(t *testing.T) {
 	})
 }
 
-// TestReturnToNewHost checks that a host keeps the flows whose entries the others dropped from their stores while its agent was
-// down. The agent then meets only a new member, which has joined after those drops, and whose map is not full.
+// TestReturnToNewHost stops a host's agent, and lets another member drop the entries of that host's flows. When the agent
+// returns, its only peer is a new member, which joined after the drops and whose map is not full. The host must keep its flows.
 func TestReturnToNewHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -157,8 +157,8 @@ func TestReturnToNewHost(t *testing.T) {
 	})
 }
 
-// TestSmallCacheBesideNewLargeOne checks that a member drops no entries for its own map size while it does not know another
-// member's size.
+// TestSmallCacheBesideNewLargeOne checks that a member with a small map drops no entries while it does not know the map size of a
+// new member.
 func TestSmallCacheBesideNewLargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -207,8 +207,8 @@ func (c *caches) hashFallback() (*nodetest.Host, *fake.Map) {
 	return l, fallback
 }
 
-// TestHashFallbackAfterFailover checks that a dead host's flows stay in a hash fallback map, because lookups there leave no
-// trace.
+// TestHashFallbackAfterFailover checks that a dead host's flows stay in a fallback map of type hash. The agent cannot tell which
+// elements of such a map programs still look up.
 func TestHashFallbackAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -225,8 +225,8 @@ func TestHashFallbackAfterFailover(t *testing.T) {
 	})
 }
 
-// TestHashFallbackGetsRoom checks that the agent removes its copies of flows that their own host evicted long ago, but no element
-// that a program has changed.
+// TestHashFallbackGetsRoom checks that the agent deletes a flow from a hash fallback map if the flow's original host evicted it
+// long ago. An element that a program has changed must stay.
 func TestHashFallbackGetsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -245,8 +245,8 @@ func TestHashFallbackGetsRoom(t *testing.T) {
 	})
 }
 
-// TestPortsOfLongLivedFlows checks that the standby frees no port of a connection that is still in the active host's kernel map,
-// however many there are.
+// TestPortsOfLongLivedFlows checks that the standby never frees the port of a connection that is still in the active host's
+// kernel map, even if long-lived connections fill most of that map.
 func TestPortsOfLongLivedFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -38,8 +38,9 @@ func TestTakeoverIntoSmallCache(t *testing.T) {
 	}
 }
 
-// TestTakeoverKeepsLatest lets a takeover write more entries than the LRU map holds. The agent must not mistake the evictions for
-// deletes on standby: rewriting the oldest entries would evict connections that the other host had.
+// TestTakeoverKeepsLatest lets a takeover write more entries than the LRU map holds, so the kernel evicts the oldest. The agent
+// must not conclude that a program deleted them while the host was on standby. It would then write them again, and so evict
+// connections that the other host had.
 func TestTakeoverKeepsLatest(t *testing.T) {
 	for _, capture := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(capture), func(t *testing.T) {
@@ -56,7 +57,8 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 				nodetest.Pass(time.Minute)
 				r.wantLatest(standby, nodetest.LRUEntries)
 
-				// In a second takeover, the elements from the first keep their LRU position, so the oldest fifth is uncertain.
+				// The elements of the first takeover keep their LRU position in a second takeover. So the test expects only four
+				// fifths of the map to hold the latest flows.
 				if _, err := standby.SetRole(t.Context(), node.RoleStandby); err != nil {
 					t.Fatal(err)
 				}
@@ -70,8 +72,8 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 	}
 }
 
-// TestTakeoverAfterCleanupOfFullCache checks that a takeover restores even the oldest elements after a cleanup has emptied a full
-// LRU map on standby, unseen by any scan.
+// TestTakeoverAfterCleanupOfFullCache empties the full LRU map of a standby, and lets that host take over before any scan has
+// noticed. The takeover must restore even the oldest elements.
 func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newCaches(t)
@@ -98,8 +100,8 @@ func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	})
 }
 
-// TestHandoverOfLongLivedFlow checks that a flow that only lookups use stays in the new host's LRU map, although new flows fill
-// that map several times before the traffic moves.
+// TestHandoverOfLongLivedFlow hands over a flow that programs look up but never rewrite. The flow must stay in the new host's LRU
+// map, although new flows fill that map several times before the traffic moves.
 func TestHandoverOfLongLivedFlow(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		c := newCaches(t)

@@ -43,7 +43,7 @@ func (c *caches) join(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// see gives a host new flows, and calls meanwhile after every ten.
+// see writes new flows into a host's kernel map. After every ten flows, it calls the functions in meanwhile.
 func (c *caches) see(l *nodetest.Host, flows int, meanwhile ...func()) {
 	for range flows / 10 {
 		for range 10 {
@@ -86,7 +86,7 @@ func (c *caches) wantAtRest(maxEntries int) {
 	}
 	for _, n := range c.Members {
 		s := n.MapStatus(c.T)
-		// These elements have outlived their dropped entries, and each needs a tombstone.
+		// kept counts the elements that are still in the kernel map although their entries were dropped. Each needs a tombstone.
 		kept := max(0, n.Map.Len()-(s.Entries-s.Evicted))
 		if s.Entries+s.Tombstones-kept > 2*maxEntries || s.Digest != c.Members[0].MapStatus(c.T).Digest {
 			c.T.Errorf("%s has %d entries and %d tombstones, digest %s", n.Name, s.Entries, s.Tombstones, s.Digest)
@@ -160,7 +160,8 @@ func TestRehearseFullCache(t *testing.T) {
 	})
 }
 
-// TestRecentEvictionIsMissed checks that a full map that evicts a recent entry is not in sync, until that entry is old.
+// TestRecentEvictionIsMissed checks that a host is not in sync after its full map has evicted a recent entry. The host is in sync
+// again once enough newer flows have arrived.
 func TestRecentEvictionIsMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -175,8 +176,8 @@ func TestRecentEvictionIsMissed(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlow checks that a flow that only one host's lookups use stays in all kernel maps, whoever wrote it. Once idle, it
-// is evicted like any other.
+// TestLongLivedFlow checks that a flow stays in all kernel maps as long as one host looks it up, even if another host wrote it.
+// Once the flow is idle, it is evicted like any other.
 func TestLongLivedFlow(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -234,8 +235,8 @@ func TestDropDeletesNoElement(t *testing.T) {
 	})
 }
 
-// TestReturnAfterDrops checks that a host keeps the flows that the others dropped and forgot while its agent was down. A flow in
-// use reaches the others again.
+// TestReturnAfterDrops stops a host's agent, while the other members drop the entries of its flows and free the tombstones. After
+// the agent returns, the host must keep its flows, and a flow that is in use must reach the other members again.
 func TestReturnAfterDrops(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -246,7 +247,7 @@ func TestReturnAfterDrops(t *testing.T) {
 		nodetest.Pass(10 * time.Second)
 		b.Down(false)
 		c.see(a, 8*nodetest.LRUEntries)
-		for key := 20; key < c.flows-50; key++ { // so that the flows that b gets evict none of its own
+		for key := 20; key < c.flows-50; key++ { // Leave few flows, so that host b need not evict its own when it returns.
 			_ = a.Map.Remove(nodetest.Number(key), 0) // This may fail, because host a has evicted most of these keys.
 		}
 		nodetest.Pass(20 * time.Second)
@@ -268,8 +269,8 @@ func TestReturnAfterDrops(t *testing.T) {
 	})
 }
 
-// TestCachesOfTwoSizes checks that the stores keep as much as the larger map holds. The host with the smaller map is not in sync,
-// in either role, once the larger map holds more than fits there.
+// TestCachesOfTwoSizes checks that the stores keep as many entries as the larger of two maps holds. Once those entries do not fit
+// into the smaller map, its host is not in sync, whether or not that host is on standby.
 func TestCachesOfTwoSizes(t *testing.T) {
 	need.Long(t)
 	for apply, reason := range map[node.Apply]string{"": "evicted 200 of the entries", node.ApplyTakeover: "lacks 200 of the entries"} {
@@ -317,7 +318,7 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 }
 
 // TestCacheLaws applies random faults to hosts whose programs only insert and look up. Kernel maps may lose elements only by
-// eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit.
+// eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit to take over.
 func TestCacheLaws(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -16,7 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// lruFallback starts one more host whose program looks for the flows of others in an LRU map of some size.
+// lruFallback starts one more host, whose fallback map for other hosts' flows is an LRU map with room for maxEntries elements.
 func (c *caches) lruFallback(maxEntries int) *nodetest.Host {
 	l := c.host(nodetest.LRUEntries)
 	l.Kernel.AddMap(mapwatch.Shape{Target: nodetest.OthersPin, Type: mapwatch.TypeLRUHash, KeyBytes: len(nodetest.Number(0)), ValueBytes: len(nodetest.Number(0)), MaxEntries: maxEntries})
@@ -68,7 +68,8 @@ func TestFallbackCapacity(t *testing.T) {
 	}
 }
 
-// finds waits until every program finds these values on every CPU.
+// finds waits until a lookup of each key in want returns the wanted value, on every CPU of every Balancer. It fails the test
+// after a minute.
 func finds(t *testing.T, all []*nodetest.Balancer, want map[int]int) {
 	t.Helper()
 	wrong := ""
@@ -91,8 +92,8 @@ func finds(t *testing.T, all []*nodetest.Balancer, want map[int]int) {
 	t.Fatalf("not within a minute:\n%s", wrong)
 }
 
-// TestCopies checks that programs with a map for each CPU find the latest value on every CPU of every host, and older copies stay
-// gone, also over scans, restarts and new maps.
+// TestCopies checks that programs with one map for each CPU find the latest value on every CPU of every host. An older value must
+// not reappear after a scan, a restart or a replacement of the maps.
 func TestCopies(t *testing.T) {
 	need.Long(t)
 	for _, into := range []bool{false, true} {
@@ -101,7 +102,7 @@ func TestCopies(t *testing.T) {
 				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 				a, b := r.AddBalancer(0, into), r.AddBalancer(1, into)
 				all := []*nodetest.Balancer{a, b}
-				b.Set(t, 0, 1, 10) // before there is any agent, on both hosts
+				b.Set(t, 0, 1, 10) // No agent runs yet. The element must still reach both hosts.
 				b.Set(t, 1, 1, 10)
 				a.Up()
 				b.Up()
@@ -119,7 +120,7 @@ func TestCopies(t *testing.T) {
 				finds(t, all, map[int]int{1: 10, 2: 21})
 				a.Set(t, 1, 2, 22)
 				finds(t, all, map[int]int{1: 10, 2: 22})
-				nodetest.Pass(2 * time.Minute) // with scans
+				nodetest.Pass(2 * time.Minute) // Scans run during these minutes.
 				finds(t, all, map[int]int{1: 10, 2: 22})
 				if s := a.MapStatus(t); s.Entries != 2 || s.Counters.SettleStamps != 0 {
 					t.Errorf("%+v", s)
@@ -151,8 +152,8 @@ func TestCopies(t *testing.T) {
 	}
 }
 
-// TestIntoReplaced checks that with into, a single watched map can be replaced like any other, and the changes of the new one are
-// captured.
+// TestIntoReplaced checks that a loader can replace a single map that has a fallback map (option "into"), and that the agent
+// captures the changes of the new map.
 func TestIntoReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -166,7 +167,7 @@ func TestIntoReplaced(t *testing.T) {
 			own[i] = load(hosts[i])
 			others[i] = hosts[i].Kernel.AddMap(mapwatch.Shape{Target: nodetest.OthersPin, Type: mapwatch.TypeLRUHash, ValueBytes: 8, MaxEntries: 1000})
 			hosts[i].Config.Maps = []node.MapConfig{{Name: "own", Target: nodetest.OwnPin, MapOptions: node.MapOptions{Into: nodetest.OthersPin}}}
-			hosts[i].Config.ScanInterval = time.Hour // so that only records tell of changes
+			hosts[i].Config.ScanInterval = time.Hour // Only the kernel hooks can find changes then.
 			hosts[i].Up()
 		}
 		nodetest.Pass(5 * time.Second)
@@ -184,7 +185,8 @@ func TestIntoReplaced(t *testing.T) {
 	})
 }
 
-// TestCopiesRandom checks that the last write wins everywhere, whichever CPU and host made it, also over restarts and evictions.
+// TestCopiesRandom checks that the last write wins everywhere, whichever CPU and host made it. Agents restart and maps evict
+// elements at random meanwhile.
 func TestCopiesRandom(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(24) {
@@ -210,7 +212,7 @@ func TestCopiesRandom(t *testing.T) {
 				b, cpu, key := all[random.IntN(len(all))], random.IntN(nodetest.BalancerCPUs), 1+random.IntN(6)
 				switch what := random.IntN(20); {
 				case what == 0:
-					nodetest.Pass(2 * time.Second) // what is written at this moment may count as the later write
+					nodetest.Pass(2 * time.Second) // Without this pause, a recent write could win over the write below.
 					b.Down(random.IntN(2) == 0)
 					b.Set(t, cpu, key, step)
 					want[key] = step
@@ -218,12 +220,12 @@ func TestCopiesRandom(t *testing.T) {
 					b.Up()
 					nodetest.Pass(5 * time.Second)
 				case what == 1 && !into:
-					nodetest.Pass(5 * time.Second) // all members have what was written
+					nodetest.Pass(5 * time.Second) // All earlier writes reach all members meanwhile.
 					for cpu := range nodetest.BalancerCPUs {
-						_ = b.Own[cpu].Evict(nodetest.Number(key), 0) // it may not be there
+						_ = b.Own[cpu].Evict(nodetest.Number(key), 0) // This CPU's map may lack the key.
 					}
 					nodetest.Pass(5 * time.Second)
-					for cpu := range nodetest.BalancerCPUs { // it is back when a member writes it again
+					for cpu := range nodetest.BalancerCPUs { // An evicted key must stay absent until a member writes it again.
 						if _, there := b.Own[cpu].Get(nodetest.Number(key)); there {
 							t.Errorf("key %d was evicted, and came back", key)
 						}
@@ -235,7 +237,7 @@ func TestCopiesRandom(t *testing.T) {
 					want[key] = step
 				}
 				pause := time.Duration(1+random.IntN(20)) * time.Millisecond
-				if seed%3 == 0 { // without records, only a scan between two writes tells their order
+				if seed%3 == 0 { // Without kernel hooks, the agent can order two writes only if a scan runs between them.
 					pause = 3 * time.Second
 				}
 				nodetest.Pass(pause)
@@ -247,7 +249,8 @@ func TestCopiesRandom(t *testing.T) {
 	}
 }
 
-// TestCopiesRefused checks that maps that cannot be replicated as one are refused with the reason and a remedy.
+// TestCopiesRefused checks that the agent refuses a set of kernel maps that it cannot replicate as a single map. The error must
+// give the reason and a remedy.
 func TestCopiesRefused(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*nodetest.Balancer)
@@ -275,7 +278,7 @@ func TestCopiesRefused(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := nodetest.New(t, 1, simnet.Link{})
 				b := r.AddBalancer(0, true)
-				b.Config.Maps[0].Name = "flows" // not a pattern, which skips what it cannot replicate
+				b.Config.Maps[0].Name = "flows" // Name the map, because a pattern would skip an unsuitable map without an error.
 				test.change(b)
 				b.Config.StateFS = b.Disk.Mount()
 				_, err := node.New(b.Config)
@@ -287,7 +290,7 @@ func TestCopiesRefused(t *testing.T) {
 	}
 }
 
-// TestCopiesShown checks that inspection shows an entry as present although the program's own map lacks it.
+// TestCopiesShown checks that Node.Entry reports an element as present in the kernel even if only the fallback map has it.
 func TestCopiesShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
