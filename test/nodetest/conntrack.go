@@ -110,7 +110,7 @@ func ParseConntrack(b []byte) Conntrack {
 	return Conntrack{n.Uint64(b), n.Uint32(b[8:]), n.Uint32(b[12:]), n.Uint32(b[16:]), n.Uint32(b[20:])}
 }
 
-// ConntrackFields is the option fields for a map of ConntrackKey and Conntrack.
+// ConntrackFields is the value of MapOptions.Fields for a map with ConntrackKey keys and Conntrack values.
 const ConntrackFields = `
 key[4:8]: interface
 value[0:8]: time
@@ -130,7 +130,7 @@ type FieldHost struct {
 	*Member
 	booted     time.Time
 	Interfaces atomic.Value // Interfaces holds a map[string]int from interface names to indexes. Store another map to change them.
-	Second     atomic.Value // Second holds HostFacts.SecondNames in the same way.
+	Second     atomic.Value // Second holds a map[string]int from alternative interface names to indexes (HostFacts.SecondNames).
 }
 
 // Uptime returns the time since the host booted.
@@ -147,8 +147,8 @@ func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, opti
 	return h
 }
 
-// NewFieldHost sets the option fields in c to ConntrackFields, and gives c a host with this uptime and these interfaces. The
-// caller starts the member, and sets Member.
+// NewFieldHost sets MapOptions.Fields of c's first map to ConntrackFields, and gives c a host with this uptime and these
+// interfaces. The caller starts the member, and sets FieldHost.Member.
 func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]int) *FieldHost {
 	h := &FieldHost{booted: time.Now().Add(-uptime)}
 	h.Interfaces.Store(interfaces)

@@ -119,7 +119,7 @@ func (n *Member) Reconfigure(t *testing.T, change func(*node.Config)) {
 	c := n.Config()
 	change(&c)
 	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel() // The daemon's context ends with the call, too, and the work that follows must go on.
+	defer cancel() // The daemon also cancels the context after Reload returns. Work that Reload has started must survive that.
 	if err := n.Reload(ctx, c); err != nil {
 		t.Fatal(err)
 	}

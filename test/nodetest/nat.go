@@ -66,7 +66,7 @@ const (
 	// ReversePin is the pin of NAT.Reverse.
 	ReversePin = "/sys/fs/bpf/reverse"
 	natAddress = "\xc0\x00\x02\x01"
-	// NATReverses is the link from a forward element to its reverse element, for the option keeps.
+	// NATReverses is the value of MapOptions.Keeps that links a forward element to its reverse element.
 	NATReverses = "reverse=0xc0000201+value[8:12]"
 )
 
@@ -166,11 +166,12 @@ func IdleConnection(t *testing.T, change ...func(*node.Config, *NAT)) (owner, ot
 	return owner, other
 }
 
-// NATFields is the option fields for a NAT's forward map.
+// NATFields is the value of MapOptions.Fields for a NAT's forward map.
 const NATFields = "value[0:8]: time\nvalue[12:16]: local"
 
 var (
-	// OwnersDeletes are options for a NAT's forward map with which only the owner's deletes count, and nothing expires.
+	// OwnersDeletes are options for a NAT's forward map. With these options, a delete is replicated only if it comes from the
+	// host that owns the connection, and nothing expires.
 	OwnersDeletes = node.MapOptions{Fields: NATFields, Deletes: node.DeletesNewest, Refresh: 10 * time.Second, Keeps: NATReverses}
 	// IdleTimeout are options for a NAT's forward map that rely on the option idle-timeout.
 	IdleTimeout = node.MapOptions{Fields: NATFields, IdleTimeout: NATTimeout, Keeps: NATReverses}
@@ -190,7 +191,7 @@ func (r *Rig) AddOwnedNAT(flows node.MapOptions, change ...func(*node.Config, *N
 	return n
 }
 
-// End deletes what a host has of connection 1, as its cleanup would.
+// End deletes the forward and the reverse element of connection 1 on this host, as the program's cleanup would.
 func (h *NAT) End() {
 	forward, reverse := NATKeys(1)
 	_, _ = h.Reverse.Remove(reverse, 0), h.Map.Remove(forward, 0)
@@ -204,8 +205,8 @@ func (h *NAT) BecomeActive(t *testing.T) {
 	}
 }
 
-// Connect begins a connection with a chosen port. id names the new connection, and portOf the connection to which Packet would
-// give that port. The two may be the same.
+// Connect begins the connection id with a chosen port: the port that Packet would allocate to the connection portOf. The two
+// arguments may be equal.
 func (h *NAT) Connect(t *testing.T, id, portOf uint32) {
 	t.Helper()
 	forward, _ := NATKeys(id)

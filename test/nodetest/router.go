@@ -27,7 +27,7 @@ type Router struct {
 	*Host
 	Ports portlist.List
 	Size  int    // Size is how many ports the list has at first.
-	List  string // List is the map type of the list.
+	List  string // List is the map type of the list of free ports, such as mapwatch.TypeQueue.
 }
 
 // AddRouter starts a Router whose list is a queue of size ports.
@@ -35,7 +35,7 @@ func (r *Rig) AddRouter(size int, options ...func(*node.Config)) *Router {
 	return r.AddRouterWith(mapwatch.TypeQueue, size, options...)
 }
 
-// AddRouterWith is AddRouter for a list of another type.
+// AddRouterWith is like AddRouter, but the argument list chooses the map type of the list of free ports.
 func (r *Rig) AddRouterWith(list string, size int, options ...func(*node.Config)) *Router {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 2, ValueBytes: 4, MaxEntries: 2 * size})
 	c.Maps[0].Free = PortsPin + "=key+0x0000"

@@ -22,8 +22,8 @@ func (r *Rig) WantNoDeletes(t *testing.T) {
 	}
 }
 
-// WantSync waits up to 30 s until Status.InSync equals inSync on all members, and all of them give this reason why the named
-// member is not in sync.
+// WantSync waits up to 30 s until Status.InSync equals inSync on all members. If member is not empty, each status must also say
+// that the named member is not in sync, with an explanation that contains reason.
 func (r *Rig) WantSync(t *testing.T, inSync bool, member, reason string) {
 	t.Helper()
 	odd := ""
