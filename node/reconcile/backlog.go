@@ -275,7 +275,8 @@ func (b *Backlog) ChangedSince(slot crdt.Slot, at int64) bool {
 func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
 // Excused returns how many entries cannot be written, through no fault of this host. Such an entry refers to a row of a
-// per-host table, for example a backend, that this host lacks and that no host is known to use. See Numbers.
+// per-host table, for example a backend, that this host lacks. Either no host is known to use the row, or the entry is this
+// member's own and its element is still in the kernel map. See Numbers.
 func (b *Backlog) Excused() int { return b.keys.excused }
 
 // Ignorable returns how many of the Excused entries no failover needs.

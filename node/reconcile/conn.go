@@ -373,8 +373,9 @@ func (cs *Conns) undoingDelete(slot crdt.Slot, now int64) {
 	}
 }
 
-// defersRestore puts off the write of a missing element until the Restorer has checked the deadline of its connection, if there
-// may be one. It reports whether the write is put off. The argument undoes says that the write would revert a program's delete.
+// defersRestore reports whether the write of a missing element is put off until the Restorer has checked its connection's
+// deadline. That happens only if the entry has a deadline, or may have a parent with one. The argument undoes says that the write
+// would revert a program's delete.
 func (cs *Conns) defersRestore(slot crdt.Slot, undoes bool, now int64) bool {
 	return cs.Deadlines.defers(slot, undoes, now)
 }
@@ -408,8 +409,8 @@ func (cs *Conns) withholds(slot crdt.Slot) bool { return cs.Stale.withhold(slot)
 // deleted.
 func (cs *Conns) dueLookups(limit int) []string { return cs.LastLookups.take(limit) }
 
-// writing sets Op.IfAbsent on the writes in Ready.Write that restore a connection, so that they cannot overwrite a new connection
-// with the same key.
+// writing sets Op.IfAbsent on the writes in Ready.Write that restore an element after a check of deadlines (Deadlines.admit), so
+// that they cannot overwrite a new connection with the same key.
 func (cs *Conns) writing() { cs.Deadlines.protect() }
 
 // adopt notes that the element's bpf_timer runs the agent's callback from now on, not the program's. That happens when the agent
@@ -454,9 +455,9 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 	return true
 }
 
-// restoring notes that the agent is about to overwrite an element with the entry in slot. Such writes are counted for a log
-// message. The argument kernel is what the first scan has read in the element. This method is needed even in a map without
-// options.
+// restoring notes that the agent is about to write the entry in slot to the kernel map. The argument kernel is what the first
+// scan has read under the key, and is absent if there is no element. If the kernel map has replaced an earlier one, such writes
+// are counted for a log message. This method is needed even in a map without options.
 func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
 
 // latestUse returns the boot time at which a program of this host last wrote or used an element, or 0. This method is needed even

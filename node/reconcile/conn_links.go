@@ -34,9 +34,10 @@ const (
 	parentDelay = int64(time.Second)
 )
 
-// Keep prevents the dependent with the given key from expiring, because one of its parents is in use. The argument by is the
-// version that the parent got for that use. now is the present boot time, and wall the present wall time. Keep returns the slot
-// of the dependent's entry, or false if the store has no entry or a tombstone.
+// Keep keeps the dependent with the given key alive, because one of its parents is in use. It may renew the dependent, give it
+// the parent's owner, or revive it after a delete. The argument by is the version that the parent got for that use. now is the
+// present boot time, and wall the present wall time. Keep returns the slot of the dependent's entry, or false if the store has no
+// entry or a tombstone.
 func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
 	m := cs.m
 	slot, known := m.Store.Find(key)

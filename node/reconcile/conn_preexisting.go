@@ -232,8 +232,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		// version than e, but only once. If the other host's timer is stopped anyway, that host accepts the new version.
 		f.publish(cur, f.next(e.Version), now)
 		return true
-	// Another member has published cur again, only to add the meaning of a host-specific number in the value, such as an
-	// interface index. This host could not look that number up.
+	// Another member has published cur again, only because a number in the value has gained a row in a per-host table, such as a
+	// table of backends. cur lacks the content of that row.
 	case m.Numbers.isRepublished(cur, e):
 		m.keys.setAlsoPreexisting(slot, false)
 		return false

@@ -61,7 +61,7 @@ type Counts struct {
 	sums     map[string]*sum     // indexed by the element's key
 	below    bool                // a counter's sum over all authors has been negative
 	reported bool                // FellBelowZero has returned true, which it does only once
-	counting bool                // programs of this host have changed a counter since the agent started, see Exchanged
+	counting bool                // a held-back total has changed, which proves that this host has traffic, see Exchanged
 	due      []string            // the elements whose counters must be read and updated in the kernel map
 }
 

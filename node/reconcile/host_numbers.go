@@ -69,8 +69,8 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		u.held, ended = m.Values.heldFingerprint(is), true
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
-	// During a handover to this host, an entry that no program here has used does not count as this host's own. The outgoing
-	// host has only transferred it, see Release.
+	// During a handover to this host, the outgoing host has only transferred an entry that no program here has used (see
+	// Release). The exception for an owner that has lost its table row does not apply to such an entry.
 	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0
 	lostRow := own && element.Row && element.Unresolved && !released && !element.AgentOnly
 	// An element whose interface was renamed still works. An element whose table row has changed would send packets to another
@@ -159,8 +159,9 @@ func (n *Numbers) isRepublished(cur, e crdt.Entry) bool {
 		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
-// excuses reports whether the write error why is no fault of this host (excused): the entry refers to a missing table row that
-// no host is known to use. ignorable means that, in addition, no failover needs the entry.
+// excuses reports whether the write error why is no fault of this host (excused). The entry must refer to a table row that this
+// host lacks, and one of two conditions must hold: no host is known to use the row, or the entry is this member's own and the
+// kernel map still has an element under its key. ignorable means that, in addition, no failover needs the entry.
 func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	if n.Names == nil {
 		return false, false
@@ -170,8 +171,9 @@ func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), ignorable
 }
 
-// Excuse checks again whether a failed write is no fault of this host, because no host is known to use the missing table row.
-// The argument why is the error of that write. Excuse updates Backlog.Excused and Backlog.Ignorable, and returns the result.
+// Excuse reports whether it is no fault of this host that an entry cannot be written for lack of a table row, by the rule of
+// Numbers.excuses. The argument why is the error that the write causes. If a write of the entry has already failed, Excuse also
+// updates Backlog.Excused and Backlog.Ignorable.
 func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
 	excused, ignorable := n.excuses(slot, why)
 	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || ignorable != n.m.keys.is(slot, flagIgnorable)) {

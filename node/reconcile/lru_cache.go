@@ -382,7 +382,9 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
-// MayEvict reports whether the kernel map is full, and e is so old that its eviction would be no loss (see IsOld).
+// MayEvict reports whether an eviction of e, the entry in a slot, is expected and would be no loss: the kernel map is full, and e
+// is not among the recent entries that the map must have (see isRecent). The result is false with Options.Apart, or if the map is
+// too small for another member's entries (see Missing). Unlike IsOld, MayEvict does not require the element to be missing.
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
 	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))

@@ -28,7 +28,7 @@ type Options struct {
 	Keeps  bool          // the elements are parents: links lead from them to other elements
 	Timer  time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
 	Pair   bool          // two hosts have the roles active and standby, and the active host uses all elements
-	Beside bool          // other maps may hold parts of the same connections without a link to this map: see Activity
+	Beside bool          // other maps may hold parts of the same connections, even if no link says so: see Activity
 
 	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never
 

@@ -3,9 +3,9 @@ package reconcile
 import "github.com/mapgossip/mapgossip/crdt"
 
 // Reveal starts to replicate an element that the option "only" had excluded, because another entry refers to the element now. The
-// argument by is the version of that entry. If the version predates the agents, or a change of the map's fields, the element
-// counts as pre-existing. Such an element may be a standby's old copy, which would win over the owner's element if it got the
-// present time.
+// argument by is the version of that entry. If the version is from before the agents ran, or from before a change of the map's
+// fields, the element counts as pre-existing. Such an element may be a standby's old copy, which would win over the owner's
+// element if it got the present time.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
 	case !isPreexisting(by) && (known || !isRecalled(by)):

@@ -168,9 +168,10 @@ func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) f
 	case unknownAge && m.options.Copies:
 		k.holds = holdsOlder
 	case importing && m.restored.replaced():
+		// A differing element is older than the entry, unless the agent or a program has written the key since the agent opened
+		// this kernel map.
 		if m.Values.holds(kernel, entry) {
 			k.holds = holdsEntry
-			// The element is older than the entry, unless the agent or a program has written the key during this run.
 		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 {
 			k.holds = holdsOlder
 		}

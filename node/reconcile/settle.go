@@ -235,7 +235,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 		m.keys.synced(slot) // the kernel has nothing to delete
 	}
 	if m.restored.replaced() && !m.unbound {
-		return true // The kernel map was replaced since the earlier run, and the new one may hold the key.
+		return true // The kernel map was replaced, and only the first scan will show whether the new map has the key.
 	}
 	if m.Conns.needsTombstone(slot) {
 		return true

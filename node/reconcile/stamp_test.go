@@ -9,8 +9,8 @@ import (
 )
 
 // TestLateRecordIsAboveTheFloor delivers a record whose time is older than the floor, the time up to which tombstones are
-// collected. The change must get a version after the floor. Otherwise members would take its entry for deleted, or its tombstone
-// for obsolete.
+// collected. The floor has reached this member's watermark. The change must get a version after the floor. Otherwise members
+// would take its entry for deleted, or its tombstone for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300
 	for _, c := range []mapwatch.Change{{Kind: mapwatch.Updated, Value: number(2)}, {Kind: mapwatch.Deleted}} {

@@ -35,7 +35,7 @@ func Prune(m *Map, links Links) *Transfer {
 type linkCount struct {
 	round   uint32
 	kept    map[*Map]*dependentMap
-	parents map[*Map]*dependentMap // for each map with dependents in this map: how many parents each dependent has there
+	parents map[*Map]*dependentMap // for each map with dependents in this map: which of them have one parent there, or several
 
 	held, heldBefore *int  // how many elements the kernel map had in the latest round and in the one before; each round has its own counter
 	used             int64 // boot time: the value of Uses.Latest when heldBefore was set

@@ -48,9 +48,9 @@ type unsettledKey struct {
 	cpu  uint32        // the CPU that ran the latest write whose value the hook could not report
 	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
 
-	// removedBy says who has removed the key according to the records: a program or the kernel. Any removal while this host is on
-	// standby sets onStandby instead. A scan on standby also sets onStandby, if the element is missing or the key's entry is not
-	// written yet.
+	// removedBy says who has removed the key according to the records: a program or the kernel. A removal on standby that leaves
+	// the entry alive (Standby.outlives) sets onStandby instead. A scan on standby also sets onStandby, if the element is missing
+	// or the key's entry is not written yet.
 	removedBy [onStandby + 1]bool
 
 	// held is not 0 while the key's delete waits for a last lookup, which checks that no program uses the element
