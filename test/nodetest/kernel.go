@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// UseOf returns the code.Use that the analysis of a program would report for one access to a map value. The access covers 8 bytes
-// at the offset at, and the argument does says what kind of access it is.
+// UseOf returns the code.Use that the analysis of a program would report for one access to a map value. The access is of the given
+// kind, and covers 8 bytes at the given offset.
 func UseOf(at int, does code.Doing) code.Use {
 	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }

@@ -170,8 +170,8 @@ func IdleConnection(t *testing.T, change ...func(*node.Config, *NAT)) (owner, ot
 const NATFields = "value[0:8]: time\nvalue[12:16]: local"
 
 var (
-	// OwnersDeletes are options for a NAT's forward map. With these options, a delete is replicated only if it comes from the
-	// host that owns the connection, and nothing expires.
+	// OwnersDeletes are options for a NAT's forward map. With these options, nothing expires, and only the host that owns a
+	// connection may delete it, until that host is gone.
 	OwnersDeletes = node.MapOptions{Fields: NATFields, Deletes: node.DeletesNewest, Refresh: 10 * time.Second, Keeps: NATReverses}
 	// IdleTimeout are options for a NAT's forward map that rely on the option idle-timeout.
 	IdleTimeout = node.MapOptions{Fields: NATFields, IdleTimeout: NATTimeout, Keeps: NATReverses}

@@ -20,7 +20,7 @@ type Map struct {
 	LastScan time.Time // LastScan is when the latest regular scan ended.
 
 	running    bool     // A regular scan is running.
-	recovering bool     // Lost was set when the running scan began.
+	recovering bool     // The running scan makes up for lost records: Lost was set when it began.
 	polled     bool     // A goroutine is polling the map.
 	requested  *Request // requested is the Request that waits for the next scan, or nil.
 

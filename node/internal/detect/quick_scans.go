@@ -73,9 +73,9 @@ func (f *quickScans) needed(m *Map) bool {
 }
 
 // travelsWith reports whether quick scans of the map parent also find the new elements of the map dependent. They do if parent
-// links to dependent (option "keeps"), because the agent follows the links of each new element. Then dependent needs no quick
-// scans, which leaves more CPU time for parent. The result is false if dependent has links of its own, because it may then also
-// hold connections to which no element of parent links.
+// links to dependent (option "keeps") and dependent has an idle timeout, because the agent then looks up the dependents of each
+// new element. Such a map needs no quick scans, which leaves more CPU time for parent. The result is false if dependent has links
+// of its own, because it may then also hold connections to which no element of parent links.
 func travelsWith(dependent, parent *Map) bool {
 	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
 }

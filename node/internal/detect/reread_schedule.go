@@ -91,8 +91,8 @@ func (r *rereadSchedule) Next() int64 {
 	return next
 }
 
-// Due takes at most limit keys whose read is due out of the schedule, and returns them, recently inserted keys first. The caller
-// passes each key that needs further reads to Read, in the same order.
+// Due removes and returns at most limit keys whose read is due. Keys that wait for an earlier read (see ageAt) come first. The
+// caller passes each key that needs further reads to Read, in the same order.
 func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 	for read := range reads {
 		for len(due) < limit && r.dueAt(read) <= now {

@@ -63,7 +63,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
-		// With DeletesFirst, the scan holds back the new keys of a full map until its end, when it has found the deleted keys. A
+		// With DeletesFirst, the new keys of a full map are held back until the scan ends and has found the deleted keys. A
 		// scanFinal must not hold keys back, because it may be cut short.
 		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested
 		for _, f := range sc.on.Scanning {

@@ -75,9 +75,10 @@ func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
 
-// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. An LPM trie is such a list. Any
-// other map must have addresses or ports as keys, but a NAT's tables have such keys, too. So a built-in profile must also describe
-// the keys, or the values must have one byte, which cannot hold a NAT's translation.
+// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. An LPM trie is such a list, and
+// so is a map whose keys a built-in profile declares as addresses or ports. Keys that the user declares so, or that only have the
+// size of an IP address, do not suffice, because a NAT's tables have such keys, too. The values must then also have one byte,
+// which cannot hold a NAT's translation.
 func isList(m *feature.Map) bool {
 	s, declared := m.Shape, m.DeclaredKey().Kind != ""
 	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)

@@ -36,7 +36,7 @@ func userPair(t *testing.T, options node.MapOptions, capture mapwatch.Mode) (a, 
 	return a, b, agent
 }
 
-// changeUnseen changes the element at key in place, which only a scan can detect. It also deletes the element at key+1.
+// changeUnseen changes the element at key in place, which no kernel hook sees. It also deletes the element at key+1.
 func (h *loadedHost) changeUnseen(t *testing.T, key int) {
 	t.Helper()
 	value, _ := h.Map.Get(userKey(key))

@@ -257,8 +257,8 @@ func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	}
 }
 
-// TestUndoBesideATimerMap checks that undoing a handover restores a NAT's removed connection if the hosts also have an empty map
-// with the option "timer". The empty map is no evidence of where the NAT's traffic is.
+// TestUndoBesideATimerMap checks that undoing a handover restores a NAT's removed connection, even if the hosts also have an empty
+// map with the option "timer". The empty map is no evidence of where the NAT's traffic is.
 func TestUndoBesideATimerMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

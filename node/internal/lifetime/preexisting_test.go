@@ -302,7 +302,7 @@ func TestRestartOfActiveHost(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		hosts := loadedHosts(r, 2, userShape, node.MapOptions{Deletes: node.DeletesNewest})
 		a, b := hosts[0], hosts[1]
-		a.put(t, 3, user{state: 1}) // Key 3 is older than the first agent.
+		a.put(t, 3, user{state: 1}) // Key 3 is written before the first agent starts, so it is pre-existing in that run.
 		a.begin(r)
 		b.begin(r)
 		nodetest.Pass(3 * time.Second)

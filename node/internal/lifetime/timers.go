@@ -32,7 +32,7 @@ func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
 		// Checking whether a timer runs marks its element in an LRU map as used, which delays eviction. That does no harm here:
-		// poll checks only the keys whose delete is pending, and those elements are deleted unless they are in use.
+		// of these keys, poll checks only those whose delete is pending, and they are deleted unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)

@@ -43,7 +43,7 @@ func (c *caches) join(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// see writes new flows into a host's kernel map. After every ten flows, it calls the functions in meanwhile.
+// see writes new flows into a host's kernel map. After every ten flows, it calls each of the given functions.
 func (c *caches) see(l *nodetest.Host, flows int, meanwhile ...func()) {
 	for range flows / 10 {
 		for range 10 {
