@@ -69,7 +69,9 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
-		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // Such a member is its own only seed.
+		// A member of an earlier release sends no wire.Card to describe its seeds. If it reports the stage wire.Alone, assume that
+		// it has no seed other than itself.
+		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone
 	}
 	switch {
 	case t.call == nil && foreign:

@@ -105,8 +105,8 @@ func (m *moodyMap) Apply(ops []mapwatch.Op) {
 
 const latePin = "/sys/fs/bpf/late"
 
-// addMoody starts another node on a moody kernel. If late is true, the node is also configured with a second map that does not
-// exist yet.
+// addMoody starts another node, and returns it with a wrapper of its fake kernel. Through the wrapper, a test can delay kernel
+// calls or make Watch fail. If late is true, the node is also configured with a second map that does not exist yet.
 func addMoody(r *nodetest.Rig, late bool) (*nodetest.Member, *moody) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{})
 	k := &moody{Kernel: kernel}

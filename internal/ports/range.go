@@ -85,7 +85,8 @@ type allocation struct {
 	at          int64 // when the agent noticed the allocation, on the boot clock
 }
 
-// at returns r as updated for a new value of the counter.
+// at returns r advanced to a new value of the port counter, read at the boot time now. The ports between the old and the new
+// value count as allocated, and are subtracted from the free ports.
 func (r freeRun) at(counter uint64, now int64) freeRun {
 	ports := r.distance(r.from, counter)
 	if ports > 0 && ports <= r.free && !r.endless() {

@@ -58,7 +58,7 @@ type steadyFlow struct {
 	opens, ends  int
 	pause        int  // between two packets
 	port         int  // or the address or index that the program has allocated
-	closed       bool // Its last packet has found its elements.
+	closed       bool // The connection has ended normally: the maps still had its elements at its last packet.
 	leavesNoTime bool // Packets change nothing in its LRU map.
 }
 
