@@ -84,8 +84,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "an idle scan believes in a store that has changed",
 		file:  "../../node/internal/detect/unchanged.go",
-		old:   "b.equal != nil && b.equal.store == b.State.Store.Digest()",
-		new:   "b.equal != nil",
+		old:   "m.equal != nil && m.equal.store == m.State.Store.Digest()",
+		new:   "m.equal != nil",
 		story: "changes-that-only-scans-find.txt",
 		rule:  "false green",
 	},
