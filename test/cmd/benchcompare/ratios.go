@@ -25,18 +25,25 @@ var columnGap = regexp.MustCompile(`  +`)
 
 // add adds the ratios from the table of one run. Its columns are: what, result, yardstick, ratio, goal and verdict.
 func (r *ratios) add(table string) {
+	above := "" // An indented line belongs to the line above, and its own name can occur under several of those.
 	for text := range strings.Lines(table) {
 		cells := columnGap.Split(strings.TrimSpace(text), -1)
 		if len(cells) < 6 {
 			continue
 		}
+		what := cells[0]
+		if strings.HasPrefix(text, " ") {
+			what = above + ": " + what
+		} else {
+			above = what
+		}
 		value, err := strconv.ParseFloat(cells[len(cells)-3], 64)
 		if err != nil { // The heading, and a line without a yardstick, have no number there.
 			continue
 		}
-		l := r.find(cells[0])
+		l := r.find(what)
 		if l == nil {
-			l = &line{what: cells[0], goal: cells[len(cells)-2]}
+			l = &line{what: what, goal: cells[len(cells)-2]}
 			*r = append(*r, l)
 		}
 		l.values = append(l.values, value)

@@ -50,3 +50,15 @@ func TestComparisonOfNothingFails(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+func TestIndentedLinesOfOneNameStayApart(t *testing.T) {
+	var r ratios
+	r.add(`new keys    1  1  0.20  -  -
+  CPU       1  1  4.00  -  -
+known keys  1  1  0.30  -  -
+  CPU       1  1  3.00  -  -
+`)
+	if got := fmt.Sprint(r.find("new keys: CPU"), r.find("known keys: CPU")); got != "4.00 (4.00 to 4.00) 3.00 (3.00 to 3.00)" {
+		t.Errorf("the two lines have %s", got)
+	}
+}
