@@ -39,8 +39,8 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Recent, inserted) {
 		return
 	}
-	m := f.sc.byView[view]
-	if !f.needed(m) {
+	m := f.sc.byView[view] // The result is nil for the store of a map's counters, which has no kernel map.
+	if m == nil || !f.needed(m) {
 		return
 	}
 	q := f.running[m]
