@@ -43,7 +43,7 @@ func (p *Parsed) imply(kept bool) {
 	}
 }
 
-// AdoptsTimers reports whether the user has told the agent to start and stop the bpf_timer of each element (option Timer).
+// AdoptsTimers reports whether the option Timer makes the agent start and stop the bpf_timer of each element.
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
 // ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only IdleTimeout is set. It

@@ -112,7 +112,7 @@ func (h *counter) connect(t *testing.T, client uint32) (port uint16) {
 	}
 	key := binary.BigEndian.AppendUint16(nil, port)
 	if err := h.Map.Insert(key, binary.LittleEndian.AppendUint32(nil, client), 0); err != nil {
-		t.Errorf("%s gives out port %d again: %v", h.Config.Node, port, err)
+		t.Errorf("%s allocates port %d again: %v", h.Config.Node, port, err)
 	}
 	return port
 }
@@ -250,7 +250,7 @@ func TestNumbersOfSubscribers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := h.Map.Insert(binary.LittleEndian.AppendUint16(nil, port), subscriber, 0); err != nil {
-				t.Errorf("%s gives out port %d again: %v", h.Name, port, err)
+				t.Errorf("%s allocates port %d again: %v", h.Name, port, err)
 			}
 			nodetest.Pass(2 * time.Millisecond)
 		}

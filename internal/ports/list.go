@@ -89,8 +89,8 @@ func (q portQueue) removeNext(p *pool) {
 // rotate pops ports from the head of the queue and pushes the free ones back. It stops early when the ports that it pushed first
 // reappear, because a queue often has far fewer ports than its capacity.
 func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
-	// first has the first ports that were pushed back, and again counts how many of them have reappeared in a row. A single one
-	// does not prove that the queue has come round, because the queue may hold that port twice.
+	// The set "first" remembers the first ports that were pushed back, and "again" counts how many of them were popped again in a
+	// row. One such port does not prove that the whole queue has been read, because the queue may hold that port twice.
 	first, again := make(map[string]bool), 0
 	for range ports {
 		next, err := p.pop(q)

@@ -24,7 +24,7 @@ import (
 // the program may have flushed the map, and the host gets the entries back. All maps decide alike, or half of a connection would
 // come back.
 //
-// HAZARD: a host whose programs change nothing while the agent observes it cannot be told from a standby. A host that has only
+// HAZARD: a host whose programs change nothing while the agent observes it looks like a standby. A host that has only
 // idle connections from before the first start looks like a standby, and a host with traffic withholds these connections.
 
 // Stale decides which entries stay out of the kernel map because their connections may have ended.

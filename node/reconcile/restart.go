@@ -207,9 +207,10 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 	m.assumeEmpty()
 }
 
-// assumeEmpty marks every live entry as not yet written, as if the kernel map were empty. The first scan corrects that. While
-// there is no kernel map, assumeEmpty assumes instead that the next kernel map will hold the values that the store has now. If a
-// key is then deleted before the first scan, its tombstone is kept until that scan, so the old value cannot return.
+// assumeEmpty marks every live entry as not yet written, until the first scan shows what the kernel map really holds.
+//
+// If there is no kernel map yet, assumeEmpty also notes that the map to come may hold each entry's present value. The tombstone of
+// a key that is deleted meanwhile is then kept until the first scan, so that the old value cannot return.
 func (m *Map) assumeEmpty() {
 	prior := absence
 	for slot := range m.Store.Slots() {

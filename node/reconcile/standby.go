@@ -16,7 +16,7 @@ import (
 //   - A difference that only a scan finds, and that the kernel has not reported in a record, is not replicated. A program changed
 //     the element in place while this host still carried the traffic, and the other host has handled the packets since.
 //
-// A write that the kernel does report is replicated, because packets may arrive before the agent is told to take over. It is an
+// A write that the kernel does report is replicated, because packets may arrive before the takeover command does. It is an
 // entry like any other, and its removal is a delete: otherwise the other members would never delete a standby's own flows.
 //
 // Agents start on standby, even on a host whose program carries traffic. If only this host's programs have written the map since

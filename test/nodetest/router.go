@@ -62,7 +62,7 @@ func (h *Router) Connect(t *testing.T, client uint32) (key []byte) {
 	}
 	key = port[:2]
 	if err := h.Map.Insert(key, binary.LittleEndian.AppendUint32(nil, client), 0); err != nil {
-		t.Errorf("%s gives out port %d again: %v", h.Config.Node, binary.LittleEndian.Uint16(key), err)
+		t.Errorf("%s allocates port %d again: %v", h.Config.Node, binary.LittleEndian.Uint16(key), err)
 	}
 	return key
 }

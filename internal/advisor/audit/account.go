@@ -35,8 +35,8 @@ type unshared struct {
 	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
 	before string // before is the step that the operator must take before the agent can open the map.
 	needed bool   // needed is true if there is evidence that connections need the other host's elements.
-	// asked is the evidence text of the question that Run has raised about the map, or "". Compare replaces that question if the
-	// comparison with the other host shows that the map is needed.
+	// asked is the text of an open question about the map, or "". If the other host's copy of the map shows that connections need
+	// the map, Compare replaces the question with that finding.
 	asked   string
 	numbers string // numbers names the bytes of a replicated map that programs use as a key into this map.
 	selects bool   // selects is true if the map decides which of two replicated tables programs use.

@@ -268,7 +268,7 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 }
 
 // inferCounter decides whether a number counts packets or bytes: it must never shrink, and must grow repeatedly in several
-// elements, by more than a protocol state would. Widely spaced states are told apart by their few distinct values.
+// elements, by more than a protocol state would. Widely spaced states are recognized by their few distinct values.
 func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	const maxState = 16
 	if of.bytes < 4 {
