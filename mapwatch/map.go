@@ -45,6 +45,8 @@ type hostMap struct {
 	lookups     *operations // nil before LookupAll needs it, and if the kernel refuses it
 	openLookups sync.Once
 
+	scanned atomic.Int64 // The latest complete Scan of a hash map has read this many elements.
+
 	spreader *spreader // nil unless each CPU has its own LRU list
 
 	// mu is held for reading during each bpf(2) call on m. Otherwise Close

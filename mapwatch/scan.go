@@ -36,42 +36,43 @@ func (m *hostMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	case TypeRHash:
 		return m.scanRHash(ctx, fn)
 	}
-	keyBytes, valueBytes := m.shape.KeyBytes, m.shape.ElementBytes()
-	size := m.chunkSize()
-	keys, values := make([]byte, size*keyBytes), make([]byte, size*valueBytes)
+	c := newChunk(m.shape, m.chunkSize())
+	defer c.release()
 
 	// The cursor is the number of the next bucket of a hash map, or an index of
 	// an array.
 	var in []byte
-	out := make([]byte, max(4, keyBytes))
+	out := make([]byte, max(4, m.shape.KeyBytes))
+	read, want := 0, elementsPerCall(m.shape, 0, nil, c.size)
 	for tries := 0; ; {
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("scan map %s: %w", m.shape.Target, err)
 		}
-		n, err := m.lookupBatch(in, out, keys, values, size)
+		keys, values, err := c.reserve(want, fn)
+		if err != nil {
+			return err
+		}
+		n, err := m.lookupBatch(in, out, keys, values, want)
 		if n > 0 || err == nil {
 			// The call moves the cursor even if it returns an error.
 			in = append(in[:0], out...)
 		}
 		if n > 0 {
-			tries = 0
+			tries, read = 0, read+n
+			want = elementsPerCall(m.shape, read, in, c.size)
 		}
 		if m.shape.IsArray() {
 			n = m.keepPresent(keys, values, n)
 		}
-		if n > 0 {
-			if err := fn(keys[:n*keyBytes], values[:n*valueBytes], n); err != nil {
-				return err
-			}
-		}
+		c.n += n
 		switch {
 		case err == nil:
 		case errors.Is(err, unix.ENOENT):
-			return nil
+			m.scanned.Store(int64(read))
+			return c.pass(fn)
 		case errors.Is(err, unix.ENOSPC):
-			// One bucket has more elements than the chunk.
-			size *= 2
-			keys, values = make([]byte, size*keyBytes), make([]byte, size*valueBytes)
+			// One bucket has more elements than the call has asked for.
+			want *= 2
 		case transient(err) && tries < busyTries:
 			pauseBusy(tries)
 			tries++
