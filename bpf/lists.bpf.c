@@ -15,21 +15,13 @@
  * Since Linux 5.10.
  */
 
-#include <linux/bpf.h>
-#include <linux/types.h>
-
-#include <bpf/bpf_core_read.h>
-#include <bpf/bpf_helpers.h>
+#include "fd.h"
 
 /* ABI with mapwatch/lru_count.go. */
 #define CPUS_LIMIT 1024
 #define UNKNOWN 0xffffffff
 
 /* The fields of the kernel's structs that the program reads. */
-struct bpf_map {
-	__u32 id;
-} __attribute__((preserve_access_index));
-
 struct bpf_array {
 	void *pptrs[1];
 } __attribute__((preserve_access_index));
@@ -44,22 +36,6 @@ struct bpf_lru {
 
 struct bpf_htab {
 	struct bpf_lru lru;
-} __attribute__((preserve_access_index));
-
-struct file {
-	void *private_data;
-} __attribute__((preserve_access_index));
-
-struct fdtable {
-	struct file **fd;
-} __attribute__((preserve_access_index));
-
-struct files_struct {
-	struct fdtable *fdt;
-} __attribute__((preserve_access_index));
-
-struct task_struct {
-	struct files_struct *files;
 } __attribute__((preserve_access_index));
 
 /* Set before loading: the highest number of a CPU, plus 1. */
@@ -106,16 +82,6 @@ static __always_inline int note_offset(__u32 cpu)
 		return -1;
 	offsets[cpu] = number(here, here) - address;
 	return 0;
-}
-
-/* Returns the map behind a file descriptor of the current process. */
-static __always_inline struct bpf_map *map_of(__u32 fd)
-{
-	struct task_struct *task = (void *)bpf_get_current_task();
-	struct file **files = BPF_CORE_READ(task, files, fdt, fd), *file = NULL;
-
-	bpf_probe_read_kernel(&file, sizeof(file), files + fd);
-	return BPF_CORE_READ(file, private_data);
 }
 
 /* The arguments are the map's descriptor and ID. Returns the current CPU, or UNKNOWN. */

@@ -21,11 +21,12 @@ type Host struct {
 	// Log gets warnings about what this kernel or these privileges leave undone; nil: none. Set it before Open.
 	Log *slog.Logger
 
-	inner innerLists
-	types typeReader
-	codes codeReader
-	uses  useLister
-	notes notesSweeper
+	inner  innerLists
+	types  typeReader
+	codes  codeReader
+	uses   useLister
+	notes  notesSweeper
+	slices sliceReader
 
 	warned sync.Map // the messages of warnOnce
 
@@ -79,5 +80,6 @@ func (h *Host) Close() error {
 	h.capture.Writer.Close()
 	h.notes.close()
 	h.uses.close()
+	h.slices.close()
 	return nil
 }

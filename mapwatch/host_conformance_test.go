@@ -87,7 +87,7 @@ func refusedTypes() map[string]*ebpf.MapSpec {
 	}
 }
 
-func pinMap(t *testing.T, path string, spec *ebpf.MapSpec) string {
+func pinMap(t testing.TB, path string, spec *ebpf.MapSpec) string {
 	t.Helper()
 	m, err := ebpf.NewMap(spec)
 	if err != nil {

@@ -6,10 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"unsafe"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
@@ -53,27 +51,18 @@ func openListCounter(cpus int) (*listCounter, error) {
 	return c, nil
 }
 
-// testRunAttr is the start of the attributes of BPF_PROG_TEST_RUN.
-type testRunAttr struct {
-	fd, result   uint32
-	_            [4]uint64 // packets, repeat and duration
-	contextBytes uint32
-	_            uint32
-	context      unsafe.Pointer
-}
-
-// count reads the lists of m, and returns the CPU that the thread runs on. The call is raw, see bpfWrite.
+// count reads the lists of m, and returns the CPU that the thread runs on.
 func (c *listCounter) count(m *hostMap) (cpu int, err error) {
 	c.args = [2]uint64{uint64(m.m.FD()), uint64(m.shape.ID)}
-	attr := testRunAttr{fd: uint32(c.objects.CountLists.FD()), contextBytes: uint32(unsafe.Sizeof(c.args)), context: unsafe.Pointer(&c.args)}
-	if _, _, errno := unix.RawSyscall(unix.SYS_BPF, unix.BPF_PROG_TEST_RUN, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); errno != 0 {
-		return 0, errno
+	result, err := runWithArguments(c.objects.CountLists, c.args[:])
+	if err != nil {
+		return 0, err
 	}
-	if attr.result == unknownCount {
+	if result == unknownCount {
 		return 0, errListsUnreadable
 	}
 	_, err = c.memory.ReadAt(c.counts, 0)
-	return int(attr.result), err
+	return int(result), err
 }
 
 // elements returns how many elements the list of a CPU had at the last count, or unknownCount.

@@ -82,6 +82,23 @@ type BulkReader interface {
 	LookupAll(n int, key func(i int) []byte) [][]byte
 }
 
+// Scanner is the part of a Map that reads its elements.
+type Scanner interface {
+	Shape() Shape
+	Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error
+}
+
+// InsertSearcher is a Map that can find its new keys faster than by a Scan.
+type InsertSearcher interface {
+	// SearchesInserts reports whether that works and is worthwhile at present. It takes a preallocated hash map in which the
+	// latest Scan has found thousands of elements. SearchesInserts does not block.
+	SearchesInserts() bool
+	// Inserts returns a Scanner for one goroutine. Each of its scans passes the elements that were inserted since its previous
+	// scan. It may also pass others, and pass one twice. The values have the hazards of Map.Lookup. While SearchesInserts is
+	// false, a scan passes all elements. The first scan in which it is true passes none.
+	Inserts() Scanner
+}
+
 // Map is an open map. It keeps the kernel's map alive until Close. It is safe
 // for concurrent use.
 type Map interface {

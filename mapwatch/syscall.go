@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"unsafe"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
@@ -100,6 +101,25 @@ func bpfLookupBatch(fd int, in, out, keys, values []byte, n int, flags uint64) (
 		got = 0 // refused before the kernel wrote the count
 	}
 	return got, err
+}
+
+// testRunAttr is the start of the attributes of BPF_PROG_TEST_RUN.
+type testRunAttr struct {
+	fd, result   uint32
+	_            [4]uint64 // packets, repeat and duration
+	contextBytes uint32
+	_            uint32
+	context      unsafe.Pointer
+}
+
+// runWithArguments runs a program of the type raw_tp once, and returns its result. The call bypasses Go's scheduler, so the
+// program must end within microseconds.
+func runWithArguments(program *ebpf.Program, arguments []uint64) (uint32, error) {
+	attr := testRunAttr{fd: uint32(program.FD()), contextBytes: uint32(8 * len(arguments)), context: unsafe.Pointer(unsafe.SliceData(arguments))}
+	if _, _, errno := unix.RawSyscall(unix.SYS_BPF, unix.BPF_PROG_TEST_RUN, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); errno != 0 {
+		return 0, errno
+	}
+	return attr.result, nil
 }
 
 type objectAttr struct {
