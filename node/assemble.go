@@ -33,7 +33,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
-		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts)}
+		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding)}
 	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
@@ -48,13 +48,17 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
-		carryOut: func(writes int) { n.replicator.carryOut(writes) }}
-	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
+		carryOut: func(writes int) { n.replicator.carryOut(n.maps.all, writes) }}
+	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, scope: scope{maps: n.maps}, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(feature.Tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
 
 	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
-	n.scanner.Imported, n.scanner.LookUp = n.binder.finishImport, n.replicator.lookUpDue
+	n.scanner.LookUp = n.replicator.lookUpIn
+	n.scanner.Imported = func(ctx context.Context, m *feature.Map) {
+		n.replicator.scope.widen() // Other maps may have waited until all maps are live.
+		n.binder.finishImport(ctx, m)
+	}
 }
 
 // connect passes the cluster to the components. It is separate from assemble, because the cluster can be opened only once the

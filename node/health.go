@@ -135,9 +135,9 @@ func (h *health) missing(b *binding) gossip.Missing {
 	return m
 }
 
-// reportMissing tells the cluster about the maps whose missing entries have changed since the last call.
-func (h *health) reportMissing() {
-	for _, b := range h.maps.all {
+// reportMissing tells the cluster about those of the given maps whose missing entries have changed since the last call.
+func (h *health) reportMissing(maps []*binding) {
+	for _, b := range maps {
 		if m := h.missing(b); m != b.reported {
 			b.reported = m
 			h.cluster.SetMissing(b.Name, m)

@@ -230,6 +230,7 @@ func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) 
 		bd.disk.writeMeta()
 	}
 	b.Parsed = c
+	clear(bd.maps.families)
 	bd.on.SelectKeys(&b.Map)
 	bd.assignRole(b)
 	same := before.SameMap(c)

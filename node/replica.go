@@ -103,7 +103,8 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 			}
 		}
 	}
-	rp.carryOut(applyLimit)
+	rp.scope.confine(&b.Map)
+	rp.carryOut(rp.scope.visited(), applyLimit)
 	return deleted
 }
 

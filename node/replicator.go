@@ -22,6 +22,7 @@ type replicator struct {
 	log     *slog.Logger
 	clock   *clocks
 	maps    *table
+	scope   scope
 	on      *feature.Hooks
 	cluster *gossip.Cluster
 	hlc     *crdt.Clock
@@ -62,14 +63,14 @@ type replicator struct {
 	health interface {
 		problem(*binding) string
 		missing(*binding) gossip.Missing
-		reportMissing()
+		reportMissing([]*binding)
 	}
 
 	scanTick time.Duration // between two checks whether a scan is due
 	slowHost bool          // Config.Host may take long to read the clocks
 
-	settling   *time.Ticker // runs while keys are unsettled
-	settlingOn bool
+	busy     []*binding   // busy has the maps that have keys to look up or entries to write again, see binding.needsIteration.
+	settling *time.Ticker // settling runs while any map is busy.
 }
 
 // run waits for events, and runs an iteration for each, until ctx ends.
@@ -113,27 +114,43 @@ func (rp *replicator) run(ctx context.Context) {
 
 // finishIteration carries out what the maps ask for after an event.
 func (rp *replicator) finishIteration() {
-	rp.retry()
-	for _, b := range rp.maps.all {
+	defer rp.scope.reset()
+	maps := rp.scope.visited()
+	for _, b := range maps {
+		if b.Kernel != nil && b.State.Backlog.Retrying() { // The kernel map may have capacity again for entries that it has refused.
+			b.State.Backlog.Retry(0, rp.clock.now())
+		}
+	}
+	for _, b := range maps {
 		for _, f := range rp.on.Handled {
 			f(&b.Map)
 		}
 	}
-	rp.carryOut(applyLimit)
-	rp.health.reportMissing()
-	if due := slices.ContainsFunc(rp.maps.all, (*binding).needsIteration); due != rp.settlingOn {
-		if rp.settlingOn = due; due {
-			rp.settling.Reset(feature.SettleTick)
-		} else {
-			rp.settling.Stop()
+	rp.carryOut(maps, applyLimit)
+	rp.health.reportMissing(maps)
+	rp.noteBusy(maps)
+}
+
+// noteBusy updates rp.busy after an iteration that has visited the given maps, and starts or stops rp.settling.
+func (rp *replicator) noteBusy(visited []*binding) {
+	was := len(rp.busy) > 0
+	rp.busy = slices.DeleteFunc(rp.busy, func(b *binding) bool { return !b.needsIteration() })
+	for _, b := range visited {
+		if b.needsIteration() && !slices.Contains(rp.busy, b) {
+			rp.busy = append(rp.busy, b)
 		}
+	}
+	if is := len(rp.busy) > 0; is && !was {
+		rp.settling.Reset(feature.SettleTick)
+	} else if was && !is {
+		rp.settling.Stop()
 	}
 }
 
-// carryOut executes the pending output of all maps, in this order: entries go to disk, then to the other members, then to the
-// kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
-func (rp *replicator) carryOut(writes int) {
-	for _, b := range rp.maps.all {
+// carryOut executes the pending output of the given maps, in this order: entries go to disk, then to the other members, then to
+// the kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
+func (rp *replicator) carryOut(maps []*binding, writes int) {
+	for _, b := range maps {
 		rp.carryOutMap(b, writes)
 		for _, f := range rp.on.Flushed {
 			f(&b.Map)
@@ -141,7 +158,7 @@ func (rp *replicator) carryOut(writes int) {
 	}
 	for _, f := range rp.on.Finished {
 		if f() {
-			rp.carryOut(writes)
+			rp.carryOut(maps, writes)
 		}
 	}
 }
@@ -208,6 +225,7 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	if len(batches) == 0 {
 		return
 	}
+	rp.scope.widen()
 	rp.clock.read()
 	if !rp.slowHost { // If reading the host's clocks may be slow, they are checked only once a second, in housekeep.
 		rp.drift.followClocks()
@@ -221,8 +239,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 		}
 		rp.capture.record(batch, first, now)
 	}
-	rp.settle(rp.capture.Watermark(), now)
-	rp.carryOut(writes)
+	rp.settle(rp.maps.all, rp.capture.Watermark(), now)
+	rp.carryOut(rp.maps.all, writes)
 	for i := range batches {
 		batches[i].Release()
 	}
@@ -230,18 +248,9 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 
 // settle resolves the keys whose order of writes was unknown, now that the maps have every change from before the boot time
 // upto.
-func (rp *replicator) settle(upto, now int64) {
-	for _, b := range rp.maps.all {
+func (rp *replicator) settle(maps []*binding, upto, now int64) {
+	for _, b := range maps {
 		b.State.Settle(upto, now, rp.clock.wall)
-	}
-}
-
-// retry lets the maps try again what their kernel maps refused, as far as these have room now.
-func (rp *replicator) retry() {
-	for b := range rp.maps.withKernel() {
-		if b.State.Backlog.Retrying() {
-			b.State.Backlog.Retry(0, rp.clock.now())
-		}
 	}
 }
 
@@ -252,10 +261,23 @@ func retryRefused(_ context.Context, b *feature.Map, now int64) {
 	}
 }
 
-// lookUpDue reads from the kernel the unsettled keys that are due: keys whose order of writes is unknown. It then requests a
-// batch of records that covers the time of these reads. When that batch arrives, takeBatches settles the keys.
+// lookUpDue is lookUpIn for the busy maps.
 func (rp *replicator) lookUpDue() {
-	for b := range rp.maps.withKernel() {
+	for _, b := range rp.busy {
+		rp.scope.confine(&b.Map)
+	}
+	rp.lookUpIn()
+}
+
+// lookUpIn confines the iteration to the given maps, and reads from the kernel the unsettled keys in its scope that are due: keys
+// whose order of writes is unknown. It then requests a batch of records that covers the time of these reads. When that batch
+// arrives, takeBatches settles the keys.
+func (rp *replicator) lookUpIn(maps ...*feature.Map) {
+	rp.scope.confine(maps...)
+	for _, b := range rp.scope.visited() {
+		if b.Kernel == nil {
+			continue
+		}
 		b.State.Conns.LastLookups.Admit(feature.LookupLimit)
 		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
@@ -274,7 +296,7 @@ func (rp *replicator) lookUpDue() {
 	if rp.capture.silent() {
 		rp.clock.read()
 		now := rp.clock.now()
-		rp.settle(now, now)
+		rp.settle(rp.scope.visited(), now, now)
 	}
 }
 

@@ -25,6 +25,7 @@ type table struct {
 	byName     map[string]*binding
 	views      []*feature.Map           // views are what features see of all, in the same order.
 	counts     map[*feature.Map]*counts // counts has the maps with count fields, so that other maps skip the hooks of counts cheaply.
+	families   map[*binding][]*binding  // families caches the results of family. Clear it when a map or its links change.
 	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
 	// namesAt is the wall time at which the known interface indexes and table rows were last confirmed, or 0 if unknown.
@@ -35,6 +36,7 @@ type table struct {
 func (tb *table) add(b *binding) {
 	tb.all, tb.views = append(tb.all, b), append(tb.views, &b.Map)
 	tb.byName[b.Name] = b
+	clear(tb.families)
 }
 
 // remove removes a map, and the store of its counts.
@@ -44,6 +46,7 @@ func (tb *table) remove(b *binding) {
 	delete(tb.byName, b.Name)
 	delete(tb.byName, b.Name+option.CountsSuffix)
 	delete(tb.counts, &b.Map)
+	clear(tb.families)
 }
 
 // bindingOf returns the binding behind a feature's view of a map. The map must not have been removed.

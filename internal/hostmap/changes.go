@@ -33,15 +33,6 @@ func (m *Translated) NewUses(repeats uint8) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
 
-// NewInserts returns a detector of new keys for each kernel map that programs write, in the order of m.Watched. The detectors
-// ignore values, and may also report some old keys.
-func NewInserts(m Map) (inserts []*Changes) {
-	for range m.Watched() {
-		inserts = append(inserts, &Changes{of: m.Fields(), last: contents{seed: maphash.MakeSeed()}})
-	}
-	return inserts
-}
-
 // Begin starts a new pass over the map.
 func (c *Changes) Begin() { c.last.begin() }
 

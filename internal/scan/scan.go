@@ -29,7 +29,8 @@ func (c *Chunk) Key(i int) []byte { return c.Keys[i*c.keyBytes:][:c.keyBytes] }
 // Value returns the value of element i. In a per-CPU map, it holds the values of all CPUs.
 func (c *Chunk) Value(i int) []byte { return c.Values[i*c.valueBytes:][:c.valueBytes] }
 
-// Rest returns how long to pause after a chunk. from and to are the times at which work on the chunk began and ended.
+// Rest returns how long to pause after a piece of work: a chunk, or what follows the last chunk. from and to are the times at
+// which that work began and ended.
 type Rest func(from, to int64) time.Duration
 
 // RestAfterEach pauses after each chunk, for t.Factor times as long as the chunk took (see Throttle.Cost).
@@ -55,9 +56,6 @@ type Reader struct {
 	Now  func() int64 // nanoseconds
 	Rest Rest         // needs Now; nil: no rests
 	Wait func() error // is called after each chunk and its rest, and does not count as work; may be nil
-
-	// Work, unless nil, is set to how long a Read took without its rests and waits. It needs Now.
-	Work *time.Duration
 }
 
 // Read passes all elements of m to each consumer. It returns the first error of a consumer or of
@@ -65,7 +63,6 @@ type Reader struct {
 func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error) error {
 	shape := m.Shape()
 	c := Chunk{ReadAt: r.now(), keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
-	var work int64
 	err := m.Scan(ctx, func(keys, values []byte, n int) error {
 		c.Keys, c.Values, c.Len = keys, values, n
 		for _, consume := range consumers {
@@ -73,7 +70,6 @@ func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error)
 				return err
 			}
 		}
-		work += r.now() - c.ReadAt
 		err := r.rest(ctx, c.ReadAt)
 		if err == nil && r.Wait != nil {
 			err = r.Wait()
@@ -81,8 +77,10 @@ func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error)
 		c.ReadAt = r.now()
 		return err
 	})
-	if r.Work != nil {
-		*r.Work = time.Duration(work + r.now() - c.ReadAt)
+	if r.Rest != nil && err == nil { // Work can follow the last chunk, and an empty map has no chunk at all.
+		return r.rest(ctx, c.ReadAt)
+	} else if r.Rest != nil {
+		r.Rest(c.ReadAt, r.Now()) // The work of a failed read counts, too, but the caller need not wait.
 	}
 	return err
 }

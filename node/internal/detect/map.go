@@ -33,6 +33,8 @@ type Map struct {
 	work      workTimes // The latest full scans took this long, without their rests.
 	quickWork workTimes // The latest quick scans took this long.
 
+	account account // Unlike the other fields, account is guarded by the lock of the Scanner's budget.
+
 	equal *equality // equal is nil unless the last scan found the kernel map and the store equal.
 	// uses remembers the elements as the latest use scan read them, so that the next one can tell which have changed. It may be
 	// nil.

@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	// scanBudget is the share of one core that the maps with quick scans may use together, for their quick and regular scans.
-	scanBudget = 0.15
+	// searchShare is the part of quickShare that remains for quick scans that search in the kernel, however long the regular scans
+	// take. Such a search is much cheaper than a regular scan, so it pays off even in the largest maps.
+	searchShare = 0.05
 	// minPeriod is the shortest time between two quick scans. Less would gain little, because it takes about as long to look a
 	// new key up and send it.
 	minPeriod = 10 * time.Millisecond
@@ -19,15 +20,20 @@ const (
 
 // pace has the inputs that decide how often one map gets a quick scan.
 type pace struct {
-	Maps    int           // This many maps share the budget equally, so that a large map cannot slow down a small one.
-	Regular float64       // The map's regular scans take this share of a core.
-	Work    time.Duration // One quick scan takes this long.
-	Idle    time.Duration // No program has added a key for this long.
+	Maps     int           // This many maps share quickShare equally, so that a large map cannot slow down a small one.
+	Regular  float64       // The map's regular scans take this share of a core, which its quick scans leave to them.
+	Work     time.Duration // One quick scan takes this long.
+	Searches bool          // The quick scans search for new keys in the kernel, instead of copying the map.
+	Idle     time.Duration // No program has added a key for this long.
 }
 
-// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans take the whole budget.
+// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans leave
+// no time for them.
 func (p pace) Period() time.Duration {
-	share := scanBudget/float64(p.Maps) - p.Regular
+	share := quickShare/float64(p.Maps) - p.Regular
+	if p.Searches {
+		share = max(share, searchShare/float64(p.Maps))
+	}
 	if share <= 0 || float64(p.Work)/share >= math.MaxInt64 {
 		return math.MaxInt64
 	}

@@ -114,7 +114,7 @@ func TestPaceKeepsTheBudget(t *testing.T) {
 				t.Fatalf("%+v gets no quick scans", p)
 			}
 		}
-		if spent > scanBudget*1.0001 {
+		if spent > quickShare*1.0001 {
 			t.Fatalf("%d maps take %.3f of a core", maps, spent)
 		}
 	}

@@ -26,7 +26,8 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &poll{m: m.Lease(sc.host.Loop.Call), visit: m.Lease(sc.host.Loop.Visit), now: sc.host.Now, wanted: sc.on.Polling, pollers: make([]feature.Poller, len(sc.on.Polling))}
+	r := sc.reading(m)
+	p := &poll{reading: r, m: r.lease(), visit: m.Lease(sc.host.Loop.Visit), now: sc.host.Now, wanted: sc.on.Polling, pollers: make([]feature.Poller, len(sc.on.Polling))}
 	if m.polled = p.join(ctx); !m.polled {
 		cancel()
 		return
@@ -40,9 +41,10 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 
 // poll is the polling of one map.
 type poll struct {
-	m feature.Lease
+	reading *reading
+	m       feature.Lease
 	// visit is a second lease of the same map, for the call that begins each read. It costs less CPU time than the lease m,
-	// because after each call through m the event loop iterates over all maps.
+	// because after each call through m the event loop carries out what the map needs.
 	visit   feature.Lease
 	now     func() int64
 	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]
@@ -93,8 +95,11 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	}); err != nil || len(features) == 0 {
 		return err
 	}
-	share := throttle.Throttle{Factor: pollRest / len(features), MaxWork: maxScanRest / pollRest}
-	return ReadFor(ctx, scan.Reader{Now: p.now, Rest: scan.RestWhenBehind(share, began, PollInterval)}, m, features...)
+	reader := p.reading.reader(m.Shape().MaxEntries, whenTold)
+	budgeted := reader.Rest
+	paced := scan.RestWhenBehind(throttle.Throttle{Factor: pollRest / len(features), MaxWork: PollInterval / pollRest}, began, PollInterval)
+	reader.Rest = func(from, to int64) time.Duration { return max(budgeted(from, to), paced(from, to)) }
+	return ReadFor(ctx, reader, m, features...)
 }
 
 // ReadFor reads a kernel map once, passes each chunk to all features, and then calls their Done. It blocks.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -26,6 +25,7 @@ type quickScans struct {
 
 // quickScanner is the state of one map's quick scans. Only the event loop uses the field inserted.
 type quickScanner struct {
+	inserts  hostmap.Inserts
 	inserted int64 // At this boot time, the agent last found a new key.
 	// wake signals a new key. It cuts short the pause between two quick scans, which grows while the map is idle.
 	wake chan struct{}
@@ -45,12 +45,13 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	}
 	q := f.running[m]
 	if q == nil {
-		q = &quickScanner{wake: make(chan struct{}, 1)}
+		q = &quickScanner{inserts: hostmap.NewInserts(m.Kernel), wake: make(chan struct{}, 1)}
 		f.running[m] = q
-		lease, visit := m.Lease(f.host.Loop.Call), m.Lease(f.host.Loop.Visit)
+		r := f.sc.reading(m)
+		lease, visit := r.lease(), m.Lease(f.host.Loop.Visit)
 		f.host.Loop.Go(func() {
 			ctx := context.Background() // The scans need no cancellation: they stop when the event loop stops.
-			f.run(ctx, m, q, lease, visit)
+			f.run(ctx, r, q, lease, visit)
 			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
 		})
 	}
@@ -64,9 +65,11 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 // needed reports whether a map needs quick scans. It does if it has no kernel hooks and the operator has not set a scan interval,
 // unless the quick scans of another map already find its new keys (see travelsWith).
 func (f *quickScans) needed(m *Map) bool {
-	for parent := range f.running {
-		if travelsWith(m, parent) {
-			return false
+	if isDependent(m) {
+		for parent := range f.running {
+			if travelsWith(m, parent) {
+				return false
+			}
 		}
 	}
 	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
@@ -77,14 +80,20 @@ func (f *quickScans) needed(m *Map) bool {
 // new element. Such a map needs no quick scans, which leaves more CPU time for parent. The result is false if dependent has links
 // of its own, because it may then also hold connections to which no element of parent links.
 func travelsWith(dependent, parent *Map) bool {
-	return dependent.IdleTimeout > 0 && len(dependent.Links) == 0 && parent.KeepsMap(dependent.Name)
+	return isDependent(dependent) && parent.KeepsMap(dependent.Name)
 }
+
+// isDependent reports whether m can be the dependent map of travelsWith.
+func isDependent(m *Map) bool { return m.IdleTimeout > 0 && len(m.Links) == 0 }
 
 // noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. It notes the same for each linked map
 // whose new keys that scan also finds, see travelsWith.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
+	if scanned.delays.inserts.Read(now); len(scanned.Links) == 0 {
+		return
+	}
 	for _, m := range f.sc.maps {
-		if m == scanned || travelsWith(m, scanned) {
+		if travelsWith(m, scanned) {
 			m.delays.inserts.Read(now)
 		}
 	}
@@ -94,10 +103,11 @@ func (f *quickScans) noteRead(scanned *Map, now int64) {
 func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 	regular := max(m.ScansEvery(), time.Duration(m.took))
 	period := pace{
-		Maps:    len(f.running),
-		Regular: float64(m.work.Typical()) / float64(regular),
-		Work:    min(m.quickWork.Typical(), m.work.Typical()), // The map may have shrunk since its last quick scan.
-		Idle:    time.Duration(f.host.Now() - q.inserted),
+		Maps:     len(f.running),
+		Regular:  float64(m.work.Typical()) / float64(regular),
+		Work:     min(m.quickWork.Typical(), m.work.Typical()), // The map may have shrunk since its last quick scan.
+		Searches: q.inserts.Searches(),
+		Idle:     time.Duration(f.host.Now() - q.inserted),
 	}.Period()
 	if period >= regular || !f.needed(m) {
 		return 0
@@ -106,35 +116,40 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 }
 
 // run repeats the quick scans of a map. It returns once they would come no more often than regular scans, or when the kernel map
-// is replaced or cannot be read. Both lease and visit are leases of m. Calls that change no entry use visit, which costs less CPU
-// time.
-func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, visit feature.Lease) {
-	inserts := hostmap.NewInserts(lease.Kernel)
-	for began := f.host.Now(); ; {
-		var period time.Duration
-		if visit.Call(ctx, func() { period = f.period(m, q) }) != nil || period == 0 {
-			return
-		}
+// is replaced or cannot be read. Both lease and visit are leases of the map. Calls that change no entry use visit, which costs
+// less CPU time.
+func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease, visit feature.Lease) {
+	m := r.m
+	var period time.Duration
+	plan := func() { period = f.period(m, q) }
+	searched := false
+	for began, err := f.host.Now(), visit.Call(ctx, plan); err == nil && period > 0; {
 		select {
 		case <-f.host.Loop.Done():
 			return
 		case <-q.wake:
-			if time.Duration(f.host.Now()-began) < period {
+			if period > minPeriod { // A new key cannot make the period any shorter than that.
+				err = visit.Call(ctx, plan)
+			}
+			if err != nil || period == 0 || time.Duration(f.host.Now()-began) < period {
 				continue
 			}
 		case <-time.After(period - time.Duration(f.host.Now()-began)):
 		}
-		began = f.host.Now()
-		waited, err := f.scan(ctx, lease, inserts)
-		ended := f.host.Now()
-		_ = visit.Call(ctx, func() {
-			if m.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
+		began, r.work = f.host.Now(), 0
+		failed := f.scan(ctx, r, lease, q.inserts)
+		err = cmp.Or(failed, visit.Call(ctx, func() {
+			// The first search may have to load its program, and finds nothing. Neither it nor the copies of the map before it show
+			// how long searches take.
+			searches := q.inserts.Searches()
+			if searches && !searched {
+				m.quickWork = workTimes{}
+			} else if m.quickWork.Add(r.work); failed == nil {
 				f.noteRead(m, f.host.Now())
 			}
-		})
-		if err != nil {
-			return
-		}
+			searched = searches
+			plan()
+		}))
 	}
 }
 
@@ -142,21 +157,21 @@ func (f *quickScans) run(ctx context.Context, m *Map, q *quickScanner, lease, vi
 // remaining keys, because it paces a bulk fill, and sends the deletes of a full map before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
-// scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
-func (f *quickScans) scan(ctx context.Context, lease feature.Lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
-	for i, kernel := range lease.Kernel.Watched() {
-		err := scan.Reader{Now: f.host.Now}.Read(ctx, kernel, onlyChanged(inserts[i], func(e elements) (left error) {
+// scan reads a map once, and passes the keys that the last read did not have to the event loop.
+func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts hostmap.Inserts) error {
+	for i, one := range inserts {
+		err := r.reader(one.Source.Shape().MaxEntries, ownPace).Read(ctx, one.Source, onlyChanged(one.Changes, func(e elements) (left error) {
 			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
-			err := lease.CallTimed(ctx, f.host.Now, &waited, func(now int64) {
-				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, now) {
+			err := lease.Call(ctx, func() {
+				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, f.host.Now()) {
 					left = errTooManyNewKeys
 				}
 			})
 			return cmp.Or(err, left)
 		}))
 		if err != nil {
-			return waited, err
+			return err
 		}
 	}
-	return waited, nil
+	return nil
 }

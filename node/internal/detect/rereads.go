@@ -81,26 +81,30 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 // the map is behind with the lookups of unsettled keys.
 func (f *rereads) round() {
 	f.timerDue = 0
-	changed, now := false, f.host.Now()
+	var changed []*feature.Map
+	now := f.host.Now()
 	for _, m := range f.sc.maps {
 		recent := f.ofMap[m.Map]
 		if recent == nil || m.Stage != feature.Live || m.Replaced {
 			continue
 		}
-		left := rereadLimit
+		left, found := rereadLimit, false
 		if f.sc.Capture.Backlog() || m.State.Unsettled.Len() >= feature.LookupLimit && m.State.Unsettled.Behind(now) > 0 {
 			left = 0
 		}
 		for i := range recent {
 			if due := recent[i].Due(left, now); len(due) > 0 {
 				left -= len(due)
-				changed = reread(m, &recent[i], due, now) || changed
+				found = reread(m, &recent[i], due, now) || found
 			}
+		}
+		if found {
+			changed = append(changed, m.Map)
 		}
 		f.schedule(recent, now)
 	}
-	if changed {
-		f.sc.LookUp()
+	if f.host.Confine(changed...); len(changed) > 0 {
+		f.sc.LookUp(changed...)
 	}
 }
 

@@ -2,11 +2,9 @@ package detect
 
 import (
 	"context"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -21,20 +19,6 @@ const (
 	scanRequested                    // Node.Scan requests this scan, which has no rests.
 )
 
-const (
-	// After each chunk, a scanCompare rests this many times as long as the chunk took. So it
-	// uses a quarter of one CPU.
-	scanRest = 3
-	// maxScanRest is the longest pause after a chunk. A chunk that would need a longer pause was slow because the host or the
-	// event loop stalled, and not because the scan used much CPU time.
-	maxScanRest = time.Second
-)
-
-// restBetweenChunks lets other work have the CPU during a scanCompare.
-func restBetweenChunks() scan.Rest {
-	return scan.RestAfterEach(throttle.Throttle{Factor: scanRest, MaxWork: maxScanRest / scanRest})
-}
-
 // scan runs a full scan. It passes a kernel map to the event loop, one chunk at a time, and then finds the entries that the
 // kernel map lacks. It returns feature.ErrReplaced if the kernel map was replaced or reopened meanwhile. If kernel is nil, it
 // reads the kernel map that m has at present. It counts the differences in report, unless report is nil.
@@ -46,7 +30,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	var lease feature.Lease
 	var began int64
 	var snapshot equality
-	if err := sc.host.Loop.Call(ctx, func() {
+	r := sc.reading(m)
+	if err := r.call(ctx, func() {
 		if kernel == nil {
 			kernel = m.Kernel
 		} else if kernel != m.Kernel {
@@ -59,7 +44,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			kernel = nil
 			return
 		}
-		drained, m.Drained, lease, trustedAtStart = m.Drained, false, m.Lease(sc.host.Loop.Call), m.State.Standby.TrustsRemovals()
+		drained, m.Drained, lease, trustedAtStart = m.Drained, false, r.lease(), m.State.Standby.TrustsRemovals()
 		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
@@ -74,7 +59,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	}
 	defer func() {
 		if err != nil && drained {
-			_ = sc.host.Loop.Call(ctx, func() { m.Drained = m.Drained || m.Kernel == kernel })
+			_ = r.call(ctx, func() { m.Drained = m.Drained || m.Kernel == kernel })
 		}
 	}()
 	if kernel == nil {
@@ -87,11 +72,12 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		}
 		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
 	}
-	var work, waited time.Duration
-	reader, read := scan.Reader{Now: sc.host.Now, Wait: wait, Work: &work}, 0
+	how, read := urgent, 0
 	if purpose == scanCompare {
-		reader.Rest = restBetweenChunks()
+		how = whenTold
 	}
+	reader := r.reader(kernel.Shape().MaxEntries, how)
+	reader.Wait = wait
 	err = reader.Read(ctx, kernel, func(c scan.Chunk) error {
 		for _, f := range features {
 			if f.Read != nil {
@@ -100,8 +86,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		}
 		snapshot.chunks = append(snapshot.chunks, sc.hashChunk(c))
 		read += c.Len
-		return lease.CallTimed(ctx, sc.host.Now, &waited, func(now int64) {
-			sc.compare(m, s, elements{c.Keys, c.Values, c.Len, c.ReadAt}, purpose == scanImport, now)
+		return lease.Call(ctx, func() {
+			sc.compare(m, s, elements{c.Keys, c.Values, c.Len, c.ReadAt}, purpose == scanImport, sc.host.Now())
 			for _, f := range features {
 				if f.Compared != nil {
 					f.Compared(c)
@@ -132,7 +118,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	}
 	return callIfBound(func() {
 		m.fullFrom = began
-		m.work.Add(work - waited)
+		m.work.Add(r.work)
 		m.noteScanned(began, sc.host.Now())
 		entries, _ := m.State.Store.Len()
 		// If the scan has read as many elements as the store has entries, and all were equal, the map equals the store. That does

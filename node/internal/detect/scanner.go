@@ -20,8 +20,9 @@ type Config struct {
 	Time         func() time.Time // Time reads the wall clock, for the status.
 
 	SyncClocks func() // Call SyncClocks before Host.Wall, because someone may have set the wall clock.
-	// LookUp looks up the unsettled keys that are due in the kernel maps. A key is unsettled while its value is uncertain.
-	LookUp   func()
+	// LookUp looks up the unsettled keys that are due in the kernel maps of the given maps. A key is unsettled while its value is
+	// uncertain.
+	LookUp   func(...*feature.Map)
 	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
 	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From then on a missing element
 	// means that a program has deleted it, which the next run must know.
@@ -53,6 +54,7 @@ type Scanner struct {
 	on     *feature.Hooks
 	maps   []*Map // maps are in the order of Host.Maps.
 	byView map[*feature.Map]*Map
+	budget budget
 }
 
 // NewScanner returns a Scanner without maps. Its scans serve the features that have subscribed to on.
@@ -71,6 +73,7 @@ func (sc *Scanner) Subscribe(on *feature.Hooks) {
 func (sc *Scanner) Add(view *feature.Map) *Map {
 	m := &Map{Map: view}
 	sc.maps, sc.byView[view] = append(sc.maps, m), m
+	sc.budget.addMaps(1)
 	return m
 }
 
@@ -78,6 +81,7 @@ func (sc *Scanner) Add(view *feature.Map) *Map {
 func (sc *Scanner) Remove(m *Map) {
 	sc.maps = slices.DeleteFunc(sc.maps, func(other *Map) bool { return other == m })
 	delete(sc.byView, m.Map)
+	sc.budget.addMaps(-1)
 }
 
 // Watermark returns the boot time before which the agent has seen every insert into a map.

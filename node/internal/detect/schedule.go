@@ -80,7 +80,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 			sc.host.Log.Warn("cannot scan the map", "map", m.Name, "error", err)
 		}
 		var later []func(context.Context)
-		_ = sc.host.Loop.Call(ctx, func() {
+		_ = sc.reading(m).call(ctx, func() {
 			m.running, m.recovering = false, false
 			if err == nil {
 				m.LastScan, m.took = sc.Time(), sc.host.Now()-m.scanBegan

@@ -32,20 +32,20 @@ var errChanged = errors.New("the kernel map has changed")
 func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 	var was *equality
 	var lease feature.Lease
-	began := sc.host.Now()
-	if err := sc.host.Loop.Call(ctx, func() {
+	r, began := sc.reading(m), sc.host.Now()
+	if err := r.call(ctx, func() {
 		_, ages := m.ScanLimit()
 		// A full scan does more than compare, and so cannot be skipped, in three cases: keys were deleted in bulk (Map.Drained);
 		// this host is on standby or has just taken over; or an option refreshes or expires entries.
 		more := m.Drained || !m.State.Standby.TrustsRemovals() || ages
 		if m.Kernel != nil && m.equal != nil && m.equal.store == m.State.Store.Digest() && !more {
-			was, lease = m.equal, m.Lease(sc.host.Loop.Call)
+			was, lease = m.equal, r.lease()
 		}
 	}); err != nil || was == nil {
 		return false, err
 	}
 	left := was.chunks
-	err := scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel, func(c scan.Chunk) error {
+	err := r.read(ctx, lease.Kernel, func(c scan.Chunk) error {
 		if len(left) == 0 || left[0] != sc.hashChunk(c) {
 			return errChanged
 		}

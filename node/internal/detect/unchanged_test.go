@@ -25,7 +25,7 @@ func TestScanOfDroppedMap(t *testing.T) {
 	}, func() {})
 	t.Cleanup(events.Wait)
 
-	sc := NewScanner(feature.Host{Loop: events, Now: func() int64 { return 1 }}, new(feature.Hooks), Config{})
+	sc := NewScanner(feature.Host{Loop: events, Now: func() int64 { return 1 }, Confine: func(...*feature.Map) {}}, new(feature.Hooks), Config{})
 	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m := sc.Add(&feature.Map{State: state, Stage: feature.Leaving})
 	m.equal = &equality{store: state.Store.Digest()}

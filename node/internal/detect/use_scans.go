@@ -6,7 +6,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -42,8 +41,8 @@ func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err erro
 	var s *reconcile.Scan
 	var lease feature.Lease
 	var uses *hostmap.Changes
-	began := sc.host.Now()
-	if err := sc.host.Loop.Call(ctx, func() {
+	r, began := sc.reading(m), sc.host.Now()
+	if err := r.call(ctx, func() {
 		if m.Stage != feature.Live || !sc.useScanSuffices(m, began) {
 			return
 		}
@@ -51,11 +50,11 @@ func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err erro
 		if uses, m.uses = m.uses, nil; uses == nil {
 			uses = m.Translation().NewUses(useRepeats)
 		}
-		s, lease, m.scanBegan = m.State.BeginScan(began, nil, false), m.Lease(sc.host.Loop.Call), began
+		s, lease, m.scanBegan = m.State.BeginScan(began, nil, false), r.lease(), began
 	}); err != nil || s == nil {
 		return false, err
 	}
-	err = scan.Reader{Now: sc.host.Now, Rest: restBetweenChunks()}.Read(ctx, lease.Kernel.Watched()[0], onlyChanged(uses, func(e elements) error {
+	err = r.read(ctx, lease.Kernel.Watched()[0], onlyChanged(uses, func(e elements) error {
 		return lease.Call(ctx, func() {
 			sc.compare(m, s, e, false, sc.host.Now())
 			sc.settleSoon(m)

@@ -42,7 +42,8 @@ type Hooks struct {
 	Keys Hook[func(m *Map, on *KeyHooks)]
 
 	// These hooks run in this order at the end of each iteration of the event loop, unless the iteration was a mere
-	// loop.Loop.Visit. All but Handled can also run earlier in the iteration, and more than once.
+	// loop.Loop.Visit. After Host.Confine, they run only for some maps. All but Handled can also run earlier in the iteration, and
+	// more than once.
 	//
 	// A reconcile.Ready lists what to save, send and write for one map. Saved, Writing and Executed run once for each Ready. A
 	// map whose counters are summed across hosts has a second store for the counts. Saved and Executed also run for that store,
@@ -52,7 +53,7 @@ type Hooks struct {
 	Writing  Hook[func(m *Map, r reconcile.Ready)] // r.Write is not empty, and goes to the kernel next.
 	Executed Hook[func(m *Map, r reconcile.Ready)] // All of r has been carried out.
 	Flushed  Hook[func(m *Map)]                    // The map has nothing left to save, send or write.
-	Finished Hook[func() (again bool)]             // Flushed has run for all maps. A feature that changes a map here returns true.
+	Finished Hook[func() (again bool)]             // Flushed has run for those maps. A feature that changes a map here returns true.
 
 	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks are being attached anew.
 	Tick     Hook[func(now int64)]                              // The Node is about to check for new or replaced kernel maps.

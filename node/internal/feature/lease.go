@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 )
@@ -42,17 +41,4 @@ func (l Lease) Call(ctx context.Context, f func()) error {
 		}
 	})
 	return cmp.Or(err, replaced)
-}
-
-// CallTimed is Call for work that measures its own CPU time. It adds the time spent waiting for the event loop to *waited, so
-// that the caller can subtract it. f gets the boot time at which it starts.
-func (l Lease) CallTimed(ctx context.Context, now func() int64, waited *time.Duration, f func(now int64)) error {
-	began, ran := now(), int64(0)
-	err := l.Call(ctx, func() {
-		start := now()
-		f(start)
-		ran = now() - start
-	})
-	*waited += time.Duration(now() - began - ran)
-	return err
 }

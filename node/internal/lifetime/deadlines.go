@@ -28,6 +28,7 @@ type deadlines struct {
 
 func (f *deadlines) Subscribe(on *feature.Hooks) {
 	f.restorer.Lookup = f.lookUp
+	on.Flushed.Add(func(m *feature.Map) { f.restorer.Take(m.State) })
 	on.Finished.Add(f.restore)
 	on.Maintain.Add(f.startSweep)
 	on.Scanning.Add(func(m *feature.Map) feature.ScanHooks {
@@ -54,9 +55,6 @@ func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content,
 
 // restore lets the Restorer decide which removed elements to write back, and reports whether that has queued writes.
 func (f *deadlines) restore() bool {
-	for _, m := range f.host.Maps() {
-		f.restorer.Take(m.State)
-	}
 	if !f.restorer.Due() {
 		return false
 	}

@@ -1,0 +1,68 @@
+package detect
+
+import (
+	"sync"
+	"time"
+)
+
+// These are shares of one core. Each is for all maps together.
+const (
+	// readShare is the budget of all readers in the background.
+	readShare = 0.25
+	// quickShare is the most that quick scans take of readShare. They keep to it by their own pace, and wait for no other reader.
+	quickShare = 0.15
+	// reservedShare is the rest of readShare. Each map gets an equal part of it, however much the others read.
+	reservedShare = readShare - quickShare
+)
+
+// A rest of less than leastRest is put off until it has grown. So a small map is read without a pause, which would cost another
+// wake-up.
+const leastRest = 10 * time.Millisecond
+
+// budget schedules the background reads of all maps. A reader reports each piece of its work, and is told how long to rest.
+//
+// Readers rest in the order of their reports, until the work reported so far has had its share of the time. A map that keeps
+// within its part of reservedShare rests only for its own work, so a large map cannot hold up a small one. A budget is safe for
+// concurrent use.
+type budget struct {
+	mu   sync.Mutex
+	maps int   // This many maps have an account.
+	paid int64 // At this boot time, all reported work has had its share of the time.
+}
+
+// account is a map's part of a budget, whose lock guards it.
+type account struct {
+	paid int64 // The map's readers rest until this boot time.
+}
+
+// addMaps changes the number of maps that divide reservedShare. n may be negative.
+func (b *budget) addMaps(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.maps += n
+}
+
+// spend notes work that has ended now, and returns how long the reader must rest. The account is nil for a reader that never
+// rests.
+func (b *budget) spend(a *account, work time.Duration, now int64) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	from := now - int64(work)
+	b.paid = max(b.paid, from) + int64(float64(work)/readShare)
+	if a == nil {
+		return 0
+	}
+	a.paid = min(b.paid, max(a.paid, from)+int64(float64(work)/reservedShare)*int64(b.maps))
+	if rest := time.Duration(a.paid - now); rest >= leastRest {
+		return rest
+	}
+	return 0
+}
+
+// plausibleWork limits what one piece of work counts for, in a map with the given capacity. A piece that takes longer has not
+// used the CPU all the time: the host has stalled, and a long rest would add to the stall. The limit grows with the capacity,
+// because the kernel reads all buckets of an empty map in one piece.
+func plausibleWork(maxEntries int) time.Duration {
+	const perEntry = 20 * time.Nanosecond
+	return time.Second/3 + time.Duration(maxEntries)*perEntry
+}
