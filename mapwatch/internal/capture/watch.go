@@ -77,6 +77,8 @@ func startWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods, p *
 	}
 	w.lossesAt.Store(w.now())
 	loop := newRingLoop(w, slices.Clone(shapes), grace, options)
+	// All programs are loaded. The plan only names the pins from here on, and must not keep megabytes of types alive.
+	plan.spec, plan.cache, plan.kernel = nil, nil, nil
 	if p != nil {
 		var from inheritance
 		w.number, from = c.ledger.begin()
