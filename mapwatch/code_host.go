@@ -207,7 +207,7 @@ func readCodeFacts() (*codeFacts, error) {
 // findInterfaces finds out how programs get the index of an interface, and a packet's metadata. Without the kernel's types, it finds nothing.
 func (f *codeFacts) findInterfaces() {
 	f.pointers, f.interfaces = make(map[code.Pointer]string), make(map[code.Pointer]bool)
-	kernel, err := btf.LoadKernelSpec()
+	kernel, err := sys.BTFCache().Kernel()
 	if err != nil {
 		return
 	}

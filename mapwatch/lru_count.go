@@ -41,7 +41,7 @@ func openListCounter(cpus int) (*listCounter, error) {
 		return nil, err
 	}
 	c := &listCounter{counts: make([]byte, 4*cpus)}
-	if err := spec.LoadAndAssign(&c.objects, nil); err != nil {
+	if err := spec.LoadAndAssign(&c.objects, sys.LoadOptions(sys.BTFCache(), nil)); err != nil {
 		return nil, err
 	}
 	if c.memory, err = c.objects.Counts.Memory(); err != nil {

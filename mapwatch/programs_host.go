@@ -95,7 +95,7 @@ func attachUseIterator() (*link.Iter, error) {
 		return nil, err
 	}
 	var programs programsObjects
-	if err := loadProgramsObjects(&programs, &ebpf.CollectionOptions{Cache: sys.BTFCache()}); err != nil {
+	if err := loadProgramsObjects(&programs, sys.LoadOptions(sys.BTFCache(), nil)); err != nil {
 		return nil, err
 	}
 	defer programs.Close()

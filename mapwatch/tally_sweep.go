@@ -17,6 +17,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // The pause between two sweeps doubles from the first to the longest.
@@ -122,7 +124,7 @@ func (s *notesSweeper) mapIDsLocked() (ids []uint32, err error) {
 func (s *notesSweeper) iterateLocked() ([]uint32, error) {
 	if s.iterator == nil {
 		var objects mapidsObjects
-		err := loadMapidsObjects(&objects, nil)
+		err := loadMapidsObjects(&objects, sys.LoadOptions(sys.BTFCache(), nil))
 		if err != nil {
 			return nil, fmt.Errorf("load the iterator: %w", err)
 		}

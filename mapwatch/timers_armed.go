@@ -45,7 +45,7 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	target.Type, target.Flags = m.m.Type(), m.m.Flags()
 	target.KeySize, target.ValueSize, target.MaxEntries = uint32(s.KeyBytes), uint32(s.ValueBytes), uint32(s.MaxEntries)
 	l := new(armedList)
-	if err := spec.LoadAndAssign(&l.objects, &ebpf.CollectionOptions{MapReplacements: map[string]*ebpf.Map{armedMapTarget: m.m}}); err != nil {
+	if err := spec.LoadAndAssign(&l.objects, sys.LoadOptions(sys.BTFCache(), map[string]*ebpf.Map{armedMapTarget: m.m})); err != nil {
 		return nil, err
 	}
 	if l.memory, err = l.objects.Hashes.Memory(); err != nil {

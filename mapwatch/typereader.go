@@ -81,7 +81,7 @@ func typesByProgram(m *ebpf.Map) (*btf.Spec, error) {
 	typed := spec.Maps[typereaderMapTyped]
 	typed.Type, typed.Flags = m.Type(), m.Flags()
 	typed.KeySize, typed.ValueSize, typed.MaxEntries = m.KeySize(), m.ValueSize(), m.MaxEntries()
-	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Cache: sys.BTFCache(), MapReplacements: map[string]*ebpf.Map{typereaderMapTyped: m}})
+	c, err := ebpf.NewCollectionWithOptions(spec, *sys.LoadOptions(sys.BTFCache(), map[string]*ebpf.Map{typereaderMapTyped: m}))
 	if err != nil {
 		return nil, fmt.Errorf("load the program: %w", err)
 	}

@@ -149,7 +149,7 @@ func (p *capturePlan) load() (*capture, error) {
 		}
 	}
 	c := &capture{mode: p.mode, probes: make(map[string]probe), coverage: p.coverage.clone()}
-	if err := c.load(spec, p.variables, ebpf.CollectionOptions{Cache: p.cache}, p.shapes, p.ringBytes); err != nil {
+	if err := c.load(spec, p.variables, *sys.LoadOptions(p.cache, nil), p.shapes, p.ringBytes); err != nil {
 		return nil, err
 	}
 	return c, nil

@@ -3,13 +3,21 @@
 package capture
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/test/need"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -78,4 +86,39 @@ func TestCloseLeavesSlowDetachToTheKernel(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// TestLoadReadsNoModuleTypes checks that loading the hooks leaves the types of kernel modules unread, because a host
+// may have hundreds of modules. The only module of this test has damaged types, so reading them fails the load.
+func TestLoadReadsNoModuleTypes(t *testing.T) {
+	need.Root(t)
+	need.BPF(t)
+	h := &Host{KernelBTF: btf.NewCache()}
+	plan, err := h.planCapture(bpfmap.ModeFexit, nil, 1<<20, false)
+	if errors.Is(err, bpfmap.ErrUnsupported) {
+		need.Skip(t, err.Error())
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	const module = "damaged_module"
+	modules := t.TempDir()
+	if err := os.WriteFile(filepath.Join(modules, module), []byte("no types"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	runtime.LockOSThread() // The thread stays locked, so that its mounts end with the test.
+	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount(modules, filepath.Dir(btfPath), "", unix.MS_BIND, ""); err != nil {
+		t.Fatal(err)
+	}
+	// A host that refuses trampolines fails the load, too, but only after the loader has read the types.
+	if c, err := plan.load(); err == nil {
+		c.Close()
+	} else if strings.Contains(err.Error(), module) {
+		t.Error(err)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
@@ -47,7 +48,7 @@ func (w *Watch) Self() *Watch                     { return w }
 func (w *Watch) Collection() *ebpf.Collection     { return w.capture.collection }
 func (w *Watch) Links() map[string]link.Link      { return w.capture.links }
 func (w *Watch) WatchID(id, slot uint32) error    { return w.capture.watch(id, slot) }
-func (w *Watch) OpenInFlight() (*inFlight, error) { return openInFlight(w.capture, nil) }
+func (w *Watch) OpenInFlight() (*inFlight, error) { return openInFlight(w.capture, btf.NewCache()) }
 
 func (f *inFlight) Begin()              { f.begin() }
 func (f *inFlight) Done() (bool, error) { return f.done() }

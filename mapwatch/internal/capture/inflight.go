@@ -58,7 +58,7 @@ func openInFlight(c *capture, cache *btf.Cache) (_ *inFlight, err error) {
 	spec.Maps[inflightMapOffsets].MaxEntries = uint32(cpus)
 	spec.Maps[inflightMapQuiet].MaxEntries = uint32(inFlightImages * cpus)
 	f := &inFlight{}
-	if f.collection, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Cache: cache}); err != nil {
+	if f.collection, err = ebpf.NewCollectionWithOptions(spec, *sys.LoadOptions(cache, nil)); err != nil {
 		return nil, fmt.Errorf("load the program that looks for writes in progress: %w", err)
 	}
 	defer func() {

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 )
 
@@ -29,4 +30,11 @@ func BTFCache() *btf.Cache {
 		})
 	}
 	return sharedBTF.cache
+}
+
+// LoadOptions returns the options for loading an object that refers to the kernel's types; cache is not nil. Our
+// programs use no type of a module, but by default the loader decodes and searches the types of every loaded module.
+func LoadOptions(cache *btf.Cache, replacements map[string]*ebpf.Map) *ebpf.CollectionOptions {
+	kernel, _ := cache.Kernel() // Without the types, the loader tries again and reports the error.
+	return &ebpf.CollectionOptions{Cache: cache, Programs: ebpf.ProgramOptions{KernelTypes: kernel}, MapReplacements: replacements}
 }
