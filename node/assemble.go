@@ -47,6 +47,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
+	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}
 	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
 		carryOut: func(writes int) { n.replicator.carryOut(n.maps.all, writes) }}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, scope: scope{maps: n.maps}, on: n.on, hlc: hlc,
@@ -65,7 +66,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 // maps are known.
 func (n *Node) connect(c *gossip.Cluster) {
 	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
-	n.progress.cluster, n.health.cluster, n.replicator.cluster = c, c, c
+	n.progress.cluster, n.health.cluster, n.grace.cluster, n.replicator.cluster = c, c, c, c
 	c.Handle(wire.AskHandover, n.handover.serve)
 	c.Handle(wire.AskSurvey, rehearsal.Answerer(func(ctx context.Context) (audit.Setup, error) { return n.auditor.current(ctx) }))
 }

@@ -46,6 +46,7 @@ func (n *Node) features() []feature.Feature {
 			on.Fault.Add(portsProblem) // This follows References, so that the status shows a fault of the links between maps first.
 			on.Maintain.Add(retryRefused)
 			on.Maintain.Add(n.health.survey)
+			on.Tick.Add(n.grace.endFinished)
 		}),
 		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
 		n.lifetime.Preexisting,

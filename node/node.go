@@ -68,6 +68,7 @@ type Node struct {
 	binder     *binder
 	progress   *progress
 	health     *health
+	grace      *reloadGrace
 	drift      *hostDrift
 	replicator *replicator
 

@@ -30,6 +30,9 @@ var errRemoved = errors.New("the map was taken out of the configuration")
 // kernel map that stays keeps what programs have changed, unless the old options kept that kind of change
 // from other members. If a target leads to another kernel map, the store wins where it has a key.
 //
+// A ready member stays ready meanwhile, unless a target leads to another kernel map, or another member serves an added map.
+// ReadyForRollout is false until all maps are bound and filled.
+//
 // Reload blocks until Run has begun, while it scans the maps whose options change, and while the kernel attaches
 // the capture. If ctx ends before, it returns the cause and changes nothing.
 func (n *Node) Reload(ctx context.Context, c Config) error {
@@ -45,15 +48,20 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 	if err := n.flushChanging(ctx, here); err != nil {
 		return err
 	}
+	wasReady, _ := n.Ready(ctx)
 	var refused error
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		if n.capture.Reopening() { // every kernel map must stay open
 			return false
 		}
+		bound := n.grace.kernelMaps()
 		// The scans that follow outlast this call, and end with the event loop.
 		if refused = n.binder.reload(context.WithoutCancel(ctx), c, here); refused == nil {
 			n.maps.elsewhere = elsewhere
 			n.recordReload(given)
+			if wasReady {
+				n.grace.begin(bound)
+			}
 		}
 		return true
 	}); err != nil {
@@ -130,12 +138,30 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	}
 	bd.maps.configured, bd.maps.local = maps, slices.Clone(c.Local)
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
+	bd.noteUnloaded()
 	for _, f := range bd.on.Reloaded {
 		f(ctx)
 	}
 	bd.importDue(ctx)
 	return nil
 }
+
+// noteUnloaded finds the added maps that no program has loaded. Until bindDue opens their targets, they would delay readiness.
+func (bd *binder) noteUnloaded() {
+	for i, a := range bd.maps.absent {
+		if !a.isUnopened() {
+			continue
+		}
+		if m, err := bd.opener.Open(a.Parsed); err == nil {
+			m.Close()
+		} else if mayCome(a.Parsed, err) {
+			bd.maps.absent[i].why = fmt.Errorf("%w; %w", err, errWaiting)
+		}
+	}
+}
+
+// isUnopened reports whether the binder has not tried to open the target yet. Each attempt wraps errWaiting with its cause.
+func (a absentMap) isUnopened() bool { return errors.Is(errWaiting, a.why) }
 
 // checkTargets returns an error for each map that is new or leads elsewhere now, and cannot be
 // replicated. A map that is not there yet is no error. It ignores patterns, and returns the names

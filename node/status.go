@@ -127,6 +127,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 // ends readiness only if another ready, active member is missing nothing.
 // If it is not ready, Ready returns the reasons. A map that no program has loaded since the start is not
 // waited for: there is nothing to fill, and a roll-out must go on. Status.InSync is false.
+// Reload says when the maps that it adds or changes end readiness.
 func (n *Node) Ready(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.NotReady)
 }
@@ -154,34 +155,33 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 		f.ClockOffsetMS, f.ClockFault = phrase.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
 		f.RolloutHold = n.disk.rollout.reason
 		f.Maps, f.Unmatched = n.mapStatuses(), n.patterns.unmatched()
-		if n.capture.attaching() {
+		for _, c := range n.maps.targets {
+			if n.grace.covers(c.Name) {
+				f.Reloading = append(f.Reloading, c.Name)
+			}
+		}
+		inGrace := func(name string) bool { return slices.Contains(f.Reloading, name) }
+		onlyGrace := len(f.Reloading) > 0 && !slices.ContainsFunc(n.maps.all, func(b *binding) bool { return b.Kernel != nil && !inGrace(b.Name) })
+		if n.capture.attaching() && !onlyGrace {
 			waits = append(waits, finding.Attaching)
 		}
 		for _, a := range n.maps.absent {
-			if !errors.Is(a.why, mapwatch.ErrNotFound) {
+			if !errors.Is(a.why, mapwatch.ErrNotFound) && !inGrace(a.Name) {
 				f.Readiness[a.Name] = finding.NotReady | finding.BlocksRollout
 			}
 		}
 		for _, b := range n.maps.all {
-			if n.patterns.hasEnded(b.Name) {
+			if n.patterns.hasEnded(b.Name) || inGrace(b.Name) && b.Stage != feature.Live {
 				continue
 			}
 			f.Readiness[b.Name] = n.health.readiness(b)
-			switch {
-			case b.Stage != feature.Live || b.refusal != nil: // its status has the reason
-			case b.pinMoved():
-				waits = append(waits, fmt.Sprintf("map %s: its pin has just changed", b.Name))
-			case b.announcement != knownFromStart && b.announcement != announcedLate:
-				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
-			case b.State.Conns.Preexisting.Watching() > 0:
-				waits = append(waits, fmt.Sprintf("map %s: other members disagree on %s; the agent checks what programs use", b.Name, phrase.Count(b.State.Conns.Preexisting.Watching(), "element")))
-			case b.State.Conns.Stale.Undecided():
-				waits = append(waits, fmt.Sprintf("map %s: some connections may have ended; the agent checks which host carries the traffic", b.Name))
-			case joined:
-				filling = append(filling, b.Name)
-				if b.counts != nil {
-					filling = append(filling, b.counts.store.Name)
-				}
+			if b.Stage != feature.Live || b.refusal != nil || inGrace(b.Name) { // Its status or f.Reloading has the reason.
+				continue
+			}
+			if wait := b.readinessWait(); wait != "" {
+				waits = append(waits, "map "+b.Name+": "+wait)
+			} else if joined {
+				filling = append(filling, b.storeNames()...)
 			}
 		}
 	})
@@ -192,6 +192,29 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	}
 	f.Waits = slices.Compact(waits) // a map and its counts
 	return f
+}
+
+// readinessWait returns what readiness waits for in a live map, apart from its initial sync, or "".
+func (b *binding) readinessWait() string {
+	switch {
+	case b.pinMoved():
+		return "its pin has just changed"
+	case b.announcement != knownFromStart && b.announcement != announcedLate:
+		return "it came late: the cluster is yet to be told of it"
+	case b.State.Conns.Preexisting.Watching() > 0:
+		return fmt.Sprintf("other members disagree on %s; the agent checks what programs use", phrase.Count(b.State.Conns.Preexisting.Watching(), "element"))
+	case b.State.Conns.Stale.Undecided():
+		return "some connections may have ended; the agent checks which host carries the traffic"
+	}
+	return ""
+}
+
+// storeNames returns the names under which the cluster knows a map and its counts.
+func (b *binding) storeNames() []string {
+	if b.counts != nil {
+		return []string{b.Name, b.counts.store.Name}
+	}
+	return []string{b.Name}
 }
 
 // pinMoved reports whether the pin has changed since the binder last looked. A probe must not pass on the map that a loader has just replaced.
@@ -221,6 +244,7 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	s.Members, s.Network = n.Members(), n.cluster.Stats()
 	s.Within = age.Seconds()
 	inspect.MarkUnproven(s.Members, outdated)
+	inspect.MarkReloading(s.Members, facts.Reloading)
 	s.Unjoined = len(n.config.Join)+len(n.cluster.Known()) == 0 && len(s.Members) == 1
 	n.addCensus(s.Maps)
 	for _, m := range s.Maps { // also one that the cluster does not know yet

@@ -31,6 +31,7 @@ type Facts struct {
 	// Only the agent itself can fill in the following fields.
 	Err        error    // Err says why the event loop has not answered.
 	Waits      []string // Waits says what the member still needs to complete its initial sync.
+	Reloading  []string // Reloading names the maps that a ready member still binds or fills after a reload.
 	OwnSplits  []string // OwnSplits are the items of Status.Splits that a seed of this host causes.
 	ClockFault string   // ClockFault says how this host's clock disagrees with most others.
 	// Readiness has, by map name, the further verdicts that fail while the map has an error or has not been read yet, such as
@@ -129,6 +130,9 @@ func (c *collector) agent() {
 	}
 	for _, why := range c.Waits {
 		c.add(Finding{Kind: Agent, Severity: unready, Evidence: why})
+	}
+	for _, name := range c.Reloading {
+		c.add(Finding{Map: name, Kind: Agent, Severity: unready &^ NotReady, Evidence: "map " + name + ": its reload is not finished"})
 	}
 	if c.Err != nil {
 		c.add(Finding{Kind: Agent, Severity: Unhealthy | unready, Evidence: c.Err.Error()})

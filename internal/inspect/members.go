@@ -50,6 +50,18 @@ func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	}
 }
 
+// MarkReloading lists, among the maps that this member lacks, those that it still binds or fills after a reload. The member is
+// ready meanwhile, so only this mark shows a reader of the status that the member is not fit.
+func MarkReloading(members []status.Member, mapNames []string) {
+	i := slices.IndexFunc(members, func(m status.Member) bool { return m.Self })
+	if i < 0 || len(mapNames) == 0 {
+		return
+	}
+	m := &members[i]
+	m.InSync, m.Lacks = false, slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Lacks, mapNames))))
+	m.WhyNot = append(m.WhyNot, "has not finished the reload of "+strings.Join(mapNames, ", "))
+}
+
 // FoldCounts hides the separate store that replicates a map's count fields, and reports its faults under the map's
 // own name. It changes known in place, and returns it.
 func FoldCounts(known []gossip.Member) []gossip.Member {

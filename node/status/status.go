@@ -67,7 +67,7 @@ type Member struct {
 	WhyNot        []string   `json:"why_not"`            // in sync, in words that follow the member's name; empty if it is, or if it left for good
 	Differ        []string   `json:"differ"`             // maps whose entries are not those of this member
 	Unproven      []string   `json:"unproven,omitempty"` // with Status.Within: maps whose evidence is older
-	Lacks         []string   `json:"lacks"`              // maps that it is to have and lacks: there is no map at its target, one of another shape, or no target
+	Lacks         []string   `json:"lacks"`              // maps that it is to have and lacks: there is no map at its target, one of another shape, no target, or (for this member) an unfinished reload
 	Alone         []string   `json:"alone"`              // maps that no other living member is to have, probably because of a misspelled name
 	Without       []string   `json:"without"`            // of lacks: the maps that its configuration does not name, or that no pin under its patterns has
 	Unbacked      []Unbacked `json:"unbacked"`           // maps of which no other member could take over from it; by map name
