@@ -133,9 +133,9 @@ type configAdviser interface {
 	ConfigAdvice() []string
 }
 
-// accessAdvice returns the advice on the agent's own settings: whether its file is in force, and whether every user of
+// settingsAdvice returns the advice on the agent's own settings: whether its file is in force, and whether every user of
 // this host can command the agent.
-func (s *Server) accessAdvice() (advice []string) {
+func (s *Server) settingsAdvice() (advice []string) {
 	if n, can := s.node.(configAdviser); can {
 		advice = n.ConfigAdvice()
 	}
