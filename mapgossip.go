@@ -34,7 +34,7 @@ import (
 //	check readiness       WaitReady, Ready, ReadyForRollout, Healthy
 //	read the status       Status, StatusWithin, Maps, Members, Address, Ways
 //	monitor               Collector, Observe, UntilBeat
-//	read entries          Entry, Entries, Follow, Search, Read
+//	read entries          Entry, Entries, Follow, Read
 //	parse keys            ParseKey, Layouts
 //	write entries         Put, Delete, Load
 //	compare members       Copies, Diff, Views, Survey

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"strconv"
 
 	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/node"
 )
 
 // These are the entries of one page of a search.
@@ -19,18 +17,11 @@ const (
 	maxPageEntries     = 1000
 )
 
-// searcher is a Node that can select a page of entries.
-type searcher interface {
-	Search(ctx context.Context, mapName string, q inspect.Query) (inspect.Page, error)
-}
-
-var _ searcher = (*node.Node)(nil)
-
 // search reads the whole map, so it shares the quota of the streams of entries.
 func (s *Server) search(w http.ResponseWriter, r *http.Request) {
-	n, can := s.node.(searcher)
+	n, can := inspect.SearcherOf(s.node)
 	if !can {
-		answer(w, http.StatusNotImplemented, Error{"this agent does not search entries: its program must give api.NewServer a Node with the method Search"})
+		answer(w, http.StatusNotImplemented, Error{"this agent does not search entries: its program must give api.NewServer a *node.Node, or a type that embeds one"})
 		return
 	}
 	q, err := parseQuery(r.URL.RawQuery)

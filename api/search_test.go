@@ -1,17 +1,22 @@
 package api
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestSearch: a member pages through the entries that two members wrote, and another member understands its cursor.
@@ -57,6 +62,45 @@ func TestSearchRefuses(t *testing.T) {
 		t.Errorf("another host gets %d %s", w.Code, w.Body)
 	}
 	if w := get(t, struct{ Node }{n}, http.MethodGet, path); w.Code != http.StatusNotImplemented {
-		t.Errorf("a Node without Search answers %d %s", w.Code, w.Body)
+		t.Errorf("a Node that cannot search answers %d %s", w.Code, w.Body)
 	}
+}
+
+// TestSearchWithFields: a search matches and shows elements as this host's kernel map has them, and not in their shared form.
+// It also works through a wrapper of the Node, as the agent has one.
+func TestSearchWithFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.AddFieldHost(time.Hour, map[string]int{"eth0": 2, "eth1": 3})
+		b := r.AddFieldHost(time.Hour, map[string]int{"eth0": 3, "eth1": 7})
+		pass(5 * time.Second)
+		for flow := range uint32(4) { // The even flows are on eth0, and the odd ones on eth1.
+			value := nodetest.Conntrack{Ifindex: 2 + flow%2, State: 9}
+			if err := a.Map.Write(nodetest.ConntrackKey(flow, value.Ifindex), value.Bytes(), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(5 * time.Second)
+		key := func(flow, ifindex uint32) string { return hex.EncodeToString(nodetest.ConntrackKey(flow, ifindex)) }
+		search := func(h *nodetest.FieldHost, query string, want ...string) (page inspect.Page) {
+			t.Helper()
+			w := get(t, struct{ *node.Node }{h.Node}, http.MethodGet, "/v1/maps/flows/search?"+query)
+			err := json.Unmarshal(w.Body.Bytes(), &page)
+			var got []string
+			for _, e := range page.Entries {
+				got = append(got, e.Key)
+			}
+			if err != nil || w.Code != http.StatusOK || !slices.Equal(got, want) {
+				t.Fatalf("%s on %s: %d %s, want the keys %q: %v", query, h.Name, w.Code, w.Body, want, err)
+			}
+			return page
+		}
+		search(a, "q="+key(1, 3), key(1, 3))
+		search(b, "q="+key(1, 7), key(1, 7))
+		search(b, "q="+key(1, 3))
+		onThree := fmt.Sprintf("q=value=%x", nodetest.Conntrack{Ifindex: 3, State: 9}.Bytes())
+		search(a, onThree, key(1, 3), key(3, 3))
+		search(b, onThree, key(0, 3), key(2, 3))
+		search(b, "after="+search(a, "limit=2", key(0, 2), key(1, 3)).Next, key(2, 3), key(3, 7))
+	})
 }

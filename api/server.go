@@ -21,9 +21,10 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Search, Handover, or Put, Delete and Load,
+// Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
+// Only *node.Node and such wrappers can search entries for the web page. With any other Node, that route answers 501.
 type Node interface {
 	Members() []node.Member
 	Maps(context.Context) ([]node.MapStatus, error)

@@ -60,11 +60,8 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 	return inspect.Entries(ctx, source{n, mapName}, tombstones, fn)
 }
 
-// Search returns one page of the entries that match a query, for the route /v1/maps/NAME/search. It reads the
-// map as Entries does, and has the same errors, or ErrKey for a text that is no filter.
-func (n *Node) Search(ctx context.Context, mapName string, q inspect.Query) (inspect.Page, error) {
-	return inspect.Search(ctx, source{n, mapName}, q)
-}
+// searchable lets package api search a Node, also through a wrapper. The alias keeps the embedded field unexported.
+type searchable = inspect.Searchable
 
 // Read calls fn with the store of a map. Nothing changes the store while fn runs; fn must
 // not write to it, must keep nothing of it and must return within some milliseconds,

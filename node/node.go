@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -50,6 +51,8 @@ const (
 //
 // It answers what programs and people ask, and passes on what they order. Its parts do the work.
 type Node struct {
+	searchable
+
 	config  Config
 	given   atomic.Pointer[Config] // given is what the method Config returns.
 	log     *slog.Logger
@@ -109,6 +112,7 @@ func New(config Config) (_ *Node, err error) {
 	n := &Node{config: config, log: config.Logger, kernel: config.Kernel,
 		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.given.Store(given)
+	n.searchable = inspect.NewSearchable(func(mapName string) inspect.Source { return source{n, mapName} })
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
 	}

@@ -16,8 +16,6 @@ var newExports = []string{
 	// A program that embeds the agent writes lists as the commands do, and waits for its writes.
 	"node.LoadOptions.Column", "node.LoadOptions.Except", "node.LoadOptions.Strict", "node.MapOptions.Key",
 	"node.Node.StatusWithin", "api.Client.StatusWithin",
-	// Package api searches entries for the web page.
-	"node.Node.Search",
 }
 
 // TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
