@@ -71,13 +71,15 @@ func runStatus(ctx context.Context, c *call) error {
 type detail struct {
 	columns      bool // columns shows all columns and rows, and the lines "ready" and "healthy" also if they say yes.
 	reasons      bool // reasons shows full reasons, and the line "fit" also if it says yes.
+	missed       bool // missed counts missed members, too, among those that should have a map.
 	leastMembers int  // leastMembers is the value of --members, or 0.
 }
 
 // statusDetail keeps all columns and lines for a pipe or a file, because released scripts search for them.
 func (c *call) statusDetail() detail {
 	wide := c.Text("wide") == "true"
-	return detail{columns: wide || !c.flags.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
+	terminal := onTerminal(c.stdout) || c.flags.Changed("wide") && !wide // --wide=false asks for the screen of a terminal.
+	return detail{columns: wide || !terminal, reasons: wide, missed: terminal}
 }
 
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,
@@ -170,7 +172,11 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	}
 
 	fmt.Fprintln(w)
-	writeMapStates(w, s.Maps, now, with.columns, p)
+	maps := s.Maps
+	if with.missed {
+		maps = expectMissed(maps, s.Members)
+	}
+	writeMapStates(w, maps, now, with.columns, p)
 	fmt.Fprintln(w)
 	if with.reasons {
 		writeDelays(w, s.Maps, p)
@@ -267,7 +273,25 @@ func roleWords(maps []node.MapStatus) (texts []string) {
 	return texts
 }
 
-// havingWord says how many of the living members that are to have a map have it.
+// expectMissed returns a copy of maps in which Expected also counts the missed members that last reported the map. A missed
+// member that reported no maps counts for each map that all members should have. The web page has the same rule (missedBy).
+func expectMissed(maps []node.MapStatus, members []node.Member) []node.MapStatus {
+	maps = slices.Clone(maps)
+	for i := range maps {
+		m := &maps[i]
+		m.Expected = cmp.Or(m.Expected, m.MembersAlive)
+		forAll := m.Expected == m.MembersAlive
+		for _, o := range members {
+			had := len(o.Room) == 0 && forAll || slices.ContainsFunc(o.Room, func(r node.Room) bool { return r.Map == m.Name })
+			if had && (o.Absent || o.State == "dead") {
+				m.Expected++
+			}
+		}
+	}
+	return maps
+}
+
+// havingWord says how many of the members that are to have a map have it.
 func havingWord(m node.MapStatus, p palette) string {
 	expected := cmp.Or(m.Expected, m.MembersAlive) // agents of earlier versions expect it on all
 	word := fmt.Sprintf("%d of %d", m.Members, expected)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/node"
 )
 
 // terminal returns a file that is a terminal, and a function that returns what it shows.
@@ -118,5 +120,33 @@ func TestColumns(t *testing.T) {
 	}
 	if got := abridged(strings.Repeat("é", widestValue+1)); visible(got) != widestValue || !strings.HasSuffix(got, "é…") {
 		t.Errorf("abridged to %q", got)
+	}
+}
+
+// TestStatusCountsMissedMembers: on a terminal, a missed member counts for the maps that it had. A pipe keeps the released count.
+func TestStatusCountsMissedMembers(t *testing.T) {
+	s := fake.Well()
+	s.Maps = []node.MapStatus{{Name: "flows", Members: 2, MembersAlive: 2}, {Name: "other", Members: 2, MembersAlive: 2},
+		{Name: "some", Members: 1, MembersAlive: 2, Expected: 1}}
+	s.InSync, s.Members = false, append(s.Members,
+		node.Member{Node: "lb-3", State: "dead", Room: []node.Room{{Map: "flows"}}},
+		node.Member{Node: "lb-4", State: "left", Absent: true}, // It reported no maps, so it counts for those of all members.
+		node.Member{Node: "lb-5", State: "left"})
+	at := agentAt(t, newMux(fake.Node{State: s}))
+	count := regexp.MustCompile(`(?m)^(?:flows|other|some) +(\d+ of \d+)`)
+	check := func(where, screen, want string) {
+		var counts []string
+		for _, found := range count.FindAllStringSubmatch(screen, -1) {
+			counts = append(counts, found[1])
+		}
+		if got := strings.Join(counts, ", "); got != want {
+			t.Errorf("%s: %s, want %s:\n%s", where, got, want, screen)
+		}
+	}
+	for _, args := range [][]string{{"status", "--http", at}, {"status", "--http", at, "--wide"}} {
+		tty, shown := terminal(t)
+		run(t.Context(), args, []string{"NO_COLOR=1"}, tty, os.Stderr)
+		check("terminal", shown(), "2 of 4, 2 of 3, 1 of 1")
+		check("pipe", invoke(t, nil, args...).stdout, "2 of 2, 2 of 2, 1 of 1")
 	}
 }
