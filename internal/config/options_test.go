@@ -101,3 +101,12 @@ func TestCheckReadsStandardFile(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckNamesMissingStandardFile(t *testing.T) {
+	c := newAgentSource(nil)
+	c.checkByDefault = t.TempDir() + "/agent.yaml"
+	must(t, c.ParseAgent([]string{"--check"}))
+	if _, err := c.Options(); err == nil || !strings.Contains(err.Error(), c.checkByDefault+" does not exist: create") {
+		t.Errorf("%v, want the name of the file that --check has looked for", err)
+	}
+}
