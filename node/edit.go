@@ -9,13 +9,15 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/profile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // LoadOptions are the options of a load.
 type LoadOptions struct {
-	Value    string            // Value is the value for each key of a list. A dump takes none.
+	Value    string            // Value is the value for each key of a list, as for Put. A dump takes none.
 	Replace  bool              // Replace first deletes the entries that the file lacks.
 	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
 	DryRun   bool              // DryRun checks and counts, and writes nothing.
@@ -33,7 +35,8 @@ var ErrInput = edit.ErrInput
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts on every host,
 // and makes this member the entry's owner. Both texts are in a form of ParseKeys. The key must be complete and
-// unambiguous; fields that the value omits are zero.
+// unambiguous; fields that the value omits are zero. An empty value stands for the default of the map's profile, and is
+// an error without one.
 //
 // Put returns when the entry is in this host's kernel map, unless the host is on standby or WriteReport.Pending is set. It
 // does not wait for other members. Errors: ErrUnknownMap, ErrInput, ErrStopped, the cause of the end of ctx, or why the
@@ -116,6 +119,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	}
 	rp, m := n.replicator, &edit.Map{Name: mapName}
 	var leased feature.Lease
+	var config MapConfig
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		switch {
 		case b.Kernel == nil || b.Stage != feature.Live:
@@ -129,6 +133,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 			capacity = capacity.Without(b.Translation().Subset())
 		}
 		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
+		config = b.MapConfig
 		m.Renews = b.State.List.ExpiresUnowned()
 		m.Options, m.DeletesCount = b.MapOptions, b.State.EditDeletesCount()
 		if filled, why := n.cluster.Filled(mapName); !filled {
@@ -140,11 +145,26 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		return nil, err
 	}
 	m.Format.Key, m.Format.Value = leased.Kernel.Layouts()
+	put := profilePut(config)
+	m.Format.DefaultValue, m.Format.ValueExample = put.Default[m.Format.Shape.ValueBytes], put.Example
 	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {
 		m.Format.Members = n.memberAddrs()
 	}
 	m.Call = func(ctx context.Context, f func(edit.Iteration)) error { return rp.edit(ctx, leased, f) }
 	return m, nil
+}
+
+// profilePut returns what the map's profile says about a write without a value. The result is zero without a profile.
+func profilePut(c MapConfig) profile.Put {
+	if c.Profile == "" {
+		return profile.Put{}
+	}
+	p, err := option.ProfileOf(c.MapOptions)
+	if err != nil {
+		return profile.Put{}
+	}
+	known, _ := option.Known(c, p) // Config.Validate has reported the errors.
+	return known.Put
 }
 
 // edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if the map is no longer live.

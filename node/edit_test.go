@@ -389,3 +389,45 @@ func TestDeleteIdleConnection(t *testing.T) {
 		}
 	})
 }
+
+// A write without a value gets one only from a profile that knows a single value for such a map. Other errors name an example.
+func TestProfileSuppliesValue(t *testing.T) {
+	for _, test := range []struct {
+		profile, name string
+		valueBytes    int
+		example       string // example is a part of the error, or empty if the profile supplies the value.
+	}{
+		{"dnsdist", "addr-v4", 8, ""},
+		{"dnsdist", "addr-v4", 16, "0x00000000000000000100000000000000 drops"}, // Zeros would let the client pass.
+		{"xdp-filter", "filter_ipv4", 8, "1 matches packets from"},
+		{"", "flows", 2, "such as 0x0100"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, ctx := nodetest.New(t, 1, nodetest.LAN), t.Context()
+			shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: test.valueBytes}
+			if test.profile == "xdp-filter" {
+				shape.Type, shape.CPUs = mapwatch.TypePerCPUHash, 2
+			}
+			c, kernel, m := r.Prepare(0, shape)
+			c.Maps = []node.MapConfig{{Name: test.name, Target: nodetest.Pin, MapOptions: node.MapOptions{Profile: test.profile}}}
+			a := r.Start(c, kernel, m)
+			nodetest.Pass(15 * time.Second)
+			_, put := a.Put(ctx, test.name, "192.0.2.1", "")
+			_, load := a.Load(ctx, test.name, strings.NewReader("192.0.2.2\n"), node.LoadOptions{Strict: true})
+			written := 0
+			for _, err := range []error{put, load} {
+				if err == nil {
+					written++
+				}
+				if (err == nil) != (test.example == "") || err != nil && (!errors.Is(err, node.ErrInput) || !strings.Contains(err.Error(), test.example)) {
+					t.Errorf("%+v: %v", test, err)
+				}
+			}
+			wantLenAfter(t, time.Second, written, a)
+			dump := fmt.Sprintf(`{"map":"m","key":"c0000203","value":"%0*x"}`, 2*test.valueBytes, 1)
+			if _, err := a.Load(ctx, test.name, strings.NewReader(dump), node.LoadOptions{}); err != nil && strings.Contains(err.Error(), "--value") {
+				t.Errorf("%+v: a dump is taken to have --value: %v", test, err)
+			}
+		})
+	}
+}

@@ -119,7 +119,8 @@ func (c *call) addOnlyMap(ctx context.Context) bool {
 
 func (c *call) argumentsFit() error {
 	blank := slices.Contains(c.flags.Args(), "")
-	switch fits := (c.flags.NArg() == len(c.command.takes) || c.command.key && c.flags.NArg() > len(c.command.takes)) && !blank; {
+	extra := c.flags.NArg() - len(c.command.takes)
+	switch fits := (extra == 0 || extra > 0 && c.command.key || extra == -1 && c.command.optionalLast) && !blank; {
 	case c.command.more && !blank, fits:
 		return nil
 	case len(c.command.takes) == 0 && !c.command.more:
@@ -131,6 +132,11 @@ func (c *call) argumentsFit() error {
 	case blank:
 		return fmt.Errorf("%s: an argument is empty; 'mapgossip %s --help' says what it takes", c.flags.Name(), c.flags.Name())
 	}
+	return c.wrongCount()
+}
+
+// wrongCount returns the error for a wrong number of arguments of a command that takes several.
+func (c *call) wrongCount() error {
 	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.flags.Name(), len(c.command.takes), phrase.Some(c.command.takes), c.flags.Name())
 }
 

@@ -27,6 +27,8 @@ type command struct {
 	// optionalName lets NAME default to the agent's only map. A command that writes must not set it, because the user may
 	// mean a map that has not appeared on this host yet.
 	optionalName bool
+	// optionalLast lets the command run without the last argument of takes.
+	optionalLast bool
 }
 
 func commands() []command {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -15,7 +16,7 @@ import (
 )
 
 func putCommand() command {
-	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, flags: writeFlags}
+	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, optionalLast: true, flags: writeFlags}
 }
 
 // writeFlags defines the flags of a command that writes to a map.
@@ -24,25 +25,40 @@ func writeFlags(flags *pflag.FlagSet) {
 	flags.String("wait", "", "")
 }
 
-// runPut writes one entry through the agent.
+// runPut writes one entry through the agent. Without VALUE, the agent takes the default of the map's profile. Few maps have
+// a default, so a put without VALUE that the agent does not accept is a usage error.
 func runPut(ctx context.Context, c *call) error {
 	if c.flags.NArg() > len(c.command.takes) {
 		return config.Usage(fmt.Errorf("unexpected argument %q: put a key or a value with blanks in quotes", c.flags.Arg(3)))
 	}
-	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
-		return err
-	}
 	t := c.types(c.flags.Arg(0))
+	a, err := sendPut(ctx, c, t)
+	if err != nil && c.flags.Arg(2) == "" {
+		if t.failed != nil { // The missing argument may be NAME.
+			err = errors.Join(c.wrongCount(), err)
+		}
+		err = config.Usage(err)
+	}
+	return showWrite(ctx, c, a, err)
+}
+
+// sendPut waits for the map of t, and sends the key and the value to the agent.
+func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteReport], err error) {
+	if err := c.awaitMap(ctx, t.mapName); err != nil {
+		return a, err
+	}
 	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warn)
 	if err != nil {
-		return err
+		return a, err
+	}
+	if t.failed != nil && c.flags.Arg(2) == "" {
+		return a, t.failed
 	}
 	value, err := t.valueForAgent(ctx, c.flags.Arg(2))
 	if err != nil {
-		return err
+		return a, err
 	}
-	a, err := c.agent.Put(ctx, t.mapName, key, value)
-	return showWrite(ctx, c, a, err)
+	return c.agent.Put(ctx, t.mapName, key, value)
 }
 
 // keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent parses the text. It

@@ -1,6 +1,7 @@
 package edit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,6 +68,9 @@ type Iteration struct {
 
 // Put writes one entry.
 func (m *Map) Put(ctx context.Context, key, value string) (Report, error) {
+	if value = cmp.Or(value, m.Format.DefaultValue); value == "" {
+		return Report{}, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
+	}
 	l := newList(&m.Format)
 	parsed, err := l.value(value)
 	if err != nil {

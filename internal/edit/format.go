@@ -24,6 +24,23 @@ type Format struct {
 	// Fields converts elements to the shared form, which members exchange. It is nil if that form equals the host form.
 	Fields   *hostmap.Translated
 	Capacity int // Capacity is how many shared elements the agent can write into the kernel map.
+	// DefaultValue replaces a missing value. Without it, the error names ValueExample. Both come from the map's profile, and
+	// may be empty.
+	DefaultValue, ValueExample string
+}
+
+// maxExampleBytes is the size of the largest value for which an error makes up an example.
+const maxExampleBytes = 8
+
+// missingValue completes the error for a missing value with an example.
+func (f *Format) missingValue(text string) error {
+	switch size := f.Shape.ValueBytes; {
+	case f.ValueExample != "":
+		text += "; for example, " + f.ValueExample
+	case 0 < size && size <= maxExampleBytes:
+		text += ", such as 0x01" + strings.Repeat("00", size-1)
+	}
+	return errors.New(text)
 }
 
 // value parses a value into its host form.
@@ -55,6 +72,11 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	l.isDump = ofBpftool || isDump(head)
 	switch {
 	case !l.isDump:
+		if value == nil && l.format.DefaultValue != "" {
+			if value, err = l.value(l.format.DefaultValue); err != nil {
+				return err
+			}
+		}
 		err = l.readList(in, o.Column, value, renew)
 	case value != nil:
 		return errors.New("the file is a dump, which has its own values: leave out --value")
@@ -113,7 +135,7 @@ func (l *list) addLine(find keyFinder, line string, value []byte, number int) er
 	case err != nil:
 		return err
 	case value == nil:
-		return errors.New("a list has only keys: give their value with --value")
+		return l.format.missingValue("a list has only keys: give their value with --value")
 	}
 	return nil
 }

@@ -15,5 +15,8 @@ maps:
     members: {value.counter: "value[0:8]"}
     fields: {value.counter: local}
     options: {key: ipv4-host-order}
+    put:
+      default: {8: "0x0000000000000000"}  # The value is only a counter. With external=true, an action follows it.
+      example: 0x00000000000000000100000000000000 drops the client's queries
   - {<<: *blocked, name: addr-v6, key_bytes: 16, options: {key: ipv6}}
-  - {<<: *blocked, name: qnames, key_bytes: 0, options: null}
+  - {<<: *blocked, name: qnames, key_bytes: 0, options: null, put: {}}

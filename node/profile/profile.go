@@ -67,6 +67,15 @@ type Map struct {
 	Tables     []Table           `yaml:"tables" json:"tables,omitempty"`
 	Needs      map[string]Need   `yaml:"needs" json:"needs,omitempty"` // by the name of the option
 	Services   Services          `yaml:"services" json:"services,omitzero"`
+	Put        Put               `yaml:"put" json:"put,omitzero"`
+}
+
+// Put is what the commands put and load need if the user gives no value.
+type Put struct {
+	// Default is the value to write, by the size of the map's values in bytes, because another size is another format. A
+	// size has a default only if the program leaves no choice, as when the key's presence alone means a ban.
+	Default map[int]string `yaml:"default" json:"default,omitempty"`
+	Example string         `yaml:"example" json:"example,omitempty"` // Example follows "for example," in the error for other sizes.
 }
 
 // Services is for a map whose key has the number of a service, which the option "only" cannot test. A failover needs

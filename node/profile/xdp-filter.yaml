@@ -13,6 +13,13 @@ maps:
     members: {value: "value[0:8]"}
     fields: {value: local bits 6-63}
     options: {percpu: same, key: ipv4}
+    put:  # There is no default, because a blocklist needs 1, but 'xdp-filter ip' writes 2.
+      example: 1 matches packets from the address, and 2 matches packets to it
   - {<<: *rules, name: filter_ipv6, options: {percpu: same, key: ipv6}}
   - {<<: *rules, name: filter_ethernet, key_bytes: 6, options: {percpu: same, key: mac}}
-  - {<<: *rules, name: filter_ports, key_bytes: 4, options: {percpu: same, key: port}}
+  - <<: *rules
+    name: filter_ports
+    key_bytes: 4
+    options: {percpu: same, key: port}
+    put:
+      example: 6 matches TCP packets to the port, and 5 matches TCP packets from it
