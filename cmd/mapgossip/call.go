@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -138,6 +139,14 @@ func (c *call) argumentsFit() error {
 // wrongCount returns the error for a wrong number of arguments of a command that takes several.
 func (c *call) wrongCount() error {
 	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.flags.Name(), len(c.command.takes), phrase.Some(c.command.takes), c.flags.Name())
+}
+
+// explainAddress adds a remedy to err if nothing listens at an --http that is neither loopback nor a unix socket.
+func (c *call) explainAddress(err error) error {
+	if len(c.agent.At) != 1 || c.agent.At[0].IsLocal() || !errors.Is(err, syscall.ECONNREFUSED) {
+		return err
+	}
+	return errors.Join(err, errors.New("by default, an agent listens only on "+api.DefaultHTTP+" or a unix socket: run the command on the agent's host, and leave out --http"))
 }
 
 // show prints an agent's answer: the JSON as it came, or what table prints of the value in

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"io"
 	"net/http"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
@@ -59,6 +61,19 @@ func TestOnlyMapIsNotGuessed(t *testing.T) {
 		at := agentAt(t, newMux(fake.Node{State: test.state}))
 		if r := invoke(t, []string{"MAPGOSSIP_HTTP=" + at}, test.args...); r.code != exitUsage {
 			t.Errorf("%q: %+v", test.args, r)
+		}
+	}
+}
+
+// The host's own name does not lead to an agent that listens at its default address.
+func TestRefusedConnectionNamesDefaultAddress(t *testing.T) {
+	for at, want := range map[string]bool{"lb-1:7947": true, "192.0.2.1:7947": true, "localhost:7947": false, "unix:/run/a.sock": false} {
+		c := newCall("put", nil, io.Discard, io.Discard)
+		if err := c.parse([]string{"--http", at}); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.explainAddress(syscall.ECONNREFUSED); strings.Contains(err.Error(), "leave out --http") != want {
+			t.Errorf("%s: %v", at, err)
 		}
 	}
 }

@@ -102,7 +102,7 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 			err = c.check(ctx)
 		}
 		if err == nil {
-			err = command.run(ctx, c)
+			err = c.explainAddress(command.run(ctx, c))
 		}
 		if name == "agent" { // A failed agent must exit, and be restarted, even if nobody reads its log.
 			log := stall.NewWriter(stderr)
