@@ -174,7 +174,7 @@ func callerOf(r *http.Request) access.Caller {
 // browser on behalf of another site.
 func fromHere(r *http.Request) error {
 	if !overUnix(r) && !fromLoopback(r) {
-		return errors.New("only from the agent's own host, over loopback or a unix socket")
+		return errors.New("the agent takes this request only over loopback or a unix socket, even from its own host: run the command on that host, and leave out --http or give it a loopback address or unix:PATH")
 	}
 	if err := forThisHost(r); err != nil {
 		return err

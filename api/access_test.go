@@ -220,3 +220,12 @@ func TestClientRejectsEmptyAnswers(t *testing.T) {
 		t.Errorf("call %d: %v", i, errs[i])
 	}
 }
+
+// A command that reaches the agent by the host's own address looks like one from another host, so the refusal must help both.
+func TestCommandOverOtherAddressNamesRemedy(t *testing.T) {
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
+	r.RemoteAddr, r.Host = "192.0.2.1:99", clientHost
+	if err := fromHere(r); err == nil || !strings.Contains(err.Error(), "leave out --http") {
+		t.Errorf("%v, want a refusal with the remedy", err)
+	}
+}

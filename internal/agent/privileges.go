@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -31,6 +33,7 @@ type requirements struct {
 	loadsPrograms  bool     // loadsPrograms means that the agent may load BPF programs, for capture or for the fields of a map.
 	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
 	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
+	missingOuter   string   // missingOuter is the PATH of a target PATH/* if PATH does not exist, and so may become a map of maps.
 	inaccessible   []string // inaccessible lists the files that this user cannot open without capabilities.
 	foreignKeyring string   // foreignKeyring is the keyring's path if rewriting the file needs chown(2).
 }
@@ -71,6 +74,9 @@ func requirementsOf(o config.Options) (requirements, error) {
 		if outer, inner := target.Outer(); inner { // PATH/* needs map IDs if PATH is a map of maps, but not if PATH is a directory.
 			if stat, err := os.Stat(outer.Path); err != nil || !stat.IsDir() {
 				d.byID, target = true, outer
+				if outer.Path != "" && errors.Is(err, fs.ErrNotExist) {
+					d.missingOuter = outer.Path
+				}
 			}
 		}
 		if target.Path == "" {

@@ -154,3 +154,17 @@ func TestDemandsByID(t *testing.T) {
 		}
 	}
 }
+
+func TestReloadNamesMissingDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "nat")
+	d, err := requirementsOf(config.Options{Config: node.Config{Maps: []node.MapConfig{{Target: dir + "/*"}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := d.droppedError([]cap.Value{cap.SYS_ADMIN}); !strings.Contains(err.Error(), "create the directory "+dir) {
+		t.Errorf("%v, want the remedy for a directory that does not exist", err)
+	}
+	if err := d.droppedError([]cap.Value{cap.CHOWN}); strings.Contains(err.Error(), dir) {
+		t.Errorf("%v, but the directory is not the cause", err)
+	}
+}

@@ -130,14 +130,22 @@ func checkCapabilities(o config.Options, dropped []cap.Value) error {
 	if err != nil {
 		return err
 	}
-	var names []string
-	for _, v := range d.kept(func(v cap.Value) bool { return slices.Contains(dropped, v) || hasCapability(v) }) {
-		if !hasCapability(v) {
-			names = append(names, strings.ToUpper(v.String()))
-		}
-	}
-	if len(names) > 0 {
-		return fmt.Errorf("this configuration needs %s, which the agent dropped at its start: restart it", strings.Join(names, " and "))
+	needed := d.kept(func(v cap.Value) bool { return slices.Contains(dropped, v) || hasCapability(v) })
+	if missing := slices.DeleteFunc(needed, hasCapability); len(missing) > 0 {
+		return d.droppedError(missing)
 	}
 	return nil
+}
+
+// droppedError returns the error for a reload that needs capabilities which the agent has dropped.
+func (d requirements) droppedError(missing []cap.Value) error {
+	var names []string
+	for _, v := range missing {
+		names = append(names, strings.ToUpper(v.String()))
+	}
+	err := fmt.Errorf("this configuration needs %s, which the agent dropped at its start: restart it", strings.Join(names, " and "))
+	if d.missingOuter != "" && slices.Contains(missing, cap.SYS_ADMIN) {
+		return fmt.Errorf("%s does not exist, and could become a map of maps, so %w, or create the directory %[1]s and reload again", d.missingOuter, err)
+	}
+	return err
 }
