@@ -30,6 +30,9 @@ func (s *Store) place(key []byte) (at int, tag uint32) {
 	return int(known.public % Buckets), uint32(private)*MaxParts | uint32(known.public/Buckets%MaxParts)
 }
 
+// place holds the two results of Store.place.
+type place struct{ bucket, tag uint32 }
+
 // hashedKeys is about how many keys pass between Prefetch of a key and its merge.
 const hashedKeys = 256
 

@@ -54,9 +54,10 @@ type Store struct {
 	collected   uint64
 	refused     uint64
 
-	scratch    []byte // holds an encoding while it is hashed
-	likely     []Slot // what Prefetch returned
-	prefetched byte   // keeps the compiler from removing the reads of Prefetch
+	scratch      []byte  // holds an encoding while it is hashed
+	likely       []Slot  // what Prefetch returned
+	prefetchedAt []place // where the keys of the latest Prefetch belong
+	prefetched   byte    // keeps the compiler from removing the reads of Prefetch
 }
 
 // NewStore returns an empty store for a map with these key and value sizes.
@@ -106,14 +107,37 @@ func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) { return s.m
 // Readmit is Merge without ErrDeleted. It is for a key whose tombstone may not have meant a delete.
 func (s *Store) Readmit(e Entry) (slot Slot, changed bool, err error) { return s.merge(&e, true) }
 
+// Spot says where the store has a key, or where it would put the key. It is valid until the store changes.
+type Spot struct {
+	Slot  Slot // Slot is valid only if Known is set.
+	Known bool
+	place place
+}
+
+// Seek returns the Spot of a key that the latest Prefetch got at the given index. It need not hash the key again.
+func (s *Store) Seek(index int, key []byte) Spot { return s.seek(s.prefetchedAt[index], key) }
+
+func (s *Store) seek(p place, key []byte) Spot {
+	i, found := s.find(&s.buckets[p.bucket], p.tag, key)
+	return Spot{Slot(i), found, p}
+}
+
+// MergeAt is Merge for an entry whose key has the given Spot.
+func (s *Store) MergeAt(spot Spot, e *Entry) (slot Slot, changed bool, err error) {
+	return s.mergeAt(spot, e, false)
+}
+
 func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err error) {
+	at, tag := s.place(e.Key)
+	return s.mergeAt(s.seek(place{uint32(at), tag}, e.Key), e, readmit)
+}
+
+func (s *Store) mergeAt(spot Spot, e *Entry, readmit bool) (slot Slot, changed bool, err error) {
 	if !s.fits(e) {
 		return 0, false, s.misfit(*e)
 	}
-	at, tag := s.place(e.Key)
-	b := &s.buckets[at]
-	i, found := s.find(b, tag, e.Key)
-	if !found {
+	at, tag, i := int(spot.place.bucket), spot.place.tag, uint32(spot.Slot)
+	if !spot.Known {
 		if s.progress.below(e.Version.Time.Wall) {
 			switch {
 			case e.Deleted:
@@ -123,7 +147,7 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 			}
 		}
 		i = s.add(e)
-		b.insert(tag, i)
+		s.buckets[at].insert(tag, i)
 	} else if !s.beats(e, i) {
 		if !e.Deleted && !readmit && s.obsolete(s.row(i)) && s.refuse(e) { // no exchange sends this tombstone
 			return 0, false, ErrDeleted
@@ -144,9 +168,12 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 	return Slot(i), true, nil
 }
 
+// MayRefuse reports whether Merge can return ErrDeleted for a value with this version.
+func (s *Store) MayRefuse(v Version) bool { return !s.merging && s.progress.covers(v) }
+
 // refuse reports whether the version of e shows that its key was deleted, and counts that.
 func (s *Store) refuse(e *Entry) bool {
-	if s.merging || !s.progress.covers(e.Version) {
+	if !s.MayRefuse(e.Version) {
 		return false
 	}
 	s.refused++
