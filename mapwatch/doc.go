@@ -50,7 +50,12 @@
 // Apply moves its thread between CPUs for an LRU map with BPF_F_NO_COMMON_LRU, which takes
 // sched_setaffinity(2), and CAP_PERFMON to find the lists with free elements: see lru_spread.go.
 //
+// A search for new keys (InsertSearcher) reads the kernel's memory. That takes Linux 5.10 with BTF, and CAP_PERFMON.
+//
 // # Hazards
+//
+// HAZARD: one call of a Scan cannot end between two elements. So the kernel walks an empty hash map in one call, which takes 5 ms
+// for each million of max_entries. During any such call, its CPU runs no kprobe or tracepoint programs (bpf_prog_active).
 //
 // HAZARD: records get lost (Counts), and some writes call no function that can
 // be hooked: stores through a looked-up pointer, atomic adds,

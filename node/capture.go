@@ -252,7 +252,7 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 			b.capture.validFrom = cp.clock.now()
 		}
 		mode, reason := w.Capture(i)
-		b.State.NoValues = mode == mapwatch.ModeFentry
+		b.State.NoValues, b.State.NoRecords = mode == mapwatch.ModeFentry, mode == mapwatch.ModeScan
 		b.Scans.Interval = cp.scanInterval(mode)
 		how := fmt.Sprint(mode, b.Scans.Interval, reason)
 		named[how] = append(named[how], b.Name)
@@ -314,7 +314,7 @@ func (cp *capturer) isStale() bool {
 func (cp *capturer) rewatch(ctx context.Context) {
 	cp.rewatching = true
 	for b := range cp.maps.withKernel() {
-		b.Scans.Interval = cp.scanInterval(mapwatch.ModeScan)
+		b.Scans.Interval, b.State.NoRecords = cp.scanInterval(mapwatch.ModeScan), false // The next Watch may have hooks.
 	}
 	old, maps := cp.watch, slices.Collect(cp.maps.withKernel())
 	var before []*binding
@@ -460,28 +460,9 @@ func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
 
 // record passes one batch to the maps. first is when the first change of this iteration was made (boot).
 func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
-	for i := range batch.Changes {
-		c := &batch.Changes[i]
-		b := cp.watched[c.Map]
-		if cp.upto < b.capture.validFrom {
-			continue // the record may be of the kernel map that was replaced
-		}
-		hostmap.Sighted(b.Kernel, int(c.Map)-b.capture.index, c.Key, 1)
-		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
-			b.State.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
-		}
-		if (i == 0 || batch.Changes[i-1].Map != c.Map) && !c.Inherited { // The first record of a run is its oldest.
-			b.scan.NoteRecord(time.Duration(now-c.Captured), now)
-		}
-		if c.Kind == mapwatch.Deleted {
-			for _, f := range b.Hooks.Deleting {
-				f(&b.Map, c.Key, first, now)
-			}
-		}
-		if slot, won := b.State.Record(*c, cp.clock.wall(c.Captured), now); won {
-			for _, f := range b.Hooks.Won {
-				f(&b.Map, slot, feature.Origin{Captured: c})
-			}
+	for some := range slices.Chunk(batch.Changes, reconcile.PrefetchKeys) {
+		for i := cp.recordPlain(some, now); i < len(some); i++ {
+			cp.recordOne(&some[i], i == 0 || some[i-1].Map != some[i].Map, first, now)
 		}
 	}
 	cp.upto = max(cp.upto, batch.Upto)
@@ -491,6 +472,40 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	for _, i := range batch.Drained {
 		cp.watched[i].scan.Drained = true
 		cp.watched[i].State.Unsettled.Drained(now)
+	}
+}
+
+// recordPlain prepares the map of the first change for at most reconcile.PrefetchKeys changes, and passes it the first of them as
+// far as they can take the shortcut. It returns how many those were.
+func (cp *capturer) recordPlain(changes []mapwatch.Change, now int64) int {
+	b := cp.watched[changes[0].Map] // With several maps, this is likely the one that changes most.
+	b.State.Prefetch(len(changes), func(i int) []byte { return changes[i].Key })
+	if !b.takesShortcuts() || cp.upto < b.capture.validFrom || changes[0].Inherited {
+		return 0
+	}
+	b.scan.NoteRecord(time.Duration(now-changes[0].Captured), now)
+	return b.State.RecordPlain(changes, cp.clock.wall, now)
+}
+
+// recordOne passes any change to its map. The argument oldest says that the change is the first of a run of changes to that map.
+func (cp *capturer) recordOne(c *mapwatch.Change, oldest bool, first, now int64) {
+	b := cp.watched[c.Map]
+	if cp.upto < b.capture.validFrom {
+		return // The record may be of the kernel map that was replaced.
+	}
+	hostmap.Sighted(b.Kernel, c.Map-b.capture.index, c.Key, 1)
+	if oldest && !c.Inherited {
+		b.scan.NoteRecord(time.Duration(now-c.Captured), now)
+	}
+	if c.Kind == mapwatch.Deleted {
+		for _, f := range b.Hooks.Deleting {
+			f(&b.Map, c.Key, first, now)
+		}
+	}
+	if slot, won := b.State.Record(*c, cp.clock.wall(c.Captured), now); won {
+		for _, f := range b.Hooks.Won {
+			f(&b.Map, slot, feature.Origin{Captured: c})
+		}
 	}
 }
 

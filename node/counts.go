@@ -291,7 +291,7 @@ func (x *countsFeature) flush(ctx context.Context, some func(*feature.Map) bool)
 		return err
 	}
 	for i, m := range leases {
-		if err := detect.ReadFor(ctx, scan.Reader{}, m.Kernel.Watched()[0], due[i].read(ctx, m)); err != nil && !errors.Is(err, feature.ErrReplaced) {
+		if err := detect.ReadFor(ctx, m.Kernel.Watched()[0], due[i].read(ctx, m)); err != nil && !errors.Is(err, feature.ErrReplaced) {
 			return err
 		}
 	}

@@ -72,6 +72,9 @@
 //  3. replicator.carryOut does what reconcile.Map.Ready returns. It writes entries to disk, then
 //     sends them to the members, then writes to the kernel. Hooks run between these steps and after them.
 //
+// An iteration ends with a visit of all maps, unless its event has confined it to some (scope.go). In a map without options, the
+// next entries of another member are merged while the kernel takes the previous ones (merge.go).
+//
 // # Stages of a map
 //
 // The table at feature.Stage has them. The binder checks each second where the
@@ -163,7 +166,7 @@
 //   - No delay makes a record count as late. A record is of a later write than another event
 //     only if mapwatch.Batch.Upto had passed that event, or if one thread made both.
 //     Otherwise the key is unsettled.
-//   - After minRetention, a Map forgets when a quiet key was written. It waits longer if Upto
+//   - After minRetention or plainRetention, a Map forgets when a quiet key was written. It waits longer if Upto
 //     has not passed the key's last write, or if the key is unsettled.
 //   - After a restart, no time tells whether the kernel or the entry is newer. The state
 //     directory has what the kernel held that was older (state.Outlived).

@@ -6,6 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
@@ -48,6 +49,9 @@ func (n *Node) EntriesName(name string) string   { return n.maps.byName[name].en
 func (n *Node) Promise() int64                   { return n.progress.promise }
 func (n *Node) ClockJumps() int                  { return len(n.drift.view.Earlier()) }
 func (n *Node) FollowedMaps() int                { return len(n.followers.maps) }
+
+func (n *Node) TakeBatch(b mapwatch.Batch)      { n.replicator.takeBatches(applyLimit, b) }
+func (n *Node) TakesShortcuts(name string) bool { return n.maps.byName[name].takesShortcuts() }
 
 // Target returns the options in force for a map.
 func (n *Node) Target(name string) (MapConfig, bool) {

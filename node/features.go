@@ -28,7 +28,7 @@ func (n *Node) features() []feature.Feature {
 		clocks: func() clock.Members {
 			return clock.NewMembers(n.cluster.ClockBounds(), n.clock.now(), n.clock.time(), n.clock.maxSkew)
 		},
-		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
+		execute: func(store *binding) { n.replicator.carryOutMap(store, 0, nil) }}
 
 	all := []feature.Feature{
 		n.sampling,

@@ -3,13 +3,10 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // replica is the replicator as package gossip sees it (gossip.Replica). The cluster's goroutines
@@ -45,15 +42,17 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk, spread and applied; this slows down a
-// member that sends too fast. It releases the event loop after each feature.MergeLimit entries. Merge does not retain the slice
+// member that sends too fast. It releases the event loop after each feature.MergeLimit to overlapLimit entries. Merge does not retain the slice
 // or its bytes. It returns tombstones for the sender, for entries whose keys the cluster has deleted and forgotten, unless the
 // map has lately refused entries from the future.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
-		some := entries[:min(len(entries), feature.MergeLimit)]
-		merge := func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) }
+		merge := func(b *binding) {
+			handled, tombstones := r.rp.merge(b, from, entries)
+			entries, deleted = entries[handled:], append(deleted, tombstones...)
+		}
 		stopped := r.rp.loop.CallSoon(ctx, r.rp.catchUp, func() { err = r.with(name, merge) })
-		if entries, err = entries[len(some):], cmp.Or(stopped, err); err != nil || len(entries) == 0 {
+		if err = cmp.Or(stopped, err); err != nil || len(entries) == 0 {
 			return deleted, err
 		}
 	}
@@ -66,47 +65,6 @@ func (rp *replicator) catchUp() { rp.takeBatches(applyLimit, rp.capture.queued()
 
 // Idle reports whether the event loop is between two iterations.
 func (r replica) Idle() bool { return r.rp.loop.Idle() }
-
-// merge is one iteration of Merge.
-func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {
-	rp.clock.read()
-	now := rp.clock.now()
-	// If the clocks were set back, this member's own stamps may be ahead of them.
-	wall := max(rp.clock.wall(now), b.State.Stamps.Watermark())
-	b.State.Store.SetMerging(from.Merging)
-	defer b.State.Store.SetMerging(false)
-	for i := range entries {
-		if i%reconcile.PrefetchKeys == 0 {
-			b.State.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
-		}
-		e := &entries[i]
-		if err := rp.hlc.Observe(e.Version.Time, wall); err != nil && !b.State.Store.Reaches(*e) {
-			// Anti-entropy offers the entry again, until its time has come.
-			b.State.Counters.FutureTimes++
-			b.futures.Add(e.Version.Member, now, e.Version.Time.Wall)
-			continue
-		}
-		slot, won, err := b.State.Receive(*e, from.Node, from.Joining, now)
-		if errors.Is(err, crdt.ErrDeleted) {
-			if len(b.futures) == 0 { // else the key may be unknown only because its newer entry was refused
-				deleted = append(deleted, b.State.LRU.TombstoneFor(*e, wall))
-			}
-			continue
-		}
-		if err != nil {
-			rp.log.Warn("refused an entry", "map", b.Name, "from", from.Node, "error", err)
-			continue
-		}
-		if won {
-			for _, f := range b.Hooks.Won {
-				f(&b.Map, slot, feature.Origin{From: from.Node})
-			}
-		}
-	}
-	rp.scope.confine(&b.Map)
-	rp.carryOut(rp.scope.visited(), applyLimit)
-	return deleted
-}
 
 // Learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (r replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {

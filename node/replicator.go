@@ -36,6 +36,7 @@ type replicator struct {
 		Watermark() int64
 		advance(lag time.Duration, needed func(*feature.Map) bool)
 		Barrier()
+		Backlog() bool
 		silent() bool
 		modeOf(*binding) (mapwatch.Mode, string)
 	}
@@ -151,7 +152,7 @@ func (rp *replicator) noteBusy(visited []*binding) {
 // the kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
 func (rp *replicator) carryOut(maps []*binding, writes int) {
 	for _, b := range maps {
-		rp.carryOutMap(b, writes)
+		rp.carryOutMap(b, writes, nil)
 		for _, f := range rp.on.Flushed {
 			f(&b.Map)
 		}
@@ -163,11 +164,14 @@ func (rp *replicator) carryOut(maps []*binding, writes int) {
 	}
 }
 
-// carryOutMap is carryOut for one map.
-func (rp *replicator) carryOutMap(b *binding, writes int) {
+// carryOutMap is carryOut for one map. Unless merging is nil, it merges further entries during the writes to the kernel.
+func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 	wrote := false
 	for r, more := b.State.Ready(writes); more; r, more = b.State.Ready(writes) {
 		rp.loop.Step()
+		if len(r.Found) > 0 {
+			rp.confirmFound(b, r.Found)
+		}
 		if len(r.Lookup) > 0 {
 			now := rp.clock.now() // Read the clock once: a system call for each key would take a fifth of the time.
 			for _, slot := range r.Lookup {
@@ -196,7 +200,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 			}
 		}
 		if len(r.Write) > 0 {
-			rp.apply(b, r)
+			rp.apply(b, r, merging)
 			wrote = true
 		}
 		for _, f := range rp.on.Executed {
@@ -208,13 +212,17 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 	}
 }
 
-// apply writes r.Write to the kernel map.
-func (rp *replicator) apply(b *binding, r reconcile.Ready) {
+// apply writes r.Write to the kernel map. merging may be nil, as in carryOutMap.
+func (rp *replicator) apply(b *binding, r reconcile.Ready, merging *merger) {
 	start := rp.clock.now()
 	for _, f := range rp.on.Writing {
 		f(&b.Map, r)
 	}
-	b.Kernel.Apply(r.Write)
+	if ops := r.Write; merging.overlaps() {
+		merging.mergeDuring(func() { b.Kernel.Apply(ops) })
+	} else {
+		b.Kernel.Apply(ops)
+	}
 	end := rp.clock.now()
 	b.State.Written(start, end, rp.clock.wall(end))
 }
@@ -300,6 +308,18 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	}
 }
 
+// confirmFound looks up the keys at which a reader has just found a difference, and passes the results to the map.
+func (rp *replicator) confirmFound(b *binding, keys []string) {
+	all := hostmap.ContentsOf(b.Kernel, keys)
+	for i, key := range keys {
+		if all[i] == nil {
+			all[i], _ = b.Kernel.Contents([]byte(key)) // An unreadable key becomes unsettled, and lookUp then reports the error.
+		}
+	}
+	rp.clock.read()
+	b.State.ConfirmFound(all, rp.clock.now(), rp.clock.wall)
+}
+
 // lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for an unreadable key is nil.
 func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
 	for _, f := range rp.on.LookingUp {
@@ -358,6 +378,9 @@ func (rp *replicator) housekeep(ctx context.Context) {
 			f(ctx, &b.Map, now)
 		}
 		retention := max(2*b.ScansEvery(), minRetention)
+		if b.State.IsPlain() && !b.scan.Scanning() {
+			retention = plainRetention
+		}
 		if now-b.forgotAt > int64(retention)/4 {
 			b.forgotAt = now
 			b.State.Forget(now-int64(retention), now)

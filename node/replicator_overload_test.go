@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -130,7 +131,45 @@ func TestIdlePollsAreLinear(t *testing.T) {
 	})
 }
 
-// countEnds counts the iterations that end with a visit of all maps.
+// TestScansAreLinear checks that the scans of a map without hooks, and the changes that they find, make the event loop visit only
+// that map.
+func TestScansAreLinear(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seconds, visitsPerScan = 5, 12
+		r := nodetest.New(t, 1, nodetest.LAN)
+		c, kernel, first := r.Prepare(0, mapwatch.Shape{})
+		var maps []*fake.Map
+		for i := range manyMaps {
+			maps = append(maps, kernel.AddMap(mapwatch.Shape{Target: fmt.Sprint("/sys/fs/bpf/flows", i)}))
+			c.Maps = append(c.Maps, node.MapConfig{Name: fmt.Sprint("flows", i), Target: maps[i].Shape().Target})
+		}
+		c.Capture, c.ScanInterval = mapwatch.ModeScan, time.Second
+		n := r.Open(c)
+		var visits atomic.Int64
+		n.Hooks().Handled.Add(func(*feature.Map) { visits.Add(1) })
+		r.RunNode(n, c, kernel, first)
+		for second := range 2 * seconds {
+			if second == seconds { // The start is over.
+				visits.Store(0)
+			}
+			for _, m := range maps {
+				if err := m.Write(nodetest.Number(0), nodetest.Number(second), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			nodetest.Pass(time.Second)
+		}
+		if got := visits.Load() / (seconds * manyMaps); got > visitsPerScan {
+			t.Errorf("each scan of one of %d maps caused %d visits of maps, want at most %d", manyMaps, got, visitsPerScan)
+		}
+		if s, err := n.Status(t.Context()); err != nil || s.Maps[manyMaps].Counters.Local < 2*seconds-1 {
+			t.Errorf("the scans have not found the changes: %v, %+v", err, s.Maps[manyMaps].Counters)
+		}
+	})
+}
+
+// countEnds counts the iterations that end with a visit of maps.
 func countEnds(on *feature.Hooks, ends *atomic.Int64) {
 	on.Finished.Add(func() bool {
 		ends.Add(1)

@@ -118,6 +118,12 @@ func (o *Opener) prefers(own, other uint32) bool {
 // plain is a kernel map whose bytes mean the same on all hosts.
 type plain struct{ mapwatch.Map }
 
+// IsPlain reports whether m is one kernel map whose reads and writes pass unchanged and have no side effects. m may be nil.
+func IsPlain(m Map) bool {
+	_, is := m.(plain)
+	return is && Allocators(m) == nil
+}
+
 func (m plain) Contents(key []byte) ([]reconcile.Content, error) {
 	value, err := m.Lookup(key)
 	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {

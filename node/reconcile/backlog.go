@@ -66,6 +66,13 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
+// writeFresh queues the write of an entry that another member has just sent, in a plain map. The key must not wait yet. prior is the
+// fingerprint of what the kernel map holds.
+func (b *Backlog) writeFresh(slot crdt.Slot, prior fingerprint) {
+	b.keys.waitFresh(slot, prior)
+	b.writes.Push(slot)
+}
+
 // writeUnlessTaken queues a waiting entry whose key no lookup has just read. If a program may have inserted a new connection
 // with that key unnoticed, a lookup comes first, and Map.Confirm cancels the write if the lookup finds an element.
 func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {

@@ -206,7 +206,9 @@ func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted
 // reporting it. The dependents have probably changed, too. For example, if a new connection reuses a port, the dependent for that
 // port keeps its key and gets a new value.
 func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
-	cs.Preexisting.searchDependents(slot, now)
+	if cs.m.hadOptions { // A map needs an option to have dependents.
+		cs.Preexisting.searchDependents(slot, now)
+	}
 }
 
 // The methods below handle entries that other members have sent. See receive.go.
@@ -292,6 +294,22 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 		// deleted the element. The extra second allows for the versions of pre-existing elements, whose time is rounded down.
 		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now)
 	}
+}
+
+// receivedPlain is received for an entry of another member, in a map that has never had an option.
+func (cs *Conns) receivedPlain(e *crdt.Entry, known bool) {
+	if !known && cs.Preexisting.imported {
+		cs.Preexisting.adding(*e)
+	}
+	if !isPreexisting(e.Version) {
+		cs.m.Standby.hadActive, cs.Preexisting.othersWrite = true, true
+	}
+}
+
+// mayContest reports whether this host may defend cur, the entry in slot, against an ordinary write of another member. It may if
+// its kernel map had the element before the agent ran. This method is needed even in a map without options.
+func (cs *Conns) mayContest(slot crdt.Slot, cur *crdt.Entry) bool {
+	return isPreexisting(cur.Version) && cs.Preexisting.defends(slot, *cur)
 }
 
 // isExpiry reports whether a tombstone that the store has accepted counts as an expiry in the statistics, and not as a program's

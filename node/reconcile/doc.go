@@ -27,6 +27,9 @@
 //	decide.go   the one function that turns the facts of all these events into an action
 //	ready.go    Map.Ready, Map.Written: what the caller must do, and how the writes went
 //
+// plain.go has shortcuts for batches of keys that are in no doubt, and plain_found.go for what scans find on a host without hooks.
+// Both end in the same state as the files above.
+//
 // Their state is in unsettled.go (keys to look up), backlog.go (entries to write), stamp.go
 // (versions of local changes), values.go (which values are the same), capacity.go (how full the
 // kernel map is) and keytable.go (the history of each key).

@@ -46,7 +46,7 @@ type keyPage struct {
 	moved      *[pageKeys]fingerprint // after a clock change: the heldFingerprint of an element with outdated times
 	waiting    int                    // how many keys of this page wait
 	seen       *[pageKeys]snapshot
-	times      [useTimes]*[pageKeys]int64
+	times      *[useTimes]*[pageKeys]int64
 	order      *[pageKeys]position
 	preexisted [pageKeys / 64]uint64 // one bit for each key: this host, too, had the key before its agent ran
 }
@@ -183,6 +183,30 @@ func (t *keyTable) capture(slot crdt.Slot, now int64) *lastCapture {
 	return &p.captures[slot%pageKeys]
 }
 
+// recorded notes that a program's change, which has overwritten whatever the agent wrote, is now the key's entry.
+func (t *keyTable) recorded(slot crdt.Slot, c lastCapture, now int64) {
+	*t.capture(slot, now) = c
+	p := t.page(slot)
+	if p.since[slot%pageKeys] = c.captured; p.applies != nil {
+		p.applies[slot%pageKeys].applied = 0
+	}
+}
+
+// waitFresh is wait for a key that does not wait yet, and also sets flagFresh and flagWrite.
+func (t *keyTable) waitFresh(slot crdt.Slot, prior fingerprint) {
+	t.wait(slot, prior)
+	t.page(slot).waits[slot%pageKeys] |= flagFresh | flagWrite
+}
+
+// applied notes that the agent has written the entry of a waiting key whose only flag is flagFresh.
+func (t *keyTable) applied(slot crdt.Slot, a lastApply) {
+	t.setApply(slot, a, a.applyEnd)
+	p := t.page(slot)
+	p.since[slot%pageKeys], p.waits[slot%pageKeys] = a.applyStart, 0
+	p.waiting--
+	t.waiting--
+}
+
 // replaced returns the fingerprint of what the agent's latest write of a per-CPU key replaced, or 0 if that is forgotten.
 func (t *keyTable) replaced(slot crdt.Slot) fingerprint {
 	if p := t.page(slot); p != nil && p.older != nil {
@@ -304,7 +328,7 @@ func (t *keyTable) see(slot crdt.Slot, s snapshot) {
 
 // last returns the time of the given kind (see useTime) that is remembered for an element, or 0 if it is not set.
 func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
-	if p := t.page(slot); p != nil && p.times[which] != nil {
+	if p := t.page(slot); p != nil && p.times != nil && p.times[which] != nil {
 		return p.times[which][slot%pageKeys]
 	}
 	return 0
@@ -313,6 +337,9 @@ func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
 // advance sets one of the remembered times of an element to at, unless that time is later already.
 func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	p := t.makePage(slot)
+	if p.times == nil {
+		p.times = new([useTimes]*[pageKeys]int64)
+	}
 	if p.times[which] == nil {
 		p.times[which] = new([pageKeys]int64)
 	}
@@ -322,7 +349,7 @@ func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 
 // reset clears one of the remembered times of an element.
 func (t *keyTable) reset(which useTime, slot crdt.Slot) {
-	if p := t.page(slot); p != nil && p.times[which] != nil {
+	if p := t.page(slot); p != nil && p.times != nil && p.times[which] != nil {
 		p.times[which][slot%pageKeys] = 0
 	}
 }
@@ -378,9 +405,9 @@ func (t *keyTable) clear(slot crdt.Slot) {
 	if p.order != nil {
 		p.order[slot%pageKeys] = position{}
 	}
-	for _, times := range p.times {
-		if times != nil {
-			times[slot%pageKeys] = 0
+	if p.times != nil {
+		for which := range useTimes {
+			t.reset(which, slot)
 		}
 	}
 }

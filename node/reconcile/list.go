@@ -73,7 +73,12 @@ func (l *List) countsDelete(key []byte) bool {
 		return false
 	}
 	slot, known := l.store.Find(key)
-	return known && l.isRemote(slot) && l.conns.isPresent(l.store.VersionAt(slot).Member)
+	return known && l.countsDeleteAt(slot)
+}
+
+// countsDeleteAt is countsDelete for the entry in a slot, in a map whose deletes can count.
+func (l *List) countsDeleteAt(slot crdt.Slot) bool {
+	return l.isRemote(slot) && l.conns.isPresent(l.store.VersionAt(slot).Member)
 }
 
 // isRemote reports whether a slot has a live entry that only another host has written.

@@ -26,19 +26,24 @@ type Map struct {
 	Counters  Counters
 	Lags      Lags
 	NoValues  bool // records of updates lack the value, so a recorded delete needs a lookup, too
+	NoRecords bool // the kernel map has no hooks, so no record can be on its way
 
 	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string
 	options  Options
 	totals   *Counts // set if this Map stores the counter totals of a Counts instead of a kernel map's entries
 
-	array   bool  // the kernel map is an array, whose elements are zeroed instead of deleted
-	unbound bool  // no kernel map is open at present
-	movedAt int64 // boot time: when ClocksMoved was last called
+	hadOptions bool  // the Map has or has had an option; some state outlasts the option that made it
+	array      bool  // the kernel map is an array, whose elements are zeroed instead of deleted
+	unbound    bool  // no kernel map is open at present
+	movedAt    int64 // boot time: when ClocksMoved was last called
 
 	keys keyTable
 
+	found found // differences that are looked up at once, see plain_found.go
+
 	out  Ready       // what the next Ready returns
+	last Ready       // what Ready returned last; out and last swap their memory
 	next [][]byte    // a buffer that Prefetch reuses
 	read []crdt.Slot // the slots of the keys that Scanned got last, so that Conns.Age need not search for them
 }

@@ -60,6 +60,7 @@ func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes !
 func (m *Map) SetOptions(o Options) {
 	m.Conns.optionsChanging(&o)
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
+	m.hadOptions = m.hadOptions || !m.options.isPlain()
 }
 
 // policy returns whether a local change to the content c is replicated, stays local or is undone. slot is valid only if the

@@ -10,6 +10,7 @@ import (
 
 // Ready is what the caller must do about the events since the last Ready, in the order of its fields:
 //
+//	Found       look these keys up in the kernel, and pass all results to ConfirmFound; then call Ready again
 //	Lookup      look these keys up in the kernel, and pass each to Confirm; then call Ready again
 //	LastLookup  look these keys up before they are deleted, and pass each to LastLookups.LookedUp; then call Ready again
 //	Save        write these entries to disk, each with its Standing, a note of what the kernel map holds in its place
@@ -23,8 +24,9 @@ import (
 //	Recent      these keys are new and may soon change in place: look them up for a while, and pass each to Reread
 //
 // Slots name entries of the store. If a program writes a key again and again, its slot occurs several times in Save and Spread.
-// The memory belongs to the Map, and is valid until the next event.
+// The memory belongs to the Map, and is valid until the next event, except that ReceivePlain leaves it alone.
 type Ready struct {
+	Found      []string
 	Lookup     []crdt.Slot
 	LastLookup []string
 	Save       []crdt.Slot
@@ -59,6 +61,9 @@ func (r *Ready) used(slot crdt.Slot, adopted bool) {
 // Ready returns what the caller must do, with at most limit writes, or false if there is nothing to do. The caller carries that
 // out before it passes the next event, and calls Ready until it returns false.
 func (m *Map) Ready(limit int) (Ready, bool) {
+	if len(m.found.reads) > 0 {
+		return Ready{Found: m.found.ask()}, true
+	}
 	if len(m.out.Lookup) == 0 && !m.unbound {
 		if keys := m.Conns.dueLookups(limit); len(keys) > 0 {
 			return Ready{LastLookup: keys}, true
@@ -86,8 +91,10 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	for _, slot := range m.out.Adopted {
 		m.Conns.adopt(slot)
 	}
-	r := m.out
-	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0], Recent: r.Recent[:0]}
+	r, spare := m.out, &m.last
+	m.out = Ready{Lookup: r.Lookup, Write: r.Write,
+		Save: spare.Save[:0], Spread: spare.Spread[:0], Unrecorded: spare.Unrecorded[:0], Used: spare.Used[:0], Adopted: spare.Adopted[:0], Recent: spare.Recent[:0]}
+	m.last = r
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write)+len(r.Adopted) > 0
 }
 
@@ -97,8 +104,12 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 // Conns.Overwrites), the caller has set Op.Value to what the element holds now. With Options.Copies the caller does not set
 // Op.Value, so the next scan counts the element's later times as a new use of the element.
 func (m *Map) Written(start, end, wall int64) {
+	plain := m.IsPlain()
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
+		if plain && m.writtenPlain(slot, op, start, end, wall) {
+			continue
+		}
 		if op.IfAbsent && errors.Is(op.Err, mapwatch.ErrExists) {
 			m.Unsettled.again(op.Key, end)
 			m.Unsettled.add(op.Key, end)

@@ -24,7 +24,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known && m.LRU.readmits(e) {
 		return m.LRU.readmit(e, from)
 	}
-	if !known && joining && e.Version.Time.Wall == 0 && e.Version.Member == from && m.Store.Progress().MissedDeletes(from) {
+	if !known && joining && m.mayHaveMissedDelete(&e, from) {
 		return 0, false, crdt.ErrDeleted
 	}
 	waiting, same, prior := false, e.Deleted, absence
@@ -121,4 +121,10 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	m.Backlog.writeUnlessTaken(slot)
 	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
+}
+
+// mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key the members may have deleted and
+// forgotten while they did not wait for that sender.
+func (m *Map) mayHaveMissedDelete(e *crdt.Entry, from string) bool {
+	return e.Version.Time.Wall == 0 && e.Version.Member == from && m.Store.Progress().MissedDeletes(from)
 }

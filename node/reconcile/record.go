@@ -93,7 +93,7 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 	}
 	// If the key is settled and the value is unchanged, both programs wrote the same, and their order does not matter.
 	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
-	if r.captured >= m.Unsettled.watermark && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
+	if m.mayCross(&r, c) && !settled && !m.options.Copies {
 		if k.holds == holdsEntry {
 			k.holds = holdsDue
 		}
@@ -107,6 +107,11 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 	return k, crossed
 }
 
+// mayCross reports whether the change c may have been made before the key's latest recorded change, although its record came later.
+func (m *Map) mayCross(r *recent, c *mapwatch.Change) bool {
+	return r.captured >= m.Unsettled.watermark && r.captured != 0 && !r.context.Ordered(c.Context)
+}
+
 // afterRemoval returns what the kernel map holds after the record of an eviction, or of any removal on standby.
 func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
 	if !known {
@@ -117,8 +122,7 @@ func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bo
 	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	crossed := r.captured != 0 && r.captured >= m.Unsettled.watermark && !r.context.Ordered(c.Context) ||
-		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
+	crossed := m.mayCross(&r, c) || r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
 	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
 		return holdsUnknown
 	}
@@ -154,12 +158,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		m.Numbers.keepNames(slot, got)
 		m.Conns.programWrote(slot, got, c.Captured)
 		before = m.before(slot)
-		cur := m.Store.VersionAt(slot)
-		// A write made after the kernel got the store's entry is newer than that entry, even if the entry has a later timestamp.
-		// Any other write is concurrent and keeps its own time.
-		if (m.keys.hadEntry(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
-			after = cur.Time
-		}
+		after = m.timeToExceed(slot, m.keys.recent(slot).since, c.Captured)
 	}
 	v := m.Stamps.ofChange(got, wall, after)
 	if known && m.Conns.deleteCameLater(slot, c.Captured) {
@@ -168,6 +167,19 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		v.Time = crdt.Timestamp{}
 	}
 	return m.mergeRecord(c, v, same, before, crossed, now)
+}
+
+// timeToExceed returns the time that the version of a program's change must exceed. The program has made the change at the boot
+// time captured, and the kernel map has got the key's entry at the boot time since.
+//
+// A write made after the kernel got the store's entry is newer than that entry, even if the entry has a later timestamp. Any other
+// write is concurrent and keeps its own time.
+func (m *Map) timeToExceed(slot crdt.Slot, since, captured int64) (after crdt.Timestamp) {
+	cur := m.Store.VersionAt(slot)
+	if (cur.Member == m.member || m.options.SendOnly || m.keys.hadEntry(slot)) && captured >= since {
+		after = cur.Time
+	}
+	return after
 }
 
 // before returns the fingerprint of what the other copies or CPUs of a known key hold when a program changes one of them.

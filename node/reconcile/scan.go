@@ -112,7 +112,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 				}
 			}
 		case verdictLookup:
-			if postpones && !known && entries+m.Unsettled.Len() >= m.Capacity.limit {
+			if postpones && !known && entries+m.differing() >= m.Capacity.limit {
 				later.keys, later.values, later.n = append(later.keys, key...), append(later.values, kernel.Value...), later.n+1
 				continue
 			}
@@ -135,7 +135,9 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 // differs schedules a lookup for an element that differs from the store. at is the boot time at which the scan read the
 // element.
 func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
-	s.pace.differed++
+	if s.pace.differed++; m.confirmsAtOnce(key, kernel, at, s.findings) {
+		return
+	}
 	s.findings.add(m.unsettleScanned(key, kernel, at, now))
 	m.trustScan(key, kernel, at)
 }
@@ -223,14 +225,16 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				m.LRU.evict(slot) // The fallback map has the element.
 				continue
 			}
+			s.pace.differed++
+			if unseen++; m.confirmsAtOnce(e.Key, Content{}, now, s.findings) {
+				continue
+			}
 			u := m.unsettleScanned(e.Key, Content{}, now, now)
 			u.had = max(u.had, s.had, m.Capacity.mostElements())
 			if u.scan = scanDiffers; s.drained || m.Unsettled.drained >= s.began {
 				u.scan = scanDrained
 			}
 			s.findings.add(u)
-			s.pace.differed++
-			unseen++
 		}
 	}
 	if s.freed += unseen; s.next < len(s.seen) || len(s.later) > 0 {

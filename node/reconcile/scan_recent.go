@@ -58,7 +58,9 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 	}
 	for _, c := range kernel {
 		if c.Present && decide(m.scanFacts(c, slot, true, false)) == verdictLookup {
-			m.unsettleScanned(e.Key, c, now, now-lookupDelay)
+			if !m.confirmsAtOnce(e.Key, c, now, nil) {
+				m.unsettleScanned(e.Key, c, now, now-lookupDelay)
+			}
 			return true
 		}
 	}
@@ -80,10 +82,12 @@ func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all boo
 		if m.Unsettled.find(key) != nil || decide(m.scanFacts(kernel, slot, known, false)) != verdictLookup {
 			continue
 		}
-		if m.Unsettled.Len() >= scanAhead || !m.Capacity.lru && entries+m.Unsettled.Len() >= m.Capacity.limit {
+		if m.differing() >= scanAhead || !m.Capacity.lru && entries+m.differing() >= m.Capacity.limit {
 			return false
 		}
-		m.unsettleScanned(key, kernel, at, now)
+		if !m.confirmsAtOnce(key, kernel, at, nil) {
+			m.unsettleScanned(key, kernel, at, now)
+		}
 	}
 	return true
 }

@@ -44,8 +44,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a local write is not stamped above what it overwrote",
 		file:  "../../node/reconcile/record.go",
-		old:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\tafter = cur.Time",
-		new:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\t_ = cur",
+		old:   "captured >= since {\n\t\tafter = cur.Time",
+		new:   "captured >= since {\n\t\t_ = cur",
 		story: "writes-replace-an-entry-from-the-future.txt",
 		rule:  "undone",
 	},
@@ -100,8 +100,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a late record counts as one of a later write than another one",
 		file:  "../../node/reconcile/record.go",
-		old:   "if r.captured >= m.Unsettled.watermark && r.captured != 0",
-		new:   "if r.captured >= c.Captured && r.captured != 0",
+		old:   "return r.captured >= m.Unsettled.watermark && r.captured != 0",
+		new:   "return r.captured >= c.Captured && r.captured != 0",
 		story: "records-come-after-later-writes.txt",
 		rule:  "stamped again",
 	},

@@ -20,8 +20,9 @@
 // A reader decides nothing. It passes what it has read to the map's reconcile.Map, and to the features that have subscribed to
 // scans or polls. A key that differs from its entry is unsettled until the reconcile.Map has had it looked up again. A crash
 // loses the changes that no reader has noticed yet, and delays.go measures that delay. A reader reads a map in chunks, and may
-// rest (pause) between them to limit its share of a CPU.
+// rest (pause) between them.
 //
-// All readers but the rereads run in the background, under a feature.Lease. Times of type int64 are nanoseconds on the
-// boot clock. Start reading at Scanner.StartDue.
+// All readers but the rereads run in the background, under a feature.Lease. They share one budget of CPU time (budget.go), and
+// reach it and the event loop through a reading (reading.go). Quick scans and rereads never wait for another reader. Times
+// of type int64 are nanoseconds on the boot clock. Start reading at Scanner.StartDue.
 package detect

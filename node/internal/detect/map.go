@@ -32,6 +32,7 @@ type Map struct {
 	took      int64     // The latest complete scan took this many nanoseconds, including its rests.
 	work      workTimes // The latest full scans took this long, without their rests.
 	quickWork workTimes // The latest quick scans took this long.
+	searches  bool      // Those quick scans searched in the kernel, instead of copying the map.
 
 	account account // Unlike the other fields, account is guarded by the lock of the Scanner's budget.
 

@@ -46,6 +46,9 @@ type workTimes [2]time.Duration
 // Add notes the latest scan.
 func (w *workTimes) Add(took time.Duration) { *w = workTimes{took, cmp.Or(w[0], took)} }
 
+// Latest returns the duration of the latest scan, or 0 before the first scan.
+func (w *workTimes) Latest() time.Duration { return w[0] }
+
 // Typical returns the shorter of the two durations, because a single slow scan has probably waited for the CPU. It returns 0
 // before the first scan.
 func (w *workTimes) Typical() time.Duration { return min(w[0], w[1]) }

@@ -95,20 +95,24 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	}); err != nil || len(features) == 0 {
 		return err
 	}
-	reader := p.reading.reader(m.Shape().MaxEntries, whenTold)
-	budgeted := reader.Rest
-	paced := scan.RestWhenBehind(throttle.Throttle{Factor: pollRest / len(features), MaxWork: PollInterval / pollRest}, began, PollInterval)
-	reader.Rest = func(from, to int64) time.Duration { return max(budgeted(from, to), paced(from, to)) }
-	return ReadFor(ctx, reader, m, features...)
+	share := throttle.Throttle{Factor: pollRest / len(features), MaxWork: PollInterval / pollRest}
+	return serve(features, func(consumers ...func(scan.Chunk) error) error {
+		return p.reading.read(ctx, scan.Reader{Rest: scan.RestWhenBehind(share, began, PollInterval)}, m, consumers...)
+	})
 }
 
-// ReadFor reads a kernel map once, passes each chunk to all features, and then calls their Done. It blocks.
-func ReadFor(ctx context.Context, reader scan.Reader, m scan.Map, features ...feature.PollHooks) error {
+// ReadFor reads a kernel map once at full speed, passes each chunk to all features, and then calls their Done. It blocks.
+func ReadFor(ctx context.Context, m scan.Map, features ...feature.PollHooks) error {
+	return serve(features, func(consumers ...func(scan.Chunk) error) error { return scan.Reader{}.Read(ctx, m, consumers...) })
+}
+
+// serve lets read pass the chunks of a kernel map to all features, and then calls their Done.
+func serve(features []feature.PollHooks, read func(consumers ...func(scan.Chunk) error) error) error {
 	consumers := make([]func(scan.Chunk) error, len(features))
 	for i, f := range features {
 		consumers[i] = f.Read
 	}
-	err := reader.Read(ctx, m, consumers...)
+	err := read(consumers...)
 	for _, f := range features {
 		if err == nil && f.Done != nil {
 			err = f.Done()

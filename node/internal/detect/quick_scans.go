@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -23,10 +24,11 @@ type quickScans struct {
 	running map[*Map]*quickScanner
 }
 
-// quickScanner is the state of one map's quick scans. Only the event loop uses the field inserted.
+// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted and primed.
 type quickScanner struct {
 	inserts  hostmap.Inserts
 	inserted int64 // At this boot time, the agent last found a new key.
+	primed   bool  // A quick scan of the present kind, search or copy, has run.
 	// wake signals a new key. It cuts short the pause between two quick scans, which grows while the map is idle.
 	wake chan struct{}
 }
@@ -101,12 +103,15 @@ func (f *quickScans) noteRead(scanned *Map, now int64) {
 
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
 func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
+	if searches := q.inserts.Searches(); searches != m.searches { // A search and a copy of the map take very different times.
+		m.searches, m.quickWork, q.primed = searches, workTimes{}, false
+	}
 	regular := max(m.ScansEvery(), time.Duration(m.took))
 	period := pace{
 		Maps:     len(f.running),
 		Regular:  float64(m.work.Typical()) / float64(regular),
-		Work:     min(m.quickWork.Typical(), m.work.Typical()), // The map may have shrunk since its last quick scan.
-		Searches: q.inserts.Searches(),
+		Work:     min(m.quickWork.Typical(), m.work.Latest()), // The map may have shrunk since its last quick scan.
+		Searches: m.searches,
 		Idle:     time.Duration(f.host.Now() - q.inserted),
 	}.Period()
 	if period >= regular || !f.needed(m) {
@@ -122,7 +127,6 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 	m := r.m
 	var period time.Duration
 	plan := func() { period = f.period(m, q) }
-	searched := false
 	for began, err := f.host.Now(), visit.Call(ctx, plan); err == nil && period > 0; {
 		select {
 		case <-f.host.Loop.Done():
@@ -139,15 +143,13 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 		began, r.work = f.host.Now(), 0
 		failed := f.scan(ctx, r, lease, q.inserts)
 		err = cmp.Or(failed, visit.Call(ctx, func() {
-			// The first search may have to load its program, and finds nothing. Neither it nor the copies of the map before it show
-			// how long searches take.
-			searches := q.inserts.Searches()
-			if searches && !searched {
-				m.quickWork = workTimes{}
-			} else if m.quickWork.Add(r.work); failed == nil {
-				f.noteRead(m, f.host.Now())
+			// The first search finds nothing, and may have to load its program. So it does not show how long searches take.
+			if q.primed || !m.searches {
+				if m.quickWork.Add(r.work); failed == nil {
+					f.noteRead(m, f.host.Now())
+				}
 			}
-			searched = searches
+			q.primed = true
 			plan()
 		}))
 	}
@@ -160,7 +162,7 @@ var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk"
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.
 func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts hostmap.Inserts) error {
 	for i, one := range inserts {
-		err := r.reader(one.Source.Shape().MaxEntries, ownPace).Read(ctx, one.Source, onlyChanged(one.Changes, func(e elements) (left error) {
+		err := r.readAtOnce(ctx, scan.Reader{}, one.Source, true, onlyChanged(one.Changes, func(e elements) (left error) {
 			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
 			err := lease.Call(ctx, func() {
 				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, f.host.Now()) {

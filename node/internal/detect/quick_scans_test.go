@@ -60,6 +60,26 @@ func TestQuickScans(t *testing.T) {
 	}
 }
 
+// TestSearchesInLargeMap checks that a map whose regular scans take the whole share of quick scans still gets them, once it can
+// search for new keys.
+func TestSearchesInLargeMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, _ := firewalls(t, mapwatch.ModeScan, mapwatch.Shape{MaxEntries: 1000})
+		a.reads.scanTakes.Store(int64(160 * time.Millisecond))
+		key := a.open(t, 0, 100*time.Millisecond) // A full scan follows, which shows the agent how large the map is.
+		nodetest.Pass(time.Minute)
+		key = a.open(t, key, 5*time.Second)
+		if delay := a.MapStatus(t).NoticeDelay; delay < 1 {
+			t.Errorf("without searches, new keys are noticed after %v s", delay)
+		}
+		a.reads.searchTakes.Store(int64(5 * time.Millisecond))
+		a.open(t, key, 13*time.Second)
+		if s := a.MapStatus(t); s.NoticeDelay < 0.1 || s.NoticeDelay > 0.11 || s.PointerDelay > 1.1 {
+			t.Errorf("with searches, new keys are noticed after %v s, and other changes after %v s; want 0.1 and 1", s.NoticeDelay, s.PointerDelay)
+		}
+	})
+}
+
 // TestQuickScansIgnoreOldKeys checks that quick scans ignore old keys. A busy counter is sent only by the regular scans, and a
 // list that is flushed and refilled between two regular scans never shrinks on the other host.
 func TestQuickScansIgnoreOldKeys(t *testing.T) {

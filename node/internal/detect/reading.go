@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -39,32 +40,63 @@ func (r *reading) call(ctx context.Context, f func()) error {
 // lease returns a lease of the map whose calls go through call. It must run on the event loop.
 func (r *reading) lease() feature.Lease { return r.m.Lease(r.call) }
 
-// rests says whether a reader rests, and whether its work counts against the budget.
-type rests uint8
+// endPiece returns the work of a piece that has run between two boot times, and adds it to r.work. The result is at most what is
+// plausible in a map of the given shape.
+func (r *reading) endPiece(shape mapwatch.Shape, from, to int64) time.Duration {
+	work := max(0, time.Duration(to-from-r.waited.Swap(0)))
+	r.work += work
+	return min(work, plausibleWork(shape.MaxEntries))
+}
 
-const (
-	whenTold rests = iota // The reader rests as long as the budget says.
-	ownPace               // The reader never rests within a read. The other readers make up for its work.
-	urgent                // Somebody waits for the read, which therefore ignores the budget.
-)
+// read passes all elements of a kernel map to the consumers, in turns with the other readers, and rests as long as the budget says.
+// The Rest and Wait of reader may be nil, and can only make the pauses longer.
+func (r *reading) read(ctx context.Context, reader scan.Reader, kernel scan.Map, consumers ...func(scan.Chunk) error) error {
+	b, rest, wait, hasTurn := &r.sc.budget, reader.Rest, reader.Wait, false
+	takeTurn := func() error {
+		select {
+		case b.turns <- struct{}{}:
+			r.waited.Store(0)
+			hasTurn = true
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	reader.Now = r.sc.host.Now
+	reader.Rest = func(from, to int64) (pause time.Duration) {
+		if !hasTurn { // The read has failed during a pause.
+			return 0
+		}
+		<-b.turns
+		if hasTurn = false; rest != nil {
+			pause = rest(from, to)
+		}
+		return max(pause, b.spend(&r.m.account, r.endPiece(kernel.Shape(), from, to), to))
+	}
+	reader.Wait = func() error {
+		if wait != nil {
+			if err := wait(); err != nil {
+				return err
+			}
+		}
+		return takeTurn()
+	}
+	if err := takeTurn(); err != nil {
+		return err
+	}
+	return reader.Read(ctx, kernel, consumers...)
+}
 
-// reader returns the Reader for one read of a kernel map that has the given capacity.
-func (r *reading) reader(maxEntries int, how rests) scan.Reader {
+// readAtOnce is read without turns and rests, for a scan that somebody waits for, and for a quick scan, which keeps its own pace.
+// If charged is set, the other readers make up for the work.
+func (r *reading) readAtOnce(ctx context.Context, reader scan.Reader, kernel scan.Map, charged bool, consume func(scan.Chunk) error) error {
 	r.waited.Store(0)
-	return scan.Reader{Now: r.sc.host.Now, Rest: func(from, to int64) time.Duration {
-		work := max(0, time.Duration(to-from-r.waited.Swap(0)))
-		r.work += work
-		switch work = min(work, plausibleWork(maxEntries)); how {
-		case whenTold:
-			return r.sc.budget.spend(&r.m.account, work, to)
-		case ownPace:
+	reader.Now = r.sc.host.Now
+	reader.Rest = func(from, to int64) time.Duration {
+		if work := r.endPiece(kernel.Shape(), from, to); charged {
 			r.sc.budget.spend(nil, work, to)
 		}
 		return 0
-	}}
-}
-
-// read passes all elements of a kernel map to consume, and rests as long as the budget says.
-func (r *reading) read(ctx context.Context, kernel scan.Map, consume func(scan.Chunk) error) error {
-	return r.reader(kernel.Shape().MaxEntries, whenTold).Read(ctx, kernel, consume)
+	}
+	return reader.Read(ctx, kernel, consume)
 }

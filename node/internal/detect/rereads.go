@@ -3,6 +3,7 @@ package detect
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -103,7 +104,8 @@ func (f *rereads) round() {
 		}
 		f.schedule(recent, now)
 	}
-	if f.host.Confine(changed...); len(changed) > 0 {
+	f.host.Confine(changed...)
+	if slices.ContainsFunc(changed, func(m *feature.Map) bool { return m.State.Unsettled.Len() > 0 }) {
 		f.sc.LookUp(changed...)
 	}
 }

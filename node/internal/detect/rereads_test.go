@@ -20,6 +20,7 @@ import (
 type readCounter struct {
 	mapwatch.Kernel
 	lookups, scans, scanTakes atomic.Int64
+	searchTakes               atomic.Int64 // If searchTakes is not 0, the maps can search for new keys, which takes that long.
 }
 
 type readCounted struct {
@@ -44,6 +45,20 @@ func (m readCounted) Lookup(key []byte) ([]byte, error) {
 func (m readCounted) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	m.by.scans.Add(1)
 	time.Sleep(time.Duration(m.by.scanTakes.Load()))
+	return m.Map.Scan(ctx, fn)
+}
+
+func (m readCounted) SearchesInserts() bool     { return m.by.searchTakes.Load() > 0 }
+func (m readCounted) Inserts() mapwatch.Scanner { return searched{m} }
+
+// searched is the search of a readCounted. It passes the old keys, too.
+type searched struct{ readCounted }
+
+func (m searched) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	if !m.SearchesInserts() {
+		return m.readCounted.Scan(ctx, fn)
+	}
+	time.Sleep(time.Duration(m.by.searchTakes.Load()))
 	return m.Map.Scan(ctx, fn)
 }
 

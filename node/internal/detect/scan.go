@@ -72,13 +72,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		}
 		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
 	}
-	how, read := urgent, 0
-	if purpose == scanCompare {
-		how = whenTold
-	}
-	reader := r.reader(kernel.Shape().MaxEntries, how)
-	reader.Wait = wait
-	err = reader.Read(ctx, kernel, func(c scan.Chunk) error {
+	read := 0
+	consume := func(c scan.Chunk) error {
 		for _, f := range features {
 			if f.Read != nil {
 				f.Read(ctx, c)
@@ -95,7 +90,12 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			}
 			sc.settleSoon(m)
 		})
-	})
+	}
+	if reader := (scan.Reader{Wait: wait}); purpose == scanCompare {
+		err = r.read(ctx, reader, kernel, consume)
+	} else {
+		err = r.readAtOnce(ctx, reader, kernel, false, consume)
+	}
 	if err != nil {
 		// Replacing a kernel map closes the old one, which makes the read fail. In that case, report the replacement.
 		if replaced := callIfBound(func() {}); replaced != nil {

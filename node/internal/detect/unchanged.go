@@ -45,7 +45,7 @@ func (sc *Scanner) unchanged(ctx context.Context, m *Map) (bool, error) {
 		return false, err
 	}
 	left := was.chunks
-	err := r.read(ctx, lease.Kernel, func(c scan.Chunk) error {
+	err := r.read(ctx, scan.Reader{}, lease.Kernel, func(c scan.Chunk) error {
 		if len(left) == 0 || left[0] != sc.hashChunk(c) {
 			return errChanged
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -54,7 +55,7 @@ func (sc *Scanner) scanUses(ctx context.Context, m *Map) (scanned bool, err erro
 	}); err != nil || s == nil {
 		return false, err
 	}
-	err = r.read(ctx, lease.Kernel.Watched()[0], onlyChanged(uses, func(e elements) error {
+	err = r.read(ctx, scan.Reader{}, lease.Kernel.Watched()[0], onlyChanged(uses, func(e elements) error {
 		return lease.Call(ctx, func() {
 			sc.compare(m, s, e, false, sc.host.Now())
 			sc.settleSoon(m)

@@ -1,0 +1,151 @@
+package reconcile
+
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// This file has the shortcuts for the common case: a plain map, and keys that are in no doubt. For such keys, each fact that
+// Record, Receive and Written would work out is known beforehand. So a batch of them passes the store, gets the notes that a
+// later doubt would need, and touches nothing else.
+//
+// The shortcuts decide nothing. They stop at the first key for which decide could give another verdict, and leave it to the
+// general methods. TestShortcutsAgree holds that both ways end in the same state.
+
+// IsPlain reports whether the map is a plain hash map in ordinary operation: it has never had an option, its bytes need no
+// translation, its first scan is over, and the role of the host does not concern it.
+func (m *Map) IsPlain() bool {
+	return !m.hadOptions && !m.array && !m.Capacity.lru && m.totals == nil &&
+		m.Values.normal == nil && m.Numbers.Names == nil && m.Capacity.Private == nil &&
+		m.restored == nil && !m.unbound && !m.NoValues &&
+		!m.Standby.now && len(m.Standby.changes) == 0 && m.Standby.TrustsRemovals()
+}
+
+// isPlain reports whether the options ask for nothing special. Static only describes the values.
+func (o Options) isPlain() bool { return o == Options{Static: o.Static} }
+
+// inDoubt reports whether a key waits for a lookup or for a write.
+func (m *Map) inDoubt(key []byte, at crdt.Spot) bool {
+	return m.Unsettled.find(key) != nil || at.Known && m.keys.waiting > 0 && m.keys.waits(at.Slot)
+}
+
+// RecordPlain takes the first changes as Record would, and returns how many. It stops at a change that is in doubt, or of another
+// kernel map than the first. Call Prefetch with the keys of the changes just before, and pass at most PrefetchKeys changes. The
+// map must be plain. wall converts boot time to wall time.
+func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64, now int64) int {
+	for i := range changes {
+		c := &changes[i]
+		if c.Map != changes[0].Map || !m.recordPlain(c, m.Store.Seek(i, c.Key), wall(c.Captured), now) {
+			return i
+		}
+	}
+	return len(changes)
+}
+
+// recordPlain is Record for a change that follows everything that is known of its key. For any other change, it does nothing and
+// returns false.
+func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) bool {
+	if c.Kind != mapwatch.Updated && c.Kind != mapwatch.Deleted || m.inDoubt(c.Key, at) {
+		return false
+	}
+	var after crdt.Timestamp
+	if at.Known {
+		r := m.keys.recent(at.Slot)
+		if c.Captured < r.active() || r.applied != 0 && r.applyEnd >= min(c.Captured, m.Unsettled.watermark) || m.mayCross(&r, c) {
+			return false
+		}
+		after = m.timeToExceed(at.Slot, r.since, c.Captured)
+	}
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	purges := false
+	if !got.Present {
+		m.Backlog.gainCapacity(1)
+		purges = at.Known && m.List.countsDeleteAt(at.Slot)
+	}
+	entries, _ := m.Store.Len()
+	e := crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: m.Stamps.version(wall, after)}
+	slot, won, _ := m.Store.MergeAt(at, &e)
+	if !won { // The members have collected tombstones up to a later time.
+		m.mergeRecord(c, e.Version, false, absence, nil, now)
+		return true
+	}
+	if purges {
+		m.List.noteDelete(now)
+	}
+	m.Counters.Local++
+	m.noteRecentRecord(slot, got, entries)
+	m.changed(slot, "")
+	m.Conns.stamped(slot, got, c.Captured)
+	m.keys.recorded(slot, lastCapture{c.Captured, c.Context, !got.Present}, now)
+	return true
+}
+
+// ReceivePlain takes the first entries as Receive would, after the clock has observed them, and returns how many. It stops at an
+// entry that is in doubt. Call Prefetch with the keys of the entries just before, and pass at most PrefetchKeys entries. The map
+// must be plain. wall is the present wall time, and the other arguments are those of Receive.
+//
+// ReceivePlain may run while the kernel takes the writes of the latest Ready, before Written. The keys of those writes are in
+// doubt, so their memory and their state stay as they are.
+func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall int64) int {
+	for i := range entries {
+		if e := &entries[i]; !m.receivePlain(e, m.Store.Seek(i, e.Key), from, joining, wall) {
+			return i
+		}
+	}
+	return len(entries)
+}
+
+// receivePlain is Receive for another member's entry that only its version can make lose. For any other entry, it changes no key and returns false.
+func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
+	// A pre-existing element may conflict with the key's entry. An entry that the store may refuse needs a tombstone as an answer.
+	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {
+		return false
+	}
+	if e.Version.Member == m.member || m.inDoubt(e.Key, at) || m.Stamps.clock.Observe(e.Version.Time, wall) != nil {
+		return false
+	}
+	same, isNew, prior := e.Deleted, !e.Deleted, absence
+	if at.Known {
+		cur, _ := m.Store.At(at.Slot)
+		order := e.Version.Time.Compare(cur.Version.Time)
+		expires := order == 0 && e.Deleted && !cur.Deleted // A tombstone with the time of the entry may stand for an expiry.
+		if expires || m.Conns.mayContest(at.Slot, &cur) {
+			return false
+		}
+		held := contentOf(cur)
+		if same, isNew = held.Equal(contentOf(*e)), isNew && cur.Deleted; order >= 0 && !same {
+			prior = held.fingerprint(m.Values.seed)
+		}
+	}
+	slot, won, err := m.Store.MergeAt(at, e)
+	if !won {
+		return err == nil
+	}
+	m.Conns.receivedPlain(e, at.Known)
+	m.Counters.Remote++
+	if m.changed(slot, from); isNew {
+		m.noteRecent(slot, Received)
+	}
+	if !same {
+		m.Backlog.writeFresh(slot, prior)
+	}
+	return true
+}
+
+// writtenPlain is Written for one successful write of another member's entry, whose key is in no doubt otherwise. For any other
+// write, it does nothing and returns false. The map must be plain.
+func (m *Map) writtenPlain(slot crdt.Slot, op *mapwatch.Op, start, end, wall int64) bool {
+	cell := m.keys.cell(slot)
+	if op.Err != nil || cell&allFlags != flagFresh || m.Unsettled.find(op.Key) != nil || m.keys.alsoPreexisting(slot) {
+		return false
+	}
+	m.Counters.Applied++
+	if op.Delete && fingerprint(cell&^allFlags) != absence {
+		m.Backlog.gainCapacity(1)
+	}
+	if v := m.Store.VersionAt(slot); v.Member != m.member && !m.LRU.isBackdated(v.Time) {
+		m.Lags.arrived(v.Time.Wall, wall)
+	}
+	m.keys.applied(slot, lastApply{Content{!op.Delete, op.Value}.fingerprint(m.Values.seed), start, end})
+	return true
+}
