@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -28,9 +29,10 @@ type Agent struct {
 // AgentArgs describe a Node.
 type AgentArgs struct {
 	Node         string
-	Bind         string // an IPv4 address; default: loopback
-	Target       string // its map
-	Fields       string // of the map, see node.MapOptions
+	Bind         string   // an IPv4 address; default: loopback
+	Target       string   // its map
+	Further      []string // further maps, without options
+	Fields       string   // of the map, see node.MapOptions
 	Keeps        string
 	Into         string
 	Refresh      time.Duration
@@ -51,6 +53,9 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config.Bind = netip.MustParseAddrPort(cmp.Or(args.Bind, "127.0.0.1") + ":0")
 	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Keeps: args.Keeps,
 		Refresh: args.Refresh, IdleTimeout: args.IdleTimeout, Into: args.Into}}}
+	for i, target := range args.Further {
+		config.Maps = append(config.Maps, node.MapConfig{Name: fmt.Sprint("further", i), Target: target})
+	}
 	config.ScanInterval, config.StateDir, config.Keyring = args.ScanInterval, args.StateDir, args.Keyring
 	if !args.Exchanges {
 		config.SyncInterval = rarely

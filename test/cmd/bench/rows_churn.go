@@ -130,9 +130,9 @@ func churnRow(b *bench) (lines []line, err error) {
 		limit      time.Duration
 		args       AgentArgs
 	}{
-		{fmt.Sprintf("%d connections/s, records", c.rate), "<= 3", 3 * pipe.cpu, AgentArgs{Driven: true, ScanInterval: usualScans}},
+		{fmt.Sprintf("%d connections/s, records", c.rate), "<= 2.5", 5 * pipe.cpu / 2, AgentArgs{Driven: true, ScanInterval: usualScans}},
 		{"  time, keeps, idle-timeout", "<= 4", 4 * pipe.cpu, AgentArgs{Driven: true, ScanInterval: usualScans, Fields: "value[0:8]: time", Keeps: link, IdleTimeout: time.Hour}},
-		{"  no options, scan capture", "<= 20 µs", 20 * time.Microsecond, AgentArgs{ScanInterval: time.Second}},
+		{"  no options, scan capture", "<= 3", 3 * pipe.cpu, AgentArgs{ScanInterval: time.Second}},
 	} {
 		cost, err := b.carry(c, &l.args)
 		result := line{what: l.what, result: "CPU " + each(cost.cpu, 1) + " µs/connection", yardstick: "bare pipe: " + each(pipe.cpu, 1) + " µs",

@@ -79,6 +79,8 @@ func crashRow(b *bench) ([]line, error) {
 		result:    fmt.Sprintf("%.1f %% of a core", agents.cpuPercent()),
 		yardstick: fmt.Sprintf("conntrackd: %.1f %%", conntrackd.cpuPercent()),
 		ratio:     ratio(agents.cpuPercent(), conntrackd.cpuPercent()),
+		goal:      "<= 2",
+		met:       agents.cpuPercent() <= 2*conntrackd.cpuPercent(),
 	}}, nil
 }
 

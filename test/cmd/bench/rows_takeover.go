@@ -19,21 +19,21 @@ import (
 type filler func(j *joiner, address string, entries uint64) (time.Duration, error)
 
 func takeoverRow(b *bench) ([]line, error) {
-	return b.fills("takeover by a member on standby", "", bareFill, takeOver)
+	return b.fills("takeover by a member on standby", "", 0.6, bareFill, takeOver)
 }
 
 func firstFillRow(b *bench) ([]line, error) {
 	return b.fills("the map of a member that joins",
-		"the member also merges each entry into fresh memory, and does that between two batches", bareFill, fillByJoin)
+		"the member also merges each entry into fresh memory", 0.4, bareFill, fillByJoin)
 }
 
 func refillRow(b *bench) ([]line, error) {
 	return b.fills("a full map has room again",
-		"the kernel has no batch that only inserts, so the agent and the yardstick look each key up first", bareRefill, refill)
+		"the kernel has no batch that only inserts, so the agent and the yardstick look each key up first", 0.6, bareRefill, refill)
 }
 
 // fills measures the yardstick and a new agent in turn, flowRounds times, and compares their median times.
-func (b *bench) fills(what, why string, yardstick func(*kernelMap, uint64) (time.Duration, error), fill filler) (_ []line, err error) {
+func (b *bench) fills(what, why string, goal float64, yardstick func(*kernelMap, uint64) (time.Duration, error), fill filler) (_ []line, err error) {
 	first, err := newJoiner(b.entries)
 	if err != nil {
 		return nil, err
@@ -66,8 +66,8 @@ func (b *bench) fills(what, why string, yardstick func(*kernelMap, uint64) (time
 		result:    fmt.Sprintf("%s, %.2f s until the kernel map is full", rate(b.entries, took), took.Seconds()),
 		yardstick: fmt.Sprintf("bare system calls: %.2f s", least.Seconds()),
 		ratio:     ratio(least.Seconds(), took.Seconds()),
-		goal:      "0.6 of their rate",
-		met:       least.Seconds() >= 0.6*took.Seconds(),
+		goal:      fmt.Sprint(goal, " of their rate"),
+		met:       least.Seconds() >= goal*took.Seconds(),
 		why:       why,
 	}}, nil
 }

@@ -54,6 +54,7 @@ func rows() []row {
 		{"idle", idleRow},
 		{"refresh", refreshRow},
 		{"inplace", inPlaceRow},
+		{"maps", mapsRow},
 		{"packets", packetsRow},
 		{"numbers", numbersRow},
 		{"katran", katranRow},
