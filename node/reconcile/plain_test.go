@@ -316,3 +316,19 @@ func TestFoundKeysAgree(t *testing.T) {
 		}
 	}
 }
+
+// TestRefusalIsSavedBeforeNextWrite covers a write that the kernel refuses while the next entry is merged. Saving that next entry
+// also marks all saved entries as written. If the refusal were saved only later, a run after a kill would take the missing element
+// for a program's delete.
+func TestRefusalIsSavedBeforeNextWrite(t *testing.T) {
+	w := newTwin(true, maphash.MakeSeed())
+	w.receive([]crdt.Entry{remoteEntry(1, 10)}, 10)
+	if left := w.carryOut(1, []crdt.Entry{remoteEntry(2, 10)}, 10); len(left) > 0 {
+		t.Fatal("the second entry was not merged during the write")
+	}
+	refused, _ := w.Store.Find(number(1))
+	e, _ := w.Store.At(refused)
+	if r, _ := w.Ready(math.MaxInt); len(r.Write) != 1 || !slices.Contains(r.Save, refused) || !w.Backlog.Standing(refused, e).Waiting {
+		t.Errorf("the refused entry in slot %d is not saved as waiting: %+v", refused, r)
+	}
+}
