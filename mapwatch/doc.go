@@ -54,7 +54,7 @@
 //
 // # Hazards
 //
-// HAZARD: one call of a Scan cannot end between two elements. So the kernel walks an empty hash map in one call, which takes 5 ms
+// HAZARD: a call of a Scan returns only with enough elements, or at the end of the map. So one call walks an empty hash map, in 5 ms
 // for each million of max_entries. During any such call, its CPU runs no kprobe or tracepoint programs (bpf_prog_active).
 //
 // HAZARD: records get lost (Counts), and some writes call no function that can

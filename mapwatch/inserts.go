@@ -10,11 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Scan takes about as long for one element as a search takes for searchFill elements, used or free. So a search
-// is faster if at least one in searchFill elements is in use.
+// This file searches a preallocated hash map for new keys. A search reads all of the map's elements, used or free, in the order of
+// their memory, and looks up the keys of those that have changed since the last search.
+
+// A search reads an element about searchFill times as fast as a Scan does. So it is worthwhile if at least one in searchFill
+// elements is in use.
 const searchFill = 16
 
-// A search copies free elements, too, so it does not pay for elements of more than searchBytes.
+// A search copies free elements, too, so it is not worthwhile for elements of more than searchBytes.
 const searchBytes = 512
 
 // A lookup takes about as long as a Scan of lookupWorth elements. If more keys may be new, a Scan is faster than their lookups.

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -33,7 +34,7 @@ type sliceReader struct {
 	slice   []byte       // slice is a copy of memory.
 }
 
-// kernelTable names a preallocated hash map to the program.
+// kernelTable holds what the program needs to find a preallocated hash map.
 type kernelTable struct {
 	fd, keyBytes int
 	id           uint32
@@ -98,6 +99,9 @@ func (r *sliceReader) readLocked(t kernelTable, marks []mark, first int, keys *[
 }
 
 func (r *sliceReader) loadLocked() error {
+	if missing, _ := sys.MissingCapabilities(); len(missing) > 0 {
+		return fmt.Errorf("%w: this process lacks %s; an agent with --capture scan drops CAP_PERFMON at its start, so use --capture auto", ErrPermission, strings.Join(missing, " and "))
+	}
 	if err := sys.PrepareKernelReads(); err != nil {
 		return err
 	}
@@ -105,7 +109,7 @@ func (r *sliceReader) loadLocked() error {
 	if err != nil {
 		return err
 	}
-	if err := spec.LoadAndAssign(&r.objects, &ebpf.CollectionOptions{Cache: sys.BTFCache()}); err != nil {
+	if err := spec.LoadAndAssign(&r.objects, sys.LoadOptions(sys.BTFCache(), nil)); err != nil {
 		return err
 	}
 	if r.memory, err = r.objects.Shared.Memory(); err != nil {
@@ -158,7 +162,7 @@ func allocatedElements(mapType ebpf.MapType, maxEntries int) int {
 	if mapType != ebpf.Hash {
 		return maxEntries
 	}
-	cpus, _ := ebpf.PossibleCPU() // Without the number, the keys in a few elements wait for a Scan.
+	cpus, _ := ebpf.PossibleCPU() // If the number is unknown, the spare elements are not searched, and only a Scan finds their keys.
 	return maxEntries + cpus
 }
 

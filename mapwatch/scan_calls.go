@@ -12,8 +12,7 @@ import (
 // and before Linux 6.12.117 and 7.2.13 the kernel does not reschedule during the call.
 const callBuckets = 100_000
 
-// callGrowth limits how many elements a call asks for, as a multiple of those read so far. A few elements say little about how
-// full the map is.
+// A call asks for at most callGrowth times the elements read so far, because a few elements say little about how full the map is.
 const callGrowth = 4
 
 // elementsPerCall returns how many elements the next call of a scan should ask for, at most limit. The scan has read the given
