@@ -49,7 +49,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.binder.fault = n.health.fault
 	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}
 	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
-		carryOut: func(writes int) { n.replicator.carryOut(n.maps.all, writes) }}
+		carryOut: func(writes int) { n.replicator.carryOut(writes) }}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, scope: scope{maps: n.maps}, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(feature.Tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}

@@ -475,8 +475,8 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	}
 }
 
-// recordPlain prepares the map of the first change for at most reconcile.PrefetchKeys changes, and passes it the first of them as
-// far as they can take the shortcut. It returns how many those were.
+// recordPlain prefetches at most reconcile.PrefetchKeys changes in the map of the first one, and passes them to that map by the
+// shortcut until one needs recordOne. It returns how many it has passed.
 func (cp *capturer) recordPlain(changes []mapwatch.Change, now int64) int {
 	b := cp.watched[changes[0].Map] // With several maps, this is likely the one that changes most.
 	b.State.Prefetch(len(changes), func(i int) []byte { return changes[i].Key })

@@ -175,7 +175,7 @@ func (rp *replicator) edit(ctx context.Context, m feature.Lease, f func(edit.Ite
 		if isLive = m.Map.Stage == feature.Live; isLive {
 			rp.clock.read()
 			now := rp.clock.now()
-			f(edit.Iteration{State: m.Map.State, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(rp.maps.all, applyLimit) }})
+			f(edit.Iteration{State: m.Map.State, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
 		}
 	})
 	if err == nil && !isLive {

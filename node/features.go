@@ -62,6 +62,7 @@ func (n *Node) featureHost() feature.Host {
 	return feature.Host{
 		Self: n.config.Node, Loop: n.loop, Log: n.log, Now: n.clock.now, Wall: n.clock.wall,
 		Confine: func(maps ...*feature.Map) { n.replicator.scope.confine(maps...) },
+		Widen:   func() { n.replicator.scope.widen() },
 		Maps:    func() []*feature.Map { return n.maps.views },
 		Targets: func() option.Set { return n.maps.targets },
 		Filled: func(name string) bool {

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// overlapLimit is how many entries one iteration merges at most, if it merges some of them while the kernel takes others.
+// overlapLimit is how many entries one iteration merges at most, if it merges them while earlier ones are being written to the kernel map.
 const overlapLimit = 4 * feature.MergeLimit
 
 // merger passes the entries of another member to a map, in one iteration of the event loop.
@@ -29,7 +29,7 @@ type merger struct {
 func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (handled int, deleted []crdt.Entry) {
 	rp.clock.read()
 	now := rp.clock.now()
-	// If the clocks were set back, this member's own stamps may be ahead of them.
+	// If the wall clock was set back, this member's own stamps may be ahead of it. Entries up to that time are not from the future.
 	wall := max(rp.clock.wall(now), b.State.Stamps.Watermark())
 	b.State.Store.SetMerging(from.Merging)
 	defer b.State.Store.SetMerging(false)
@@ -45,18 +45,17 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 	if b.takesShortcuts() && hostmap.IsPlain(b.Kernel) {
 		rp.carryOutMap(b, applyLimit, &m)
 	}
-	rp.carryOut(rp.scope.visited(), applyLimit)
+	rp.carryOut(applyLimit)
 	return len(entries) - len(m.left), m.deleted
 }
 
-// takesShortcuts reports whether changes that are in no doubt may pass the map in batches: the map is plain, and no feature wants
-// to see its single keys.
+// takesShortcuts reports whether the map may use the shortcuts for batches: it is plain, and no feature needs a call for each key.
 func (b *binding) takesShortcuts() bool {
 	return len(b.Hooks.Won)+len(b.Hooks.Deleting) == 0 && b.State.IsPlain()
 }
 
-// mergePlain prepares the map for at most reconcile.PrefetchKeys entries, and merges the first of them as far as they can take the
-// shortcut. It returns how many those were.
+// mergePlain prefetches at most reconcile.PrefetchKeys entries, and merges them by the shortcut until one needs mergeOne. It returns
+// how many it has merged.
 func (m *merger) mergePlain(entries []crdt.Entry) int {
 	m.b.State.Prefetch(len(entries), func(i int) []byte { return entries[i].Key })
 	if !m.b.takesShortcuts() {
@@ -76,7 +75,7 @@ func (m *merger) mergeOne(e *crdt.Entry) {
 	}
 	switch slot, won, err := b.State.Receive(*e, m.from.Node, m.from.Joining, m.now); {
 	case errors.Is(err, crdt.ErrDeleted):
-		if len(b.futures) == 0 { // Otherwise the key may be unknown only because its newer entry was refused.
+		if len(b.futures) == 0 { // While entries from the future are refused, a key can be unknown without having been deleted.
 			m.deleted = append(m.deleted, b.State.LRU.TombstoneFor(*e, m.wall))
 		}
 	case err != nil:

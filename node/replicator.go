@@ -116,27 +116,26 @@ func (rp *replicator) run(ctx context.Context) {
 // finishIteration carries out what the maps ask for after an event.
 func (rp *replicator) finishIteration() {
 	defer rp.scope.reset()
-	maps := rp.scope.visited()
-	for _, b := range maps {
+	for _, b := range rp.scope.visited() {
 		if b.Kernel != nil && b.State.Backlog.Retrying() { // The kernel map may have capacity again for entries that it has refused.
 			b.State.Backlog.Retry(0, rp.clock.now())
 		}
 	}
-	for _, b := range maps {
+	for _, b := range rp.scope.visited() {
 		for _, f := range rp.on.Handled {
 			f(&b.Map)
 		}
 	}
-	rp.carryOut(maps, applyLimit)
-	rp.health.reportMissing(maps)
-	rp.noteBusy(maps)
+	rp.carryOut(applyLimit)
+	rp.health.reportMissing(rp.scope.visited())
+	rp.noteBusy()
 }
 
-// noteBusy updates rp.busy after an iteration that has visited the given maps, and starts or stops rp.settling.
-func (rp *replicator) noteBusy(visited []*binding) {
+// noteBusy updates rp.busy at the end of an iteration, and starts or stops rp.settling.
+func (rp *replicator) noteBusy() {
 	was := len(rp.busy) > 0
 	rp.busy = slices.DeleteFunc(rp.busy, func(b *binding) bool { return !b.needsIteration() })
-	for _, b := range visited {
+	for _, b := range rp.scope.visited() {
 		if b.needsIteration() && !slices.Contains(rp.busy, b) {
 			rp.busy = append(rp.busy, b)
 		}
@@ -148,10 +147,10 @@ func (rp *replicator) noteBusy(visited []*binding) {
 	}
 }
 
-// carryOut executes the pending output of the given maps, in this order: entries go to disk, then to the other members, then to
+// carryOut executes the pending output of the maps in the scope, in this order: entries go to disk, then to the other members, then to
 // the kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
-func (rp *replicator) carryOut(maps []*binding, writes int) {
-	for _, b := range maps {
+func (rp *replicator) carryOut(writes int) {
+	for _, b := range rp.scope.visited() {
 		rp.carryOutMap(b, writes, nil)
 		for _, f := range rp.on.Flushed {
 			f(&b.Map)
@@ -159,7 +158,7 @@ func (rp *replicator) carryOut(maps []*binding, writes int) {
 	}
 	for _, f := range rp.on.Finished {
 		if f() {
-			rp.carryOut(maps, writes)
+			rp.carryOut(writes)
 		}
 	}
 }
@@ -247,8 +246,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 		}
 		rp.capture.record(batch, first, now)
 	}
-	rp.settle(rp.maps.all, rp.capture.Watermark(), now)
-	rp.carryOut(rp.maps.all, writes)
+	rp.settle(rp.capture.Watermark(), now)
+	rp.carryOut(writes)
 	for i := range batches {
 		batches[i].Release()
 	}
@@ -256,8 +255,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 
 // settle resolves the keys whose order of writes was unknown, now that the maps have every change from before the boot time
 // upto.
-func (rp *replicator) settle(maps []*binding, upto, now int64) {
-	for _, b := range maps {
+func (rp *replicator) settle(upto, now int64) {
+	for _, b := range rp.scope.visited() {
 		b.State.Settle(upto, now, rp.clock.wall)
 	}
 }
@@ -304,7 +303,7 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	if rp.capture.silent() {
 		rp.clock.read()
 		now := rp.clock.now()
-		rp.settle(rp.scope.visited(), now, now)
+		rp.settle(now, now)
 	}
 }
 

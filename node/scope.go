@@ -9,8 +9,8 @@ import (
 )
 
 // scope says which maps the present iteration of the event loop may have changed. The iteration ends with a visit of those maps.
-// By default that is all of them. Events that come for each map, such as a chunk of a scan, confine the scope. Their cost would
-// otherwise grow with the square of the number of maps.
+// By default that is all of them. An event that is about one map, such as a chunk of its scan, confines the visit to that map.
+// Otherwise the scans of n maps would cause n × n visits.
 type scope struct {
 	maps     *table
 	confined bool       // The event has named the maps that it changes.
@@ -22,7 +22,7 @@ type scope struct {
 func (s *scope) confine(maps ...*feature.Map) {
 	s.confined = true
 	for _, m := range maps {
-		// The store of a map's counters is carried out with that map. b is nil if the map was removed.
+		// The store of a map's counters is processed when that map is visited. b is nil if the map was removed.
 		if b := s.maps.byName[strings.TrimSuffix(m.Name, option.CountsSuffix)]; b != nil && !slices.Contains(s.named, b) {
 			s.named = append(s.named, s.maps.family(b)...)
 		}

@@ -5,15 +5,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// This file has the shortcuts for the common case: a plain map, and keys that are in no doubt. For such keys, each fact that
-// Record, Receive and Written would work out is known beforehand. So a batch of them passes the store, gets the notes that a
-// later doubt would need, and touches nothing else.
+// This file has the shortcuts for the common case: a plain map, and keys that are in no doubt. A key is in doubt if it waits for a
+// lookup or a write, or if the order of a change to its other events is unknown. For any other key, each fact that Record, Receive
+// and Written would work out is known beforehand. So a batch of such keys only updates the store, and the history that orders
+// later events.
 //
 // The shortcuts decide nothing. They stop at the first key for which decide could give another verdict, and leave it to the
 // general methods. TestShortcutsAgree holds that both ways end in the same state.
 
 // IsPlain reports whether the map is a plain hash map in ordinary operation: it has never had an option, its bytes need no
-// translation, its first scan is over, and the role of the host does not concern it.
+// translation, its first scan is over, and it is not on standby or being taken over.
 func (m *Map) IsPlain() bool {
 	return !m.hadOptions && !m.array && !m.Capacity.lru && m.totals == nil &&
 		m.Values.normal == nil && m.Numbers.Names == nil && m.Capacity.Private == nil &&
@@ -29,7 +30,7 @@ func (m *Map) inDoubt(key []byte, at crdt.Spot) bool {
 	return m.Unsettled.find(key) != nil || at.Known && m.keys.waiting > 0 && m.keys.waits(at.Slot)
 }
 
-// RecordPlain takes the first changes as Record would, and returns how many. It stops at a change that is in doubt, or of another
+// RecordPlain handles a prefix of changes as Record would, and returns its length. It stops at a change that is in doubt, or of another
 // kernel map than the first. Call Prefetch with the keys of the changes just before, and pass at most PrefetchKeys changes. The
 // map must be plain. wall converts boot time to wall time.
 func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64, now int64) int {
@@ -42,7 +43,7 @@ func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64
 	return len(changes)
 }
 
-// recordPlain is Record for a change that follows everything that is known of its key. For any other change, it does nothing and
+// recordPlain is Record for a change that is later than all known events of its key. For any other change, it does nothing and
 // returns false.
 func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) bool {
 	if c.Kind != mapwatch.Updated && c.Kind != mapwatch.Deleted || m.inDoubt(c.Key, at) {
@@ -65,7 +66,7 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	entries, _ := m.Store.Len()
 	e := crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: m.Stamps.version(wall, after)}
 	slot, won, _ := m.Store.MergeAt(at, &e)
-	if !won { // The members have collected tombstones up to a later time.
+	if !won { // The change is older than the tombstones that the members have collected, so the store has ignored it.
 		m.mergeRecord(c, e.Version, false, absence, nil, now)
 		return true
 	}
@@ -80,7 +81,7 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	return true
 }
 
-// ReceivePlain takes the first entries as Receive would, after the clock has observed them, and returns how many. It stops at an
+// ReceivePlain lets the clock observe a prefix of entries, handles it as Receive would, and returns its length. It stops at an
 // entry that is in doubt. Call Prefetch with the keys of the entries just before, and pass at most PrefetchKeys entries. The map
 // must be plain. wall is the present wall time, and the other arguments are those of Receive.
 //
@@ -95,9 +96,9 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 	return len(entries)
 }
 
-// receivePlain is Receive for another member's entry that only its version can make lose. For any other entry, it changes no key and returns false.
+// receivePlain is Receive for another member's entry that needs no other check than a comparison of versions. For any other entry, it changes no key and returns false.
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
-	// A pre-existing element may conflict with the key's entry. An entry that the store may refuse needs a tombstone as an answer.
+	// Receive must handle a pre-existing element that may conflict with the key's entry, and an entry that may have been deleted.
 	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {
 		return false
 	}
@@ -108,7 +109,7 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	if at.Known {
 		cur, _ := m.Store.At(at.Slot)
 		order := e.Version.Time.Compare(cur.Version.Time)
-		expires := order == 0 && e.Deleted && !cur.Deleted // A tombstone with the time of the entry may stand for an expiry.
+		expires := order == 0 && e.Deleted && !cur.Deleted // A tombstone with the time of the entry may be an expiry, which Receive must check.
 		if expires || m.Conns.mayContest(at.Slot, &cur) {
 			return false
 		}

@@ -1,7 +1,7 @@
 package reconcile
 
-// A difference that a reader has found counts only once a lookup has confirmed it, and all records from before that lookup have
-// arrived. Without hooks, there are no records to wait for. In a plain map, the caller then looks the keys up in the same
+// A difference that a scan has found counts only once a lookup has confirmed it, and all of the hooks' records from before that lookup
+// have arrived. Without hooks, there are no records to wait for. In a plain map, the caller then looks the keys up in the same
 // iteration (Ready.Found), and they are settled by the usual rules without ever being queued in Unsettled.
 
 // found holds the differences that wait for ConfirmFound.
@@ -11,14 +11,14 @@ type found struct {
 	asked []string // asked is the latest Ready.Found.
 }
 
-// foundRead is what a reader has read at one key.
+// foundRead is what a scan has read at one key.
 type foundRead struct {
 	scanRead
 	findings *Findings
 }
 
-// confirmsAtOnce queues a key for Ready.Found if it may bypass Unsettled, and reports whether it did. A reader has found the
-// content kernel there at the boot time at. findings may be nil.
+// confirmsAtOnce queues a key for Ready.Found if it may bypass Unsettled, and reports whether it did. The argument kernel is
+// what a scan has read at the key, at the boot time at. findings may be nil.
 func (m *Map) confirmsAtOnce(key []byte, kernel Content, at int64, findings *Findings) bool {
 	if !m.NoRecords || !m.IsPlain() || m.Unsettled.find(key) != nil {
 		return false

@@ -15,25 +15,25 @@ const (
 	reservedShare = readShare - quickShare
 )
 
-// A rest of less than leastRest is put off until it has grown. So a small map is read without a pause, which would cost another
+// Rests of less than leastRest are added up and taken later. So a small map is read without a pause, which would cost another
 // wake-up.
 const leastRest = 10 * time.Millisecond
 
-// At most working readers work at a time, not counting quick scans. Work is measured by the clock, so readers that all began at
-// once would count their waits for a CPU as work. With two, one long read does not hold up the others.
-const working = 2
+// At most maxReaders readers work at a time, not counting quick scans. Work is measured as elapsed time, so readers that all began
+// at once would count their waits for a CPU as work. With two, one long read does not hold up the others.
+const maxReaders = 2
 
 // budget schedules the background reads of all maps. A reader reports each piece of its work, and is told how long to rest.
 //
-// Readers rest in the order of their reports, until the work reported so far has had its share of the time. A map that keeps
-// within its part of reservedShare rests only for its own work, so a large map cannot hold up a small one. A budget is safe for
-// concurrent use.
+// Each millisecond of work books 1/readShare milliseconds on a shared timeline, and the reader rests until the end of its booking.
+// But a map that keeps within its part of reservedShare rests only for its own work, so a large map cannot hold up a small one. A
+// budget is safe for concurrent use.
 type budget struct {
 	turns chan struct{} // A reader keeps a token in turns during each piece of work.
 
 	mu   sync.Mutex
 	maps int   // This many maps have an account.
-	paid int64 // At this boot time, all reported work has had its share of the time.
+	paid int64 // The latest booking ends at this boot time.
 }
 
 // account is a map's part of a budget, whose lock guards it.

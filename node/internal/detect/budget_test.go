@@ -103,7 +103,7 @@ func TestReadersTakeTurns(t *testing.T) {
 			readers.Go(func() { _ = r.read(t.Context(), scan.Reader{}, costlyMap{rest: takes, spent: &spent}) })
 		}
 		time.Sleep(takes + takes/2)
-		if got := time.Duration(spent.Load()); got != working*takes {
+		if got := time.Duration(spent.Load()); got != maxReaders*takes {
 			t.Errorf("%d readers have worked at once", got/takes)
 		}
 		readers.Wait()

@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// reading is how a reader in the background uses the event loop and the budget, for one map.
+// reading connects one map's reader in the background with the event loop and the budget.
 type reading struct {
 	sc *Scanner
 	m  *Map
@@ -22,8 +22,8 @@ type reading struct {
 
 func (sc *Scanner) reading(m *Map) *reading { return &reading{sc: sc, m: m} }
 
-// call runs f on the event loop. f may change only this map and those that are linked with it. The iteration then visits no other
-// map, so that the cost of a read does not grow with the number of maps.
+// call runs f on the event loop. Unless f calls Host.Widen, the iteration visits only this map and those that are linked with it,
+// so that the cost of a read does not grow with the number of maps.
 func (r *reading) call(ctx context.Context, f func()) error {
 	host := &r.sc.host
 	began, ran := host.Now(), int64(0)
@@ -88,7 +88,7 @@ func (r *reading) read(ctx context.Context, reader scan.Reader, kernel scan.Map,
 }
 
 // readAtOnce is read without turns and rests, for a scan that somebody waits for, and for a quick scan, which keeps its own pace.
-// If charged is set, the other readers make up for the work.
+// If charged is set, the work counts against the budget, so that the other readers rest longer.
 func (r *reading) readAtOnce(ctx context.Context, reader scan.Reader, kernel scan.Map, charged bool, consume func(scan.Chunk) error) error {
 	r.waited.Store(0)
 	reader.Now = r.sc.host.Now

@@ -59,7 +59,7 @@ type Scanner struct {
 
 // NewScanner returns a Scanner without maps. Its scans serve the features that have subscribed to on.
 func NewScanner(host feature.Host, on *feature.Hooks, c Config) *Scanner {
-	return &Scanner{Config: c, host: host, on: on, byView: make(map[*feature.Map]*Map), budget: budget{turns: make(chan struct{}, working)}}
+	return &Scanner{Config: c, host: host, on: on, byView: make(map[*feature.Map]*Map), budget: budget{turns: make(chan struct{}, maxReaders)}}
 }
 
 // Subscribe adds the readers that work between two regular scans.

@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// Host is what every feature sees of the Node. Only the event loop may call Confine, Maps, Targets and Wall.
+// Host is what every feature sees of the Node. Only the event loop may call Confine, Widen, Maps, Targets and Wall.
 type Host struct {
 	Self string // Self is this member's node ID.
 	Loop *loop.Loop
@@ -17,6 +17,8 @@ type Host struct {
 	// Confine says that the present iteration of the event loop changes only these maps and those that are linked with them. The
 	// iteration then ends without a visit of the others. Several calls add up.
 	Confine func(...*Map)
+	// Widen undoes Confine for the present iteration. A hook that may change a map that is not linked with its own must call it.
+	Widen func()
 
 	Maps func() []*Map // Maps returns the maps whose layout is known, including those that are Leaving.
 	// Targets returns the options of all maps that this member should replicate, even if a kernel map does not exist yet.

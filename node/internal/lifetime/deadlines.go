@@ -33,6 +33,7 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(f.startSweep)
 	on.Scanning.Add(func(m *feature.Map) feature.ScanHooks {
 		if m.State.Conns.Deadlines.Refills() {
+			f.host.Widen()
 			f.sweepBeforeRefill(m)
 		}
 		return feature.ScanHooks{}
@@ -58,6 +59,7 @@ func (f *deadlines) restore() bool {
 	if !f.restorer.Due() {
 		return false
 	}
+	f.host.Widen() // The Restorer has one queue for all maps.
 	now := f.host.Now()
 	return f.restorer.Step(f.host.Wall(now), now)
 }

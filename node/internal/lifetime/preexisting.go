@@ -69,6 +69,7 @@ func (f *preexisting) resolve(m *feature.Map) {
 		return
 	}
 	state.resolved = m.Scans.ReadFrom
+	f.host.Widen()
 	busy, evidence, anywhere := false, reconcile.Evidence{}, reconcile.Writers{}
 	for other := range f.maps {
 		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
