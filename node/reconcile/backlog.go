@@ -34,7 +34,7 @@ type Backlog struct {
 	writing []crdt.Slot // the slots of the writes that take returned last
 	second  []crdt.Slot // a buffer in which take collects the deletes that follow the updates, or vice versa
 	// restated are entries that must be saved again, because what the kernel holds in their place (their Standing) has changed.
-	// They are saved with any other entry, and once nothing is left to write.
+	// They are saved once nothing is left to write.
 	restated []crdt.Slot
 	refusal  error // the error of the latest write that the kernel refused
 	tries    int   // how many refused writes the kernel is likely to accept now, see Retry
@@ -167,6 +167,16 @@ func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 		b.restated = append(b.restated, slot)
 	}
 	b.postpone(slot)
+}
+
+// appendRefused appends the refused entries that are not saved as such yet to slots.
+func (b *Backlog) appendRefused(slots []crdt.Slot) []crdt.Slot {
+	for _, slot := range b.restated {
+		if b.keys.is(slot, flagFailed) {
+			slots = append(slots, slot)
+		}
+	}
+	return slots
 }
 
 // postpone queues a waiting key for Retry, unless its write is queued already, the kernel has evicted it, or it is held back.

@@ -83,14 +83,12 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
 		m.Conns.writing()
 	}
-	// Only once all writes are done is it known what the kernel holds in place of each entry, which is saved with the entry. But
-	// any save tells the next run that the kernel has taken the earlier writes, so it must come with the refusals known so far.
-	done := len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0
-	if done || len(m.out.Save) > 0 {
+	// Only once all writes are done is it known what the kernel holds in place of each entry, which is saved with the entry.
+	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 {
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
-	}
-	if done {
 		m.Backlog.restated = m.Backlog.restated[:0]
+	} else if len(m.out.Save) > 0 { // A save tells the next run that the kernel has taken all earlier writes, except those saved as refused.
+		m.out.Save = m.Backlog.appendRefused(m.out.Save)
 	}
 	for _, slot := range m.out.Adopted {
 		m.Conns.adopt(slot)
