@@ -35,6 +35,7 @@ func replaceList(t *testing.T, options node.MapOptions) {
 			a.Write(t, key, 1)
 		}
 		nodetest.Pass(5500 * time.Millisecond)
+		before := a.MapStatus(t).Counters.ScanFound
 		a.RemoveKeys(t, 0, keys)
 		for key := range keys {
 			a.Write(t, keys+key, 2)
@@ -44,8 +45,8 @@ func replaceList(t *testing.T, options node.MapOptions) {
 			nodetest.Pass(time.Millisecond)
 			most, least = max(most, a.MapStatus(t).Unsettled), min(least, b.Map.Len())
 		}
-		if found := a.MapStatus(t).Counters.ScanFound; found != 3*keys {
-			t.Errorf("scans have found %d changes while the test watched, want %d", found, 3*keys)
+		if found := a.MapStatus(t).Counters.ScanFound - before; found != 2*keys {
+			t.Errorf("scans have found %d changes while the test watched, want %d", found, 2*keys)
 		}
 		r.Converge(t, time.Minute)
 		if least < keys/2 {

@@ -76,6 +76,7 @@ func (w *Watch) DetachCatchers(t testing.TB) {
 
 // CheckCaughtCalls is the part of TestCaughtCallHidesNoMiss that steps a ringLoop.
 func (w *Watch) CheckCaughtCalls(t *testing.T) {
+	w.plan.cache = btf.NewCache() // A running Watch has released the types that a ringLoop needs at its start.
 	var caught hookMisses
 	for catches := range missTries + 1 {
 		l := newRingLoop(w, w.shapes, &gracePeriods{running: true}, bpfmap.Options{})
