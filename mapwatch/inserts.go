@@ -13,8 +13,8 @@ import (
 // This file searches a preallocated hash map for new keys. A search reads all of the map's elements, used or free, in the order of
 // their memory, and looks up the keys of those that have changed since the last search.
 
-// A search reads an element about searchFill times as fast as a Scan does. So it is worthwhile if at least one in searchFill
-// elements is in use.
+// A Scan takes about ten times as long for an element as a search does, and also walks the empty buckets. So a search is worthwhile
+// if at least one in searchFill elements is in use.
 const searchFill = 16
 
 // A search copies free elements, too, so it is not worthwhile for elements of more than searchBytes.
@@ -68,8 +68,8 @@ func (r *inserts) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	return r.lookUp(keys, fn)
 }
 
-// search updates all marks, and returns the keys of the elements whose marks have changed. If those are more than limit, it
-// returns only some of them, and complete is false.
+// search updates all marks, and returns the keys of the elements whose marks have changed. If those are more than limit, complete
+// is false, and keys is useless.
 func (r *inserts) search(ctx context.Context, limit int) (keys []byte, complete bool, err error) {
 	complete = true
 	for first, n := 0, 0; first < len(r.marks) && ctx.Err() == nil; first += n {

@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// overlapLimit is how many entries one iteration merges at most, if it merges them while earlier ones are being written to the kernel map.
+// overlapLimit is how many entries one iteration merges at most, if it merges them while earlier ones are being written to the
+// kernel map.
 const overlapLimit = 4 * feature.MergeLimit
 
 // merger passes the entries of another member to a map, in one iteration of the event loop.

@@ -42,9 +42,9 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk, spread and applied; this slows down a
-// member that sends too fast. It releases the event loop after each feature.MergeLimit to overlapLimit entries. Merge does not retain the slice
-// or its bytes. It returns tombstones for the sender, for entries whose keys the cluster has deleted and forgotten, unless the
-// map has lately refused entries from the future.
+// member that sends too fast. It releases the event loop after each feature.MergeLimit entries, or up to overlapLimit in a plain
+// map. Merge does not retain the slice or its bytes. It returns tombstones for the sender, for entries whose keys the cluster has
+// deleted and forgotten, unless the map has lately refused entries from the future.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		merge := func(b *binding) {

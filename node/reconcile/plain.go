@@ -96,7 +96,8 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 	return len(entries)
 }
 
-// receivePlain is Receive for another member's entry that needs no other check than a comparison of versions. For any other entry, it changes no key and returns false.
+// receivePlain is Receive for another member's entry that needs no other check than a comparison of versions. For any other
+// entry, it changes no key and returns false.
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
 	// Receive must handle a pre-existing element that may conflict with the key's entry, and an entry that may have been deleted.
 	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {
@@ -109,7 +110,8 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	if at.Known {
 		cur, _ := m.Store.At(at.Slot)
 		order := e.Version.Time.Compare(cur.Version.Time)
-		expires := order == 0 && e.Deleted && !cur.Deleted // A tombstone with the time of the entry may be an expiry, which Receive must check.
+		// A tombstone with the time of the entry may be an expiry, which Receive must check.
+		expires := order == 0 && e.Deleted && !cur.Deleted
 		if expires || m.Conns.mayContest(at.Slot, &cur) {
 			return false
 		}
