@@ -122,7 +122,7 @@ func (s *Store) seek(p place, key []byte) Spot {
 	return Spot{Slot(i), found, p}
 }
 
-// MergeAt is Merge for an entry whose key has the given Spot.
+// MergeAt merges e as Merge does, but saves the search for the key: spot must be what Seek has just returned for e.Key.
 func (s *Store) MergeAt(spot Spot, e *Entry) (slot Slot, changed bool, err error) {
 	return s.mergeAt(spot, e, false)
 }

@@ -127,7 +127,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 // ends readiness only if another ready, active member is missing nothing.
 // If it is not ready, Ready returns the reasons. A map that no program has loaded since the start is not
 // waited for: there is nothing to fill, and a roll-out must go on. Status.InSync is false.
-// Reload says when the maps that it adds or changes end readiness.
+// For readiness while a reload adds or changes maps, see the documentation of Reload.
 func (n *Node) Ready(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.NotReady)
 }

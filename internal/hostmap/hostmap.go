@@ -118,7 +118,8 @@ func (o *Opener) prefers(own, other uint32) bool {
 // plain is a kernel map whose bytes mean the same on all hosts.
 type plain struct{ mapwatch.Map }
 
-// IsPlain reports whether m is one kernel map whose reads and writes pass unchanged and have no side effects. m may be nil.
+// IsPlain reports whether m is a single kernel map without translated fields and without port allocators, so that a write touches
+// nothing but that map. It is false for nil.
 func IsPlain(m Map) bool {
 	_, is := m.(plain)
 	return is && Allocators(m) == nil

@@ -9,10 +9,7 @@ import (
 )
 
 // Map is the part of mapwatch.Map that a scan needs.
-type Map interface {
-	Shape() mapwatch.Shape
-	Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error
-}
+type Map = mapwatch.Scanner
 
 // Chunk is the elements of one read. Its memory is valid until the consumer returns.
 type Chunk struct {

@@ -66,8 +66,8 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
-// writeFresh queues the write of an entry that another member has just sent, in a plain map. The key must not wait yet. prior is the
-// fingerprint of what the kernel map holds.
+// writeFresh queues the write of an entry that another member has just sent, in a plain map. No earlier write of the key may be
+// pending. prior is the fingerprint of the content that the write will replace.
 func (b *Backlog) writeFresh(slot crdt.Slot, prior fingerprint) {
 	b.keys.waitFresh(slot, prior)
 	b.writes.Push(slot)

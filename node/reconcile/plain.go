@@ -85,8 +85,8 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 // entry that is in doubt. Call Prefetch with the keys of the entries just before, and pass at most PrefetchKeys entries. The map
 // must be plain. wall is the present wall time, and the other arguments are those of Receive.
 //
-// ReceivePlain may run while the kernel takes the writes of the latest Ready, before Written. The keys of those writes are in
-// doubt, so their memory and their state stay as they are.
+// The caller may call ReceivePlain while another goroutine still writes Ready.Write to the kernel map. ReceivePlain stops at any key
+// whose write is pending, so it never changes the memory that this goroutine reads.
 func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall int64) int {
 	for i := range entries {
 		if e := &entries[i]; !m.receivePlain(e, m.Store.Seek(i, e.Key), from, joining, wall) {

@@ -9,7 +9,8 @@ import (
 const (
 	// readShare is the budget of all readers in the background.
 	readShare = 0.25
-	// quickShare is the most that quick scans take of readShare. They keep to it by their own pace, and wait for no other reader.
+	// quickShare is the part of readShare that quick scans may use. They stay within it by spacing themselves out (pace.go), and so
+	// never wait for another reader.
 	quickShare = 0.15
 	// reservedShare is the rest of readShare. Each map gets an equal part of it, however much the others read.
 	reservedShare = readShare - quickShare
@@ -23,7 +24,7 @@ const leastRest = 10 * time.Millisecond
 // at once would count their waits for a CPU as work. With two, one long read does not hold up the others.
 const maxReaders = 2
 
-// budget schedules the background reads of all maps. A reader reports each piece of its work, and is told how long to rest.
+// budget schedules the background reads of all maps. A reader reports each piece of its work, and learns how long to rest.
 //
 // Each millisecond of work books 1/readShare milliseconds on a shared timeline, and the reader rests until the end of its booking.
 // But a map that keeps within its part of reservedShare rests only for its own work, so a large map cannot hold up a small one. A

@@ -110,7 +110,7 @@ func TestReadersTakeTurns(t *testing.T) {
 	})
 }
 
-// TestStallIsNoWork checks that a read during which the host has stood still is not followed by a rest of several times as long.
+// TestStallIsNoWork checks that a read during which the host has stalled is not followed by a rest of several times as long.
 func TestStallIsNoWork(t *testing.T) {
 	const stall = time.Minute
 	if _, longest := readEachSecond(t, []costlyMap{{maxEntries: 1000, chunks: 1, chunk: stall}}); longest > stall+1001*time.Millisecond {

@@ -17,7 +17,8 @@ type Host struct {
 	// Confine says that the present iteration of the event loop changes only these maps and those that are linked with them. The
 	// iteration then ends without a visit of the others. Several calls add up.
 	Confine func(...*Map)
-	// Widen undoes Confine for the present iteration. A hook that may change a map that is not linked with its own must call it.
+	// Widen makes the present iteration visit all maps, even after Confine. A hook must call it if it changes other maps than the
+	// one that it was called for and those linked with that one.
 	Widen func()
 
 	Maps func() []*Map // Maps returns the maps whose layout is known, including those that are Leaving.
