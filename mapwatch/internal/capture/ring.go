@@ -173,19 +173,12 @@ func (r *ring) startHold(handled uint64) {
 // early. It reports whether the kernel signalled.
 func (r *ring) wait(timeout time.Duration) (bool, error) {
 	var events [2]unix.EpollEvent
-	var n int
-	var err error
-	if timeout < parkFrom {
-		milliseconds := (timeout + time.Millisecond - 1) / time.Millisecond
-		n, err = unix.EpollWait(r.epoll, events[:], int(milliseconds))
-	} else {
-		n, err = r.park(events[:], timeout)
-	}
-	if err != nil && !errors.Is(err, unix.EINTR) {
+	n, err := r.park(events[:], timeout)
+	if err != nil {
 		return false, fmt.Errorf("epoll_wait: %w", err)
 	}
 	woken := false
-	for _, event := range events[:max(n, 0)] {
+	for _, event := range events[:n] {
 		if int(event.Fd) != r.waker {
 			woken = true
 			continue
@@ -196,14 +189,8 @@ func (r *ring) wait(timeout time.Duration) (bool, error) {
 	return woken, nil
 }
 
-// parkFrom is the shortest timeout for which the reader waits in the Go runtime's poller.
-//
-// A goroutine that blocks in a system call keeps its processor for up to 10 ms. Meanwhile the runtime's
-// monitor polls, which costs some 60 wake-ups for each wait. The poller avoids these wake-ups, but is
-// slower for short waits.
-const parkFrom = 50 * time.Millisecond
-
-// park waits for epoll events in the Go runtime's poller, without blocking a thread.
+// park waits for epoll events in the Go runtime's poller. A goroutine that blocks in epoll_wait itself keeps its processor for up
+// to 10 ms. On a host with one CPU, the changes of other members would wait that long.
 func (r *ring) park(events []unix.EpollEvent, timeout time.Duration) (n int, err error) {
 	// Moving a deadline wakes another runtime thread, so an existing deadline is kept if it is early enough.
 	if now := time.Now(); r.deadline.Before(now) || r.deadline.Sub(now) > timeout {

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
@@ -272,9 +271,6 @@ func (l *ringLoop) send() bool {
 	select {
 	case l.watch.batches <- batch:
 		l.sentWatermark = batch.Upto
-		// Yielding lets the receiver run at once. Otherwise this goroutine would keep its processor while it
-		// blocks in epoll_wait, and delay the receiver by 0.1 to 5 ms.
-		runtime.Gosched()
 		return true
 	case <-l.watch.quit:
 		l.offer(batch)

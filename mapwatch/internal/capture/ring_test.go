@@ -5,10 +5,11 @@ package capture
 import (
 	"encoding/binary"
 	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // newMemoryRing returns a ring that this process writes instead of the kernel.
@@ -73,32 +74,11 @@ func TestRingLeavesBusyRecords(t *testing.T) {
 	}
 }
 
-// blockSignals keeps signals from the test's goroutine. One of them, such as the runtime's for
-// preemption, ends a short wait early, as it may.
-func blockSignals(t *testing.T) {
-	t.Helper()
-	var all, before unix.Sigset_t
-	for i := range all.Val {
-		all.Val[i] = ^all.Val[i]
-	}
-	runtime.LockOSThread()
-	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil); err != nil {
-			t.Error(err)
-		}
-		runtime.UnlockOSThread()
-	})
-}
-
 // TestRingWaits: short and long waits end in time, and by a wake from before or
 // during them.
 func TestRingWaits(t *testing.T) {
-	blockSignals(t)
 	r := newMemoryRing(t, 64)
-	for _, most := range []time.Duration{time.Millisecond, parkFrom} {
+	for _, most := range []time.Duration{time.Millisecond, 50 * time.Millisecond} {
 		for range 2 { // the second one after a deadline that has passed
 			began := time.Now()
 			if woken, err := r.wait(most); woken || err != nil || time.Since(began) < most {
@@ -112,6 +92,34 @@ func TestRingWaits(t *testing.T) {
 			t.Fatalf("woken by a record: %t, error %v", woken, err)
 		}
 	}
+}
+
+// TestShortWaitKeepsNoProcessor checks that the reader parks even for one poll interval. If it blocked in a system call instead,
+// a host with one CPU would handle no packet of another member meanwhile.
+func TestShortWaitKeepsNoProcessor(t *testing.T) {
+	r := newMemoryRing(t, 64)
+	var stop atomic.Bool
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer stop.Store(true)
+	reader.Go(func() {
+		for !stop.Load() {
+			if _, err := r.wait(time.Millisecond); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	stacks := make([]byte, 1<<20)
+	for range 1000 {
+		for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+			if strings.Contains(stack, "[IO wait") && strings.Contains(stack, t.Name()) {
+				return
+			}
+		}
+		time.Sleep(time.Millisecond)
+	}
+	t.Fatal("the reader never waited in the runtime's poller")
 }
 
 // TestRingHold: a record leaves a pinned ring when it and all earlier ones are released, and not
