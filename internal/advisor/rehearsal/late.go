@@ -55,7 +55,7 @@ func (r *run) queryLateIn(ctx context.Context, t *tally, name string) error {
 	delete(t.late, name)
 	return r.view.Differing(ctx, t.Host, name, func(entries []crdt.Entry) error {
 		for chunk := range slices.Chunk(entries, chunkKeys) {
-			if err := r.readMap(ctx, name, func(m *Map) { t.addLate(m, chunk) }); err != nil {
+			if err := r.readMap(ctx, name, func(m *Map) { t.addLate(m, chunk, r.carrier) }); err != nil {
 				return err
 			}
 		}
@@ -75,9 +75,9 @@ func lag(s Store, e crdt.Entry) (missing, stale bool) {
 	return wins && have.Deleted, wins && !have.Deleted
 }
 
-func (t *tally) addLate(m *Map, entries []crdt.Entry) {
+func (t *tally) addLate(m *Map, entries []crdt.Entry, carrier carriers) {
 	for _, e := range entries {
-		if e.Deleted || e.Version.Member != t.Host {
+		if e.Deleted || carrier.of(m, e) != t.Host {
 			continue
 		}
 		missing, stale := lag(m.Store, e)

@@ -43,6 +43,7 @@ type run struct {
 	host    Host
 	order   option.Set        // order has the maps as linkOrder sorts them.
 	tallies map[string]*tally // tallies is keyed by node ID.
+	carrier carriers
 	audited *audit.Result
 	entries bool // entries is true if any store has an entry.
 
@@ -117,7 +118,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	if r.host, err = view.Host(ctx); err != nil {
 		return nil, err
 	}
-	r.order = linkOrder(r.host.Maps)
+	r.order, r.carrier = linkOrder(r.host.Maps), carriersAmong(view.Members())
 	if r.audited, err = view.Audit(ctx); err != nil {
 		return nil, err
 	}

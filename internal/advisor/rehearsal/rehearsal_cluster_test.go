@@ -238,6 +238,36 @@ func TestRehearseRoom(t *testing.T) {
 	})
 }
 
+// TestRehearseAfterMove checks that the active host's idle connections count for it, although the host that was active before has
+// written them.
+func TestRehearseAfterMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := nodetest.NewPair(t, nil)
+		small := p.HostOf(p.Prepare(2, mapwatch.Shape{MaxEntries: 6}))
+		small.Config.Maps[0].Apply = node.ApplyTakeover
+		small.Up()
+		small.GiveRole(t, node.RoleStandby)
+		p.A.GiveRole(t, node.RoleActive)
+		for i := range 10 {
+			p.A.Write(t, i, i)
+		}
+		nodetest.Pass(5 * time.Second)
+		p.A.GiveRole(t, node.RoleStandby)
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(5 * time.Second)
+		nodetest.WantRehearsal(t, p.A.RehearseOne(t, "n1"), "10 of 10 entries")
+		nodetest.WantRehearsal(t, small.RehearseOne(t, "n1"), "6 of 10 entries after a takeover; 4 room flows")
+		if r := p.A.RehearseOne(t, "n2"); r.Total != 0 {
+			t.Errorf("a standby carries %d entries", r.Total)
+		}
+		p.A.Down(true)
+		nodetest.Pass(time.Minute)
+		if r := small.RehearseOne(t, "n1"); r.Total != 10 || r.GoOn != 6 {
+			t.Errorf("after the writer has died, %d of %d entries go on", r.GoOn, r.Total)
+		}
+	})
+}
+
 // TestRehearseConnections checks that the two elements of a connection count once, and that the connection is lost with either.
 func TestRehearseConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -122,7 +122,7 @@ func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
 			continue
 		}
 		r.entries = true
-		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
+		if t := r.tallies[r.carrier.of(m, e)]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
 			r.count(t, element{in: m, slot: next, entry: e})
 		}
 	}
