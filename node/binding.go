@@ -54,7 +54,8 @@ type binding struct {
 	retryAt     int64    // retryAt is the boot time before which the target is not opened again.
 	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
 	entries     string   // name of the entries in the state directory
-	saved       *mapMeta // what the state directory had, until the first scan is over
+	saved       *mapMeta // what the state directory had, until another kernel map is opened
+	rebooted    bool     // The saved entries are from an earlier boot, and the kernel map is the first one since then.
 
 	counts *counts // nil: the map has no count fields
 

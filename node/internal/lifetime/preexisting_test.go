@@ -360,3 +360,40 @@ func TestReplacedBlocklist(t *testing.T) {
 		}
 	})
 }
+
+// TestRebootIsNoReplacement checks that the agent fills the empty map of a rebooted host without a warning, whether the program
+// is loaded before or after the agent starts. A loader that replaces the map later still gets the warning.
+func TestRebootIsNoReplacement(t *testing.T) {
+	for _, loadedLate := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+			a, before := r.StartHost(0), r.StartHost(1)
+			nodetest.Pass(3 * time.Second)
+			a.Write(t, 1, 1)
+			nodetest.Pass(3 * time.Second)
+			before.Down(false)
+
+			var log loadedHost
+			b := r.PrepareHost(1)
+			b.Disk, b.Config.Logger = before.Disk, slog.New(slog.NewTextHandler(&log, nil))
+			wantFilled := func(wantWarnings int) {
+				t.Helper()
+				nodetest.Pass(15 * time.Second)
+				b.WantContent(t, map[int]int{1: 1})
+				if lines := log.lines("the map was replaced"); len(lines) != wantWarnings {
+					t.Errorf("loaded late: %t; want %d warnings, got %q", loadedLate, wantWarnings, lines)
+				}
+			}
+			if loadedLate {
+				b.Kernel.Unpin(nodetest.Pin)
+			}
+			if b.Up(); loadedLate {
+				nodetest.Pass(3 * time.Second)
+				b.Map = b.Kernel.AddMap(b.Map.Shape())
+			}
+			wantFilled(0)
+			b.Map = b.Kernel.AddMap(b.Map.Shape())
+			wantFilled(1)
+		})
+	}
+}
