@@ -43,6 +43,8 @@ type rehearsalView struct{ n *Node }
 
 func (v rehearsalView) Members() []gossip.Member { return inspect.FoldCounts(v.n.cluster.Members()) }
 
+func (v rehearsalView) Carriers() map[string]gossip.Carriers { return v.n.cluster.Carriers() }
+
 func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	n, boot := v.n, v.n.kernel.Boot()
 	err = n.loop.Call(ctx, func() {

@@ -16,7 +16,7 @@ import (
 // maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
 const maxLate = 64 << 10
 
-// lateEntries are the entries of one map that a member has written, and that have not arrived here.
+// lateEntries are the entries of one map that count for a member, and that have not arrived here.
 type lateEntries struct {
 	missing map[string]crdt.Entry // missing has the entries that this member lacks, by key. A counted entry is zeroed.
 	stale   map[string]crdt.Entry // stale has the entries of which this member has an older version, by key.
@@ -24,7 +24,7 @@ type lateEntries struct {
 	oldest  int64                 // oldest is the wall time at which the oldest of these entries was written.
 }
 
-// queryLate queries each live member for the entries that it has written and that have not arrived here.
+// queryLate queries each live member for the entries that count for it and that have not arrived here.
 func (r *run) queryLate(ctx context.Context) error {
 	began := time.Now()
 	for _, t := range r.tallies {
@@ -55,7 +55,7 @@ func (r *run) queryLateIn(ctx context.Context, t *tally, name string) error {
 	delete(t.late, name)
 	return r.view.Differing(ctx, t.Host, name, func(entries []crdt.Entry) error {
 		for chunk := range slices.Chunk(entries, chunkKeys) {
-			if err := r.readMap(ctx, name, func(m *Map) { t.addLate(m, chunk, r.carrier) }); err != nil {
+			if err := r.readMap(ctx, name, func(m *Map) { t.addLate(m, chunk, r.carriers[name]) }); err != nil {
 				return err
 			}
 		}
@@ -75,9 +75,9 @@ func lag(s Store, e crdt.Entry) (missing, stale bool) {
 	return wins && have.Deleted, wins && !have.Deleted
 }
 
-func (t *tally) addLate(m *Map, entries []crdt.Entry, carrier carriers) {
+func (t *tally) addLate(m *Map, entries []crdt.Entry, carriers gossip.Carriers) {
 	for _, e := range entries {
-		if e.Deleted || carrier.of(m, e) != t.Host {
+		if e.Deleted || carriers.Of(e.Version.Member) != t.Host {
 			continue
 		}
 		missing, stale := lag(m.Store, e)

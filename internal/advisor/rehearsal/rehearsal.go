@@ -43,9 +43,10 @@ type run struct {
 	host    Host
 	order   option.Set        // order has the maps as linkOrder sorts them.
 	tallies map[string]*tally // tallies is keyed by node ID.
-	carrier carriers
 	audited *audit.Result
 	entries bool // entries is true if any store has an entry.
+
+	carriers map[string]gossip.Carriers // carriers says, for each map, for which member an entry counts.
 
 	unused   map[string]bool     // unused marks the maps that no program uses.
 	overflow map[string]int      // overflow counts, for each map on standby, the entries that would not fit at a takeover.
@@ -118,7 +119,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	if r.host, err = view.Host(ctx); err != nil {
 		return nil, err
 	}
-	r.order, r.carrier = linkOrder(r.host.Maps), carriersAmong(view.Members())
+	r.order, r.carriers = linkOrder(r.host.Maps), view.Carriers()
 	if r.audited, err = view.Audit(ctx); err != nil {
 		return nil, err
 	}

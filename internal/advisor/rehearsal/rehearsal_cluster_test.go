@@ -238,21 +238,30 @@ func TestRehearseRoom(t *testing.T) {
 	})
 }
 
-// TestRehearseAfterMove checks that the active host's idle connections count for it, although the host that was active before has
-// written them.
+// TestRehearseAfterMove checks that idle connections count for the new active host, although the former one has written them.
+// Until a handover is complete, they count for the former one. The active host of another map does not matter.
 func TestRehearseAfterMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := nodetest.NewPair(t, nil)
+		const members = "n[012]"
+		p := nodetest.NewPair(t, func(c *node.Config) { c.Maps[0].Members = members })
 		small := p.HostOf(p.Prepare(2, mapwatch.Shape{MaxEntries: 6}))
-		small.Config.Maps[0].Apply = node.ApplyTakeover
+		small.Config.Maps[0].Apply, small.Config.Maps[0].Members = node.ApplyTakeover, members
 		small.Up()
 		small.GiveRole(t, node.RoleStandby)
+		other := p.PrepareHost(3)
+		other.Config.Maps[0].Name, other.Config.Maps[0].Apply, other.Config.Maps[0].Members = "other", node.ApplyTakeover, "n3"
+		other.Up()
+		other.GiveRole(t, node.RoleActive)
 		p.A.GiveRole(t, node.RoleActive)
 		for i := range 10 {
 			p.A.Write(t, i, i)
 		}
 		nodetest.Pass(5 * time.Second)
-		p.A.GiveRole(t, node.RoleStandby)
+		p.A.HandOverTo(t, p.B)
+		nodetest.Pass(5 * time.Second)
+		if r := small.RehearseOne(t, "n0"); r.Total != 10 || r.GoOn != 6 {
+			t.Errorf("during the handover, %d of %d entries go on", r.GoOn, r.Total)
+		}
 		p.B.GiveRole(t, node.RoleActive)
 		nodetest.Pass(5 * time.Second)
 		nodetest.WantRehearsal(t, p.A.RehearseOne(t, "n1"), "10 of 10 entries")

@@ -79,6 +79,7 @@ func (v *fakeView) Audit(context.Context) (*audit.Result, error) {
 func (v *fakeView) Survey(context.Context, string, string, string) (audit.Survey, error) {
 	return audit.Survey{}, v.surveyErr
 }
+func (v *fakeView) Carriers() map[string]gossip.Carriers { return nil }
 func (v *fakeView) Members() []gossip.Member {
 	v.advance()
 	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}

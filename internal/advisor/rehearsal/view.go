@@ -30,6 +30,8 @@ type View interface {
 
 	// Members returns all known members, this one included.
 	Members() []gossip.Member
+	// Carriers says, by map name, which member handles the traffic of each entry.
+	Carriers() map[string]gossip.Carriers
 	// Summaries queries the living members for a summary of each of their maps.
 	Summaries(ctx context.Context) (byMember map[string][]gossip.MapView)
 	// Differing passes chunks of a member's entries to a callback, including all entries that differ from this member's. It

@@ -116,13 +116,14 @@ func (r *run) countedElsewhere(name string) bool {
 
 // walkChunk is one iteration of walk. It returns the slot at which to continue.
 func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
+	carriers := r.carriers[m.Name]
 	for end = min(end, next+chunkSlots); next < end && r.lookups < chunkKeys; next++ {
 		e, known := m.Store.At(next)
 		if !known || e.Deleted || m.Store.IsOld(next, e) {
 			continue
 		}
 		r.entries = true
-		if t := r.tallies[r.carrier.of(m, e)]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
+		if t := r.tallies[carriers.Of(e.Version.Member)]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
 			r.count(t, element{in: m, slot: next, entry: e})
 		}
 	}
