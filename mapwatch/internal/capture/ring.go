@@ -173,7 +173,7 @@ func (r *ring) startHold(handled uint64) {
 // early. It reports whether the kernel signalled.
 func (r *ring) wait(timeout time.Duration) (bool, error) {
 	var events [2]unix.EpollEvent
-	n, err := r.park(events[:], timeout)
+	n, err := r.park(events[:], max(timeout, leastWait))
 	if err != nil {
 		return false, fmt.Errorf("epoll_wait: %w", err)
 	}
@@ -189,8 +189,11 @@ func (r *ring) wait(timeout time.Duration) (bool, error) {
 	return woken, nil
 }
 
-// park waits for epoll events in the Go runtime's poller. A goroutine that blocks in epoll_wait itself keeps its processor for up
-// to 10 ms. On a host with one CPU, the changes of other members would wait that long.
+// leastWait is the shortest timeout of wait. A shorter one could expire before the reader has parked, so that the reader would spin.
+const leastWait = time.Millisecond
+
+// park waits for epoll events in the Go runtime's poller. A goroutine that calls epoll_wait directly can keep other goroutines off
+// its Go processor for 10 ms. On a host with one CPU, that would delay the updates from other hosts.
 func (r *ring) park(events []unix.EpollEvent, timeout time.Duration) (n int, err error) {
 	// Moving a deadline wakes another runtime thread, so an existing deadline is kept if it is early enough.
 	if now := time.Now(); r.deadline.Before(now) || r.deadline.Sub(now) > timeout {

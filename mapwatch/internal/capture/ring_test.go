@@ -94,8 +94,8 @@ func TestRingWaits(t *testing.T) {
 	}
 }
 
-// TestShortWaitKeepsNoProcessor checks that the reader parks even for one poll interval. If it blocked in a system call instead,
-// a host with one CPU would handle no packet of another member meanwhile.
+// TestShortWaitKeepsNoProcessor checks that even the shortest wait uses the Go runtime's poller. If it blocked in a system call or
+// spun, a host with one CPU would handle no packet of another member meanwhile.
 func TestShortWaitKeepsNoProcessor(t *testing.T) {
 	r := newMemoryRing(t, 64)
 	var stop atomic.Bool
@@ -104,7 +104,7 @@ func TestShortWaitKeepsNoProcessor(t *testing.T) {
 	defer stop.Store(true)
 	reader.Go(func() {
 		for !stop.Load() {
-			if _, err := r.wait(time.Millisecond); err != nil {
+			if _, err := r.wait(time.Nanosecond); err != nil {
 				t.Error(err)
 				return
 			}
