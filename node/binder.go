@@ -326,7 +326,7 @@ func (bd *binder) setOutline(b *binding, text string) {
 func (bd *binder) rebind(b *binding) {
 	bd.clock.read()
 	now := bd.clock.now()
-	b.saved, b.rebooted = nil, b.rebooted && b.scan.LastScan.IsZero()
+	b.saved, b.refills = nil, b.refills && b.scan.LastScan.IsZero()
 	b.scan.Rebind()
 	// Keys that only the new kernel map has get a version that loses to every write, because the cluster may have an entry for
 	// them that has not arrived yet.

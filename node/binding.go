@@ -54,8 +54,10 @@ type binding struct {
 	retryAt     int64    // retryAt is the boot time before which the target is not opened again.
 	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
 	entries     string   // name of the entries in the state directory
-	saved       *mapMeta // what the state directory had, until another kernel map is opened
-	rebooted    bool     // The saved entries are from an earlier boot, and the kernel map is the first one since then.
+	saved       *mapMeta // saved describes the map as the state directory had it. It is nil once the kernel map is replaced.
+	// refills means that the kernel map is expected to lack the saved entries: the host has rebooted, or the last run did not keep
+	// its kernel map filled, as on a standby. It ends when a loader replaces the kernel map.
+	refills bool
 
 	counts *counts // nil: the map has no count fields
 

@@ -421,7 +421,7 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		d.log.Warn("the clock was set back since this member last ran, or was wrong then: the agent follows the clock", "map", b.Name, "error", err)
 	}
 	with.restored(b)
-	b.saved, b.rebooted = &was, was.Boot != "" && was.Boot != d.boot()
+	b.saved, b.refills = &was, was.Boot != d.boot()
 	live, tombstones := b.State.Store.Len()
 	if misfits > 0 {
 		d.log.Warn("skipped saved entries of another layout", "map", b.Name, "entries", misfits)

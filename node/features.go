@@ -22,7 +22,7 @@ func (n *Node) features() []feature.Feature {
 		StartedAt: n.clock.openedAt, ScanInterval: DefaultScanInterval, ForgetAfter: n.config.ForgetAfter, Stateless: n.config.stateless(),
 		Active:     func(m *feature.Map) bool { return n.maps.role(m.MapConfig) == RoleActive },
 		WasStandby: func(m *feature.Map) bool { return n.maps.bindingOf(m).wasStandby() },
-		Rebooted:   func(m *feature.Map) bool { return n.maps.bindingOf(m).rebooted },
+		Refills:    func(m *feature.Map) bool { return n.maps.bindingOf(m).refills },
 	})
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = n.lifetime.Rules, n.lifetime.CheckLinks, n.lifetime.ExpireProblem
 	counts := &countsFeature{host: host, maps: n.maps,

@@ -28,8 +28,8 @@ type Config struct {
 	Active func(*feature.Map) bool
 	// WasStandby reports whether the agent's last run had the same kernel map, and was on standby for it.
 	WasStandby func(*feature.Map) bool
-	// Rebooted reports whether the kernel map is the first one since the host has rebooted.
-	Rebooted func(*feature.Map) bool
+	// Refills reports whether the kernel map is expected to lack the saved entries, as after a reboot.
+	Refills func(*feature.Map) bool
 }
 
 // Scanner is the part of detect.Scanner that this package uses.
@@ -69,7 +69,7 @@ func New(host feature.Host, c Config) *Lifetime {
 	}
 	l.Timers = &timers{host, l.links, c.Active}
 	l.References = &referenceCounter{host, l.links, make(map[*feature.Map]*references)}
-	l.Preexisting = &preexisting{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, rebooted: c.Rebooted, stateless: c.Stateless,
+	l.Preexisting = &preexisting{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, refills: c.Refills, stateless: c.Stateless,
 		living: func(name string) map[string]int64 { alive, _ := c.Cluster().Taking(name); return alive }}
 	return l
 }

@@ -24,7 +24,7 @@ type preexisting struct {
 	scan       func(context.Context, *feature.Map)
 	living     func(name string) map[string]int64 // living returns the other living members that have the named map.
 	wasStandby func(*feature.Map) bool
-	rebooted   func(*feature.Map) bool
+	refills    func(*feature.Map) bool
 	stateless  bool // The agent has no state directory.
 	maps       map[*feature.Map]*preexistingMap
 }
@@ -158,9 +158,10 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 		"deleted", o.Preexisting.Deleted, "added", o.Preexisting.Added)
 }
 
-// logReplaced warns that the agent has undone what a loader wanted. After a reboot, missing elements are no sign of that.
+// logReplaced warns that the agent has changed the contents of a map that a loader has replaced. Filling a map after a reboot
+// causes no warning.
 func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override) {
-	undone := o.Overwritten+o.Deleted > 0 || o.Added > 0 && !f.rebooted(m)
+	undone := o.Overwritten+o.Deleted > 0 || o.Added > 0 && !f.refills(m)
 	if undone && !f.wasStandby(m) {
 		f.host.Log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
 			"write them with 'mapgossip load', whose --replace deletes all other entries, and stop replacing the map",

@@ -364,10 +364,14 @@ func TestReplacedBlocklist(t *testing.T) {
 // TestRebootIsNoReplacement checks that the agent fills the empty map of a rebooted host without a warning, whether the program
 // is loaded before or after the agent starts. A loader that replaces the map later still gets the warning.
 func TestRebootIsNoReplacement(t *testing.T) {
-	for _, loadedLate := range []bool{false, true} {
+	for _, test := range []struct{ loadedLate, wasStandby bool }{{}, {loadedLate: true}, {loadedLate: true, wasStandby: true}} {
 		synctest.Test(t, func(t *testing.T) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-			a, before := r.StartHost(0), r.StartHost(1)
+			a, before := r.StartHost(0), r.PrepareHost(1)
+			if test.wasStandby {
+				before.Config.Maps[0].Apply = node.ApplyTakeover
+			}
+			before.Up()
 			nodetest.Pass(3 * time.Second)
 			a.Write(t, 1, 1)
 			nodetest.Pass(3 * time.Second)
@@ -381,13 +385,13 @@ func TestRebootIsNoReplacement(t *testing.T) {
 				nodetest.Pass(15 * time.Second)
 				b.WantContent(t, map[int]int{1: 1})
 				if lines := log.lines("the map was replaced"); len(lines) != wantWarnings {
-					t.Errorf("loaded late: %t; want %d warnings, got %q", loadedLate, wantWarnings, lines)
+					t.Errorf("%+v: want %d warnings, got %q", test, wantWarnings, lines)
 				}
 			}
-			if loadedLate {
+			if test.loadedLate {
 				b.Kernel.Unpin(nodetest.Pin)
 			}
-			if b.Up(); loadedLate {
+			if b.Up(); test.loadedLate {
 				nodetest.Pass(3 * time.Second)
 				b.Map = b.Kernel.AddMap(b.Map.Shape())
 			}
