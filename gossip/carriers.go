@@ -9,8 +9,9 @@ type Carriers struct {
 	active  string          // active is the member that has taken the traffic over, or empty.
 }
 
-// Carriers returns the Carriers of each map in which another member is the only active one, and no handover is incomplete. In the
-// other maps the zero Carriers applies, which leaves each entry with its writer.
+// Carriers returns, by map name, who handles the traffic of the map's entries. A map is in the result only if exactly one member is
+// active for it, that member is not this one, and no handover is incomplete. For any other map, use the zero value: it
+// attributes each entry to its last writer.
 func (c *Cluster) Carriers() map[string]Carriers {
 	c.mu.Lock()
 	defer c.mu.Unlock()

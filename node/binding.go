@@ -55,8 +55,8 @@ type binding struct {
 	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
 	entries     string   // name of the entries in the state directory
 	saved       *mapMeta // saved describes the map as the state directory had it. It is nil once the kernel map is replaced.
-	// refills means that the kernel map is expected to lack the saved entries: the host has rebooted, or the last run did not keep
-	// its kernel map filled, as on a standby. It ends when a loader replaces the kernel map.
+	// refills is set if it is normal that the kernel map lacks the saved entries, so that writing them needs no warning. That is so
+	// after a reboot, and if the host was a standby in the last run. It is cleared when a loader replaces the kernel map.
 	refills bool
 
 	counts *counts // nil: the map has no count fields

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// overlapLimit is how many entries one iteration merges at most, if it merges them while earlier ones are being written to the
-// kernel map.
+// In a plain map, the agent merges further entries while the kernel writes the earlier ones. overlapLimit ends that after this many
+// entries, so that one iteration does not block the event loop for long.
 const overlapLimit = 4 * feature.MergeLimit
 
 // merger passes the entries of another member to a map, in one iteration of the event loop.

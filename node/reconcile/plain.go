@@ -96,8 +96,8 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 	return len(entries)
 }
 
-// receivePlain is Receive for another member's entry that needs no other check than a comparison of versions. For any other
-// entry, it changes no key and returns false.
+// receivePlain merges an entry of another member if comparing its version with that of the stored entry is enough to decide. If the
+// entry needs any further check, receivePlain changes no key and returns false, and the caller must pass the entry to Receive.
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
 	// Receive must handle a pre-existing element that may conflict with the key's entry, and an entry that may have been deleted.
 	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {

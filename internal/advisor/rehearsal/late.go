@@ -16,7 +16,7 @@ import (
 // maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
 const maxLate = 64 << 10
 
-// lateEntries are the entries of one map that count for a member, and that have not arrived here.
+// lateEntries are the entries of one map whose traffic the rehearsed member handles, and that have not arrived on this host yet.
 type lateEntries struct {
 	missing map[string]crdt.Entry // missing has the entries that this member lacks, by key. A counted entry is zeroed.
 	stale   map[string]crdt.Entry // stale has the entries of which this member has an older version, by key.
@@ -24,7 +24,7 @@ type lateEntries struct {
 	oldest  int64                 // oldest is the wall time at which the oldest of these entries was written.
 }
 
-// queryLate queries each live member for the entries that count for it and that have not arrived here.
+// queryLate queries each live member for the entries whose traffic it handles, and notes those that have not arrived here.
 func (r *run) queryLate(ctx context.Context) error {
 	began := time.Now()
 	for _, t := range r.tallies {

@@ -46,7 +46,7 @@ type run struct {
 	audited *audit.Result
 	entries bool // entries is true if any store has an entry.
 
-	carriers map[string]gossip.Carriers // carriers says, for each map, for which member an entry counts.
+	carriers map[string]gossip.Carriers // carriers says, for each map, which member handles an entry's traffic.
 
 	unused   map[string]bool     // unused marks the maps that no program uses.
 	overflow map[string]int      // overflow counts, for each map on standby, the entries that would not fit at a takeover.

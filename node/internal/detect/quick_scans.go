@@ -155,8 +155,8 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 	}
 }
 
-// errTooManyNewKeys ends the quick scans of a map that is full, or has too many keys that wait for a lookup. The next regular scan handles the
-// remaining keys, because it paces a bulk fill, and sends the deletes of a full map before the inserts.
+// errTooManyNewKeys ends the quick scans of a map that is full, or has too many keys that wait for a lookup. The next
+// regular scan handles the remaining keys, because it paces a bulk fill, and sends the deletes of a full map before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.

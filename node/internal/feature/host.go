@@ -17,8 +17,8 @@ type Host struct {
 	// Confine says that the present iteration of the event loop changes only these maps and those that are linked with them. The
 	// iteration then ends without a visit of the others. Several calls add up.
 	Confine func(...*Map)
-	// Widen makes the present iteration visit all maps, even after Confine. A hook must call it if it changes other maps than the
-	// one that it was called for and those linked with that one.
+	// Widen makes the present iteration of the event loop save, send and apply the changes of all maps, even after Confine. A hook
+	// that was called for one map must call Widen if it changes a map that is not linked with that map.
 	Widen func()
 
 	Maps func() []*Map // Maps returns the maps whose layout is known, including those that are Leaving.
