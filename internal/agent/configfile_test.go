@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 func TestConfigAdvice(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/node/state"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // slowFS is a state.FS with a single file whose reads are slow.

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // line is a numbered line of the log, or the notice of some dropped lines.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	_ "github.com/mapgossip/mapgossip/test/raceproc" // Every user of the rig runs in virtual time.
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

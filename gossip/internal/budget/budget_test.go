@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

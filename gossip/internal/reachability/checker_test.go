@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // A round checks only a few paths, even if nearly all paths are suspect, and every path is checked eventually.

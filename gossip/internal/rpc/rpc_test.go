@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // lateLink acknowledges each frame after a delay.

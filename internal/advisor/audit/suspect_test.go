@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // withMembers returns a host with the given uptime, whose map flows has values with the named 64-bit members.
