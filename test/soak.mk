@@ -1,9 +1,9 @@
-# The soak: the long tests. Each part is the target soak-PART. The default parts take at most two hours together on
-# two idle cores. docs/contributing/testing.md says which changes need the other parts.
+# The soak: the long tests. Each part is the target soak-PART. docs/contributing/testing.md says how long the
+# default parts take, and which changes need the other parts.
 
 PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest nat nat-fexit tutorial blocklist fresh-trixie
 
-soak: ## PARTS="moves nat hooks-6.12": the long tests, by default two hours of them; MAPGOSSIP_SEED=fresh draws new seeds
+soak: ## PARTS="moves nat hooks-6.12": the long tests, by default those for a release; MAPGOSSIP_SEED=fresh draws new seeds
 	@$(ROOT) true
 	@.ci/stages -k $(addprefix soak-,$(PARTS))
 
