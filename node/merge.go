@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// In a plain map, the agent merges further entries while the kernel writes the earlier ones. overlapLimit ends that after this many
-// entries, so that one iteration does not block the event loop for long.
+// overlapLimit keeps one iteration from blocking the event loop for long. In a map without options, an iteration goes on merging
+// received entries while the kernel writes the earlier ones, and it stops after this many entries.
 const overlapLimit = 4 * feature.MergeLimit
 
 // merger passes the entries of another member to a map, in one iteration of the event loop.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
-	_ "github.com/mapgossip/mapgossip/test/raceproc" // Every user of the rig runs in virtual time.
+	_ "github.com/mapgossip/mapgossip/test/raceproc" // Tests that use this package run in virtual time, and so need raceproc.
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

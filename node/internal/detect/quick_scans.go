@@ -155,8 +155,9 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 	}
 }
 
-// errTooManyNewKeys ends the quick scans of a map that is full, or has too many keys that wait for a lookup. The next
-// regular scan handles the remaining keys, because it paces a bulk fill, and sends the deletes of a full map before the inserts.
+// errTooManyNewKeys ends the quick scans of a map if the map is full, or if too many new keys wait for a lookup. The remaining
+// keys are left to the next regular scan. Unlike a quick scan, a regular scan limits its pace while a map is filled in bulk, and
+// sends the deletes of a full map before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.
