@@ -108,6 +108,8 @@ eval "$(block 'set_keys\\(\\)')"
 key_counts() { agent keys -o json </dev/null | jq -r '[.members[] | "\(.keys[0]):\(.keys | length)"] | "\(length) \(unique | join(" "))"'; }
 old=$(agent keys -o json </dev/null | jq -r '.members[0].keys[0]')
 agents=$(kubectl get pods -l app.kubernetes.io/name=mapgossip -o name)
+refused 'the Secret is replaced although the file of a key is missing' set_keys keyring new
+mapgossip keygen >new
 set_keys keyring new
 
 echo '# A CronJob loads a feed'
