@@ -94,7 +94,7 @@ func TestCounts(t *testing.T) {
 		if s := a.state(t); s.Entries != keys {
 			t.Errorf("%s has %d entries, want %d", a.host.Name(), s.Entries, keys)
 		}
-		if out := do(t, a.host, "mapgossip dump counts -o json"); strings.Count(out, want) != keys {
+		if out := do(t, a.host, "mapgossip dump counts -o json"); strings.Count(out, `"value":"`+want+`"`) != keys {
 			t.Errorf("dump on %s does not show each element with its sum %s:\n%s", a.host.Name(), want, out)
 		}
 	}
