@@ -90,10 +90,10 @@ test-alerts:
 		dpkg-deb --extract ./*.deb .; install -D usr/bin/promtool $(PROMTOOL_DIR)/promtool; }
 	promtool test rules deploy/prometheus/alerts_test.yml
 
-# The tests of test/*_e2e_test.go that the gate runs.
+# The tests of test/e2e that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
 test-hosts:
-	$(ROOT) $(GOTEST) -tags e2e -run '$(GATE_HOSTS)' ./test
+	$(ROOT) $(GOTEST) -tags e2e -run '$(GATE_HOSTS)' ./test/e2e
 
 test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
@@ -113,14 +113,14 @@ test-lab: # the emulated machines themselves
 	$(GOTEST) -tags lab ./test/lab/... ./test/cmd/labrun
 
 test-nat: # a NAT with real packets between namespaces of this machine
-	$(ROOT) $(GOTEST) -tags e2e ./test/nat
+	$(ROOT) $(GOTEST) -tags e2e ./test/e2e/nat
 
 test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR keeps what it shows
 	@$(INSTALL) chromium
 	$(GOTEST) -tags page -run '^TestPage' ./api
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
-	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test
+	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test/e2e
 
 cluster-tools:
 	@$(INSTALL) $(CLUSTER_TOOLS)
@@ -130,7 +130,7 @@ cluster: cluster-tools build ## three agents share a map, a fourth joins and one
 
 test-readme: build cluster-tools # the commands of README.md, in namespaces of this machine
 	@$(INSTALL) xdp-filter
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/readme
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/manual/readme
 
 example-tools:
 	@$(INSTALL) $(EXAMPLE_TOOLS)
@@ -140,7 +140,7 @@ example: example-tools build ## a TCP connection outlives its firewall, in netwo
 	@$(ROOT) CLANG='$(CLANG)' WITHOUT=$${WITHOUT:-} examples/conntrack/run.sh bin/mapgossip
 
 test-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/tutorial
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/manual/tutorial
 
 debian-tools:
 	@$(INSTALL) debootstrap cpio mke2fs qemu-system-x86_64
@@ -174,7 +174,7 @@ chaos: ## SEEDS=1000 stories of members that come, go, crash, part and drift; st
 TIMES ?= 30
 CHURN ?= shared=20 deletes=50 busy trace
 churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the first that fails (10 minutes a run)
-	MAPGOSSIP_CHURN='$(CHURN)' $(GO) test -count=$(TIMES) -failfast -v -timeout 24h -tags e2e -run '^TestChurn$$' ./test
+	MAPGOSSIP_CHURN='$(CHURN)' $(GO) test -count=$(TIMES) -failfast -v -timeout 24h -tags e2e -run '^TestChurn$$' ./test/e2e
 
 test-bench: # each benchmark once, and a small table of figures
 	$(GO) test -timeout $(TIMEOUT) -run '^$$' -bench . -benchtime 1x ./...
@@ -200,10 +200,10 @@ tidy: # go.mod names what is used, no more
 
 generate: ## make the BPF objects and their Go loaders again, from bpf/, with the clang of Debian 12
 	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH \
-	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/nat
+	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/e2e/nat
 
 generated: generate # what is committed is what the sources give
-	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* test/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* test/e2e/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
 
 PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)

@@ -8,7 +8,7 @@
 // host. cmd/replay puts the packets of these connections through them.
 //
 // Package test/lab makes the hosts. Package test/stage puts the agent on them.
-// Package test/nat has end-to-end tests of a NAT: in namespaces of this machine (tag e2e), and in a guest (tag lab).
+// Package test/e2e/nat has end-to-end tests of a NAT: in namespaces of this machine (tag e2e), and in a guest (tag lab).
 // Package test/need decides whether a test may be skipped on this machine.
 // Package test/seed fixes the seeds of tests, unless MAPGOSSIP_SEED asks for fresh ones.
 // Package test/overdue recognises an agent that ran out of time while it stopped.

@@ -62,14 +62,14 @@ soak-fuzz: fuzz
 # an agent must stop in time (package overdue).
 PROGRAM_HOSTS := ^(TestBalancers|TestDnsdist|TestGateways|TestKeepalived|TestXDPFilter)$$
 soak-hosts:
-	$(ROOTTEST) -tags e2e,realtime -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$|^TestIncidents$$' ./test
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT= $(GOTEST) -tags e2e,realtime -run '^TestIncidents$$' ./test
+	$(ROOTTEST) -tags e2e,realtime -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$|^TestIncidents$$' ./test/e2e
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT= $(GOTEST) -tags e2e,realtime -run '^TestIncidents$$' ./test/e2e
 
 soak-programs:
-	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test
+	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test/e2e
 
 soak-scale:
-	$(ROOTTEST) -v -tags e2e ./test/scale
+	$(ROOTTEST) -v -tags e2e ./test/e2e/scale
 
 soak-thousand:
 	$(GOTEST) -v -tags e2e -parallel 1 -run '^(TestCostAmongThousandMembers|TestUpkeepAmongThousandWriters)$$' ./gossip
@@ -78,15 +78,15 @@ soak-five-thousand:
 	$(ROOTTEST) -v -tags e2e -run '^TestAgentAmongFiveThousand$$' ./gossip
 
 soak-churn:
-	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test
+	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test/e2e
 
 soak-lab: test-lab demo
-	$(ROOTTEST) -tags e2e -run '^TestNative$$' ./test
+	$(ROOTTEST) -tags e2e -run '^TestNative$$' ./test/e2e
 
 soak-nat: test-nat
 
 soak-nat-fexit:
-	$(ROOTTEST) -v -tags lab ./test/nat
+	$(ROOTTEST) -v -tags lab ./test/e2e/nat
 
 soak-tutorial: test-tutorial
 
@@ -94,13 +94,13 @@ soak-tutorial: test-tutorial
 soak-blocklist:
 	@had=$$(command -v fail2ban-client || true); $(INSTALL) xdp-filter fail2ban-client curl ping ip; \
 	if [ -z "$$had" ] && [ -d /run/systemd/system ]; then $(ROOT) systemctl disable --now fail2ban; fi
-	$(ROOTTEST) -tags e2e ./test/blocklist
+	$(ROOTTEST) -tags e2e ./test/manual/blocklist
 
 # The README's commands on a minimal Debian, such as fresh-bookworm. The tests run before anything is installed.
 soak-fresh-%:
 	@$(INSTALL) debootstrap
 	tree=$$(mktemp -d -p /var/tmp); trap '$(ROOT) rm -rf --one-file-system "$$tree"' EXIT; chmod 755 "$$tree"; \
-	$(ROOT) test/fresh/run.sh "$$tree" $* 'as_user "make test"; make test cluster example'
+	$(ROOT) test/manual/fresh/run.sh "$$tree" $* 'as_user "make test"; make test cluster example'
 
 soak-page: test-page
 
