@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
-	"path"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
@@ -103,27 +102,8 @@ func (c Config) Validate() error {
 	if len(c.Maps) == 0 {
 		fault("Maps", "no map to replicate: name at least one")
 	}
-	names, targets := map[string]bool{}, map[string]string{}
-	for i, m := range c.Maps {
-		fault := func(name, format string, args ...any) {
-			faults = append(faults, Fault{Field: "Maps", Map: i, Option: name, Err: fmt.Errorf(format, args...)})
-		}
-		if !option.IsPattern(m) {
-			if err := option.ValidName("map name", m.Name, option.MaxNameBytes); err != nil {
-				fault("name", "%w", err)
-			}
-		} else if m.Name != "" && m.Name != path.Base(m.Target) {
-			fault("name", "map %s: the pattern %s stands for several maps, which are named by their pins: leave the name out", m.Name, m.Target)
-		}
-		if names[m.Name] && !option.IsPattern(m) {
-			fault("name", "map %s is configured twice: each map needs a NAME of its own", m.Name)
-		} else if other, twice := targets[m.Target]; twice {
-			fault("target", "maps %s and %s are one and the same target %s: replicate it under one name", other, m.Name, m.Target)
-		}
-		names[m.Name], targets[m.Target] = true, m.Name
-		for _, f := range option.Faults(m) {
-			fault(f.Option, "map %s: %w", m.Name, f.Err)
-		}
+	for _, wrong := range option.ListFaults(c.Maps) {
+		faults = append(faults, wrong)
 	}
 	for _, item := range c.Local {
 		if err := option.CheckLocal(item); err != nil {

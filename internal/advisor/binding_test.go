@@ -40,9 +40,7 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 			shared = append(shared, p.MapConfig)
 		}
 	}
-	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
-		t.Errorf("the agent does not take it: %v", err)
-	}
+	wantValid(t, shared)
 	return byName
 }
 

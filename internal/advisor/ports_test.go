@@ -56,9 +56,7 @@ func TestProposeNumbers(t *testing.T) {
 	if got, want := shared[1].Free, "/sys/fs/bpf/nat/subscribers=ntohs(key[4:6]) from value[4:6] to value[6:8] at value[0:2] of value[0:4]"; got != want {
 		t.Errorf("the ports are from %q, want %q", got, want)
 	}
-	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
-		t.Errorf("the agent does not take it: %v", err)
-	}
+	wantValid(t, shared)
 }
 
 // TestProposeQuietQueue checks that the code alone shows where the ports of a queue go if no connection begins, provided that

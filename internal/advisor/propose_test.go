@@ -21,9 +21,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Validate checks maps as the agent does. Package node imports this package, so main_test.go sets Validate from the external
-// test package.
-var Validate func([]option.MapConfig) error
+// wantValid checks maps as the agent does.
+func wantValid(t *testing.T, maps []option.MapConfig) {
+	t.Helper()
+	if len(maps) == 0 {
+		t.Error("no map is shared")
+	}
+	for _, fault := range append(option.ListFaults(maps), option.LinkFaults(maps)...) {
+		t.Errorf("the agent does not take it: %v", fault)
+	}
+}
 
 // natMap is one map of a simulated program. content returns its elements at a given time.
 type natMap struct {
@@ -165,9 +172,7 @@ func TestPropose(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("proposals\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
-		t.Errorf("the agent does not take it: %v", err)
-	}
+	wantValid(t, shared)
 	member := func(name, of string) layout.Layout {
 		return layout.Layout{Kind: layout.Struct, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Kernel, Type: of}}}}
 	}

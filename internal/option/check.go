@@ -64,6 +64,34 @@ const (
 	expireRefreshes = 3 // Expire is at least this many times Refresh
 )
 
+// ListFaults returns the Faults of each map, and the names and targets that are invalid or repeated.
+// Each Fault identifies its map by the index in maps.
+func ListFaults(maps []MapConfig) (faults []Fault) {
+	names, targets := map[string]bool{}, map[string]string{}
+	for i, m := range maps {
+		fault := func(name, format string, args ...any) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: name, Err: fmt.Errorf(format, args...)})
+		}
+		if !IsPattern(m) {
+			if err := ValidName("map name", m.Name, MaxNameBytes); err != nil {
+				fault("name", "%w", err)
+			}
+		} else if m.Name != "" && m.Name != path.Base(m.Target) {
+			fault("name", "map %s: the pattern %s stands for several maps, which are named by their pins: leave the name out", m.Name, m.Target)
+		}
+		if names[m.Name] && !IsPattern(m) {
+			fault("name", "map %s is configured twice: each map needs a NAME of its own", m.Name)
+		} else if other, twice := targets[m.Target]; twice {
+			fault("target", "maps %s and %s are one and the same target %s: replicate it under one name", other, m.Name, m.Target)
+		}
+		names[m.Name], targets[m.Target] = true, m.Name
+		for _, f := range Faults(m) {
+			fault(f.Option, "map %s: %w", m.Name, f.Err)
+		}
+	}
+	return faults
+}
+
 // Faults returns all mistakes in the target, the options and the fields of m. Each Fault has only Option and Err set.
 func Faults(m MapConfig) (faults []Fault) {
 	fault := func(name string, err error) {

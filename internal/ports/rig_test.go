@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 const (

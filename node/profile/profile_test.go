@@ -1,4 +1,4 @@
-package profile
+package profile_test
 
 import (
 	"cmp"
@@ -9,13 +9,14 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // TestProfiles holds each profile against the struct that it describes, made from the places of
 // its members: the fields must be possible there, and must be refused when a member has moved.
 func TestProfiles(t *testing.T) {
-	for _, name := range Names() {
-		p, err := Find(name)
+	for _, name := range profile.Names() {
+		p, err := profile.Find(name)
 		if err != nil {
 			t.Error(err)
 			continue
@@ -23,7 +24,7 @@ func TestProfiles(t *testing.T) {
 		if p.Program == "" || p.Source == "" || p.Versions == "" || p.Checked == "" || p.Notes == "" || len(p.Maps) == 0 {
 			t.Errorf("%s does not say all that a profile must: %+v", name, p)
 		}
-		if !slices.Contains([]Suggest{"", Ask, Mention, Never}, p.Suggest) {
+		if !slices.Contains([]profile.Suggest{"", profile.Ask, profile.Mention, profile.Never}, p.Suggest) {
 			t.Errorf("%s has suggest: %s", name, p.Suggest)
 		}
 		for _, m := range p.Maps {
@@ -63,7 +64,7 @@ func TestProfiles(t *testing.T) {
 }
 
 // structOf returns a struct that has the members of m, moved by some bytes.
-func structOf(t *testing.T, m Map, size, moved int) schema.Type {
+func structOf(t *testing.T, m profile.Map, size, moved int) schema.Type {
 	if _, whole := m.Members["value"]; whole { // it is a number
 		return schema.Type{Bytes: size, Layout: layout.Layout{Kind: layout.Int, Bytes: size}}
 	}
@@ -94,13 +95,13 @@ func add(l *layout.Layout, path []string, at, size int) {
 }
 
 func TestFind(t *testing.T) {
-	if _, err := Find("eupff"); err == nil || !strings.Contains(err.Error(), "eupf") {
+	if _, err := profile.Find("eupff"); err == nil || !strings.Contains(err.Error(), "eupf") {
 		t.Errorf("%v, want the names that there are", err)
 	}
-	if _, err := Find("../profile/eupf"); err == nil {
+	if _, err := profile.Find("../profile/eupf"); err == nil {
 		t.Error("a path is the name of a profile")
 	}
-	p, err := Find("eupf")
+	p, err := profile.Find("eupf")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +114,7 @@ func TestFind(t *testing.T) {
 }
 
 // tablesOf returns the types of the tables of m, with keys that have grown by some bytes.
-func tablesOf(m Map, grown int) schema.TableTypes {
+func tablesOf(m profile.Map, grown int) schema.TableTypes {
 	return func(name string) (key, value schema.Type, err error) {
 		for _, t := range m.Tables {
 			if t.Name == name {
@@ -126,7 +127,7 @@ func tablesOf(m Map, grown int) schema.TableTypes {
 
 // TestKatranStays: members and state directories of releases have these fields.
 func TestKatranStays(t *testing.T) {
-	p, err := Find("katran")
+	p, err := profile.Find("katran")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +140,7 @@ func TestKatranStays(t *testing.T) {
 }
 
 func TestIsLocal(t *testing.T) {
-	p, err := Find("cilium-dsr")
+	p, err := profile.Find("cilium-dsr")
 	if err != nil {
 		t.Fatal(err)
 	}

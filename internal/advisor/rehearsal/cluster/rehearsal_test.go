@@ -1,4 +1,4 @@
-package rehearsal_test
+package cluster
 
 import (
 	"encoding/binary"

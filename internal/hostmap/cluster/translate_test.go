@@ -1,4 +1,4 @@
-package hostmap_test
+package cluster
 
 import (
 	"bytes"
@@ -370,11 +370,11 @@ func TestTypesOfFile(t *testing.T) {
 		if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "give the object file") {
 			t.Errorf("without types: %v", err)
 		}
-		c.Maps[0].Types = "../../mapwatch/internal/capture/writers_bpfel_test.o"
+		c.Maps[0].Types = "../../../mapwatch/internal/capture/writers_bpfel_test.o"
 		if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "it has no map counters, but") {
 			t.Errorf("with another program's types: %v", err)
 		}
-		c.Maps[0].Types = "../../mapwatch/internal/capture/capture_bpfel.o"
+		c.Maps[0].Types = "../../../mapwatch/internal/capture/capture_bpfel.o"
 		h.Member = r.Start(c, kernel, m)
 		nodetest.Pass(time.Second)
 		if got, want := h.MapStatus(t).Fields, "value[0:8] local, value[24:32] time ns"; got != want {

@@ -1,4 +1,4 @@
-package ports_test
+package cluster
 
 import (
 	"encoding/binary"

@@ -1,4 +1,4 @@
-package hostmap_test
+package cluster
 
 import (
 	"bytes"

@@ -1,9 +1,0 @@
-package detect_test
-
-import (
-	"testing"
-
-	"github.com/mapgossip/mapgossip/test/nodetest"
-)
-
-func TestMain(m *testing.M) { nodetest.Main(m) }
