@@ -4,7 +4,6 @@ package api
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,9 +13,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // flood sends requests all at once, and returns how many were answered before an error.
@@ -56,7 +55,7 @@ func TestFlood(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the server has looked at all of them", func() error {
+	poll.Eventually(t, patience, "the server has looked at all of them", func() error {
 		if got := s.load.refusedConnections.Load(); got != 1000-maxConnections {
 			return fmt.Errorf("%d refused", got)
 		}
@@ -72,7 +71,7 @@ func TestFlood(t *testing.T) {
 		}
 		return nil
 	}
-	eventually(t, "all are closed", closed)
+	poll.Eventually(t, patience, "all are closed", closed)
 
 	const clients, requests = 32, 100
 	var flooding sync.WaitGroup
@@ -90,8 +89,8 @@ func TestFlood(t *testing.T) {
 		})
 	}
 	flooding.Wait()
-	eventually(t, "all are closed", closed)
-	eventually(t, "goroutines are as before", func() error {
+	poll.Eventually(t, patience, "all are closed", closed)
+	poll.Eventually(t, patience, "goroutines are as before", func() error {
 		if got := used().goroutines; got > before.goroutines {
 			return fmt.Errorf("%d goroutines, %d before", got, before.goroutines)
 		}
@@ -101,26 +100,5 @@ func TestFlood(t *testing.T) {
 	t.Logf("before %+v, under 1000 connections %+v, after %d requests %+v", before, under, clients*requests, after)
 	if after.heapBytes > before.heapBytes+4<<20 {
 		t.Errorf("heap grew from %d to %d bytes", before.heapBytes, after.heapBytes)
-	}
-}
-
-// eventually polls until holds returns nil. After patience it fails the test with the
-// last error.
-func eventually(t *testing.T, what string, holds func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	again := time.NewTicker(20 * time.Millisecond)
-	defer again.Stop()
-	for {
-		err := holds()
-		if err == nil {
-			return
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: still not after %s: %v", what, patience, err)
-		}
 	}
 }

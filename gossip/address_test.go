@@ -50,7 +50,7 @@ func TestAddressOfRealHosts(t *testing.T) {
 				h.start(seeds...)
 				h.put(n)
 			}
-			eventually(t, "all members meet at "+strings.Join(want, ", "), func() bool {
+			awaitHosts(t, "all members meet at "+strings.Join(want, ", "), func() bool {
 				for _, h := range all {
 					if r := h.look(); !r.Ready || r.Alive != strings.Join(want, ", ") || r.Entries != c.hosts || len(r.Bad) > 0 {
 						return false
@@ -68,7 +68,7 @@ func TestAddressOfRealHosts(t *testing.T) {
 // met waits until each host sees exactly these members, is ready, and has that many entries.
 func met(t *testing.T, want string, entries int, all ...*host) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("all have %d entries and see %s", entries, want), func() bool {
+	awaitHosts(t, fmt.Sprintf("all have %d entries and see %s", entries, want), func() bool {
 		for _, h := range all {
 			if r := h.look(); !r.Ready || r.Alive != want || r.Entries != entries || len(r.Bad) > 0 || r.Digest != all[0].look().Digest {
 				return false
@@ -96,7 +96,7 @@ func TestAddressChanges(t *testing.T) {
 	one.sh("ip address del 10.0.0.1/24 dev eth0")
 	one.put(10)
 	two.put(11)
-	eventually(t, "lb1 says that no member can reach it", func() bool {
+	awaitHosts(t, "lb1 says that no member can reach it", func() bool {
 		r := one.look()
 		return !r.Ready && strings.Contains(strings.Join(r.Why, "; "), "lost the address 10.0.0.1:7946")
 	}, all...)
@@ -119,7 +119,7 @@ func TestAddressChanges(t *testing.T) {
 	// It goes and comes back, and so does the link.
 	for n, c := range [][2]string{{"address del 10.0.0.7/24 dev eth0", "address add 10.0.0.7/24 dev eth0"}, {"link set eth0 down", "link set eth0 up"}} {
 		one.sh("ip " + c[0])
-		eventually(t, "lb1 is not ready", func() bool { return !one.look().Ready }, all...)
+		awaitHosts(t, "lb1 is not ready", func() bool { return !one.look().Ready }, all...)
 		one.sh("ip " + c[1])
 		one.put(15 + n)
 		met(t, "lb1 10.0.0.7, lb2 10.0.0.8, lb3 10.0.0.3", 9+n, all...)

@@ -4,12 +4,9 @@ package gossip
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,8 +14,10 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
-	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/vishvananda/netlink"
+
+	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const crowdHTTP = "127.0.0.1:7947"
@@ -46,31 +45,28 @@ func TestAgentAmongFiveThousand(t *testing.T) {
 		specs[i] = flows
 		specs[i].Name += strings.TrimSuffix(fmt.Sprint("-", i), "-0")
 	}
-	program := filepath.Join(t.TempDir(), "mapgossip")
-	if out, err := exec.Command("go", "build", "-o", program, "../cmd/mapgossip").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	program := agenttest.Program(t)
 
 	c := newCrowd(t, nodes, specs)
 	c.live(crowdAddr(0, realPort), writeEvery)
-	pid, kernelMap := startAgent(t, program, nodes[0], c.real[0].addr, specs)
+	agent, kernelMap := startAgent(t, program, nodes[0], c.real[0].addr, specs)
 	began := time.Now()
 	c.announce(nodes[0])
-	for s := agentStatus(); !s.InSync || len(s.Members) != size; s = agentStatus() {
+	for s := agentStatus(agent); !s.InSync || len(s.Members) != size; s = agentStatus(agent) {
 		if time.Since(began) > 5*time.Minute {
 			t.Fatalf("the agent is not in sync: %s", s)
 		}
 		time.Sleep(3 * time.Second)
 	}
-	cpu, _ := processUsage(t, pid)
+	cpu, _ := processUsage(t, agent.PID)
 	t.Logf("among %d members with %d maps, the agent is in sync after %.0f s and %.1f CPU seconds", size, mapCount, time.Since(began).Seconds(), cpu.Seconds())
 
 	time.Sleep(settle)
-	before := agentStatus()
-	cpuBefore, _ := processUsage(t, pid)
+	before := agentStatus(agent)
+	cpuBefore, _ := processUsage(t, agent.PID)
 	time.Sleep(watch)
-	cpu, resident := processUsage(t, pid)
-	after := agentStatus()
+	cpu, resident := processUsage(t, agent.PID)
+	after := agentStatus(agent)
 	t.Logf("with %.0f changes a second, it takes %.1f %% of a core and %d MiB, and sends %.0f kB of frames a second",
 		float64(len(c.extras))/writeEvery.Seconds(), 100*(cpu-cpuBefore).Seconds()/watch.Seconds(), resident>>20, (after.sent()-before.sent())/1e3/watch.Seconds())
 
@@ -79,7 +75,7 @@ func TestAgentAmongFiveThousand(t *testing.T) {
 		t.Fatal(err)
 	}
 	for began := time.Now(); time.Since(began) < 3*writeEvery; time.Sleep(3 * time.Second) {
-		for _, s := range []crowdStatus{before, after, agentStatus()} {
+		for _, s := range []crowdStatus{before, after, agentStatus(agent)} {
 			if !s.InSync {
 				t.Fatalf("the agent has not stayed in sync: %s", s)
 			}
@@ -90,9 +86,9 @@ func TestAgentAmongFiveThousand(t *testing.T) {
 	}
 }
 
-// startAgent creates a kernel map for each spec, and starts the agent program on them. It returns the process ID and the
+// startAgent creates a kernel map for each spec, and starts the agent program on them. It returns the agent and the
 // first map.
-func startAgent(t *testing.T, program, node, seed string, specs []Map) (pid int, first *ebpf.Map) {
+func startAgent(t *testing.T, program, node, seed string, specs []Map) (_ *agenttest.Agent, first *ebpf.Map) {
 	agent := exec.Command(program, "agent", "--node", node, "--bind", crowdAddr(0, realPort).String(), "--http", crowdHTTP, "--join", seed,
 		"--state-dir", t.TempDir(), "--log-level", "warn")
 	for _, spec := range specs {
@@ -108,12 +104,7 @@ func startAgent(t *testing.T, program, node, seed string, specs []Map) (pid int,
 		id, _ := info.ID()
 		first, agent.Args = cmp.Or(first, m), append(agent.Args, "--map", fmt.Sprintf("%s=id:%d", spec.Name, id))
 	}
-	agent.Stderr, agent.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := agent.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _, _ = agent.Process.Kill(), agent.Wait() })
-	return agent.Process.Pid, first
+	return agenttest.Start(t, agenttest.Config{Name: node, Command: agenttest.Local(agent), HTTP: crowdHTTP}), first
 }
 
 // crowdStatus is the part of the agent's status that the test reads.
@@ -131,13 +122,8 @@ type crowdStatus struct {
 	err error
 }
 
-func agentStatus() (s crowdStatus) {
-	response, err := http.Get("http://" + crowdHTTP + "/v1/status")
-	if err == nil {
-		defer response.Body.Close()
-		err = json.NewDecoder(response.Body).Decode(&s)
-	}
-	s.err = err
+func agentStatus(agent *agenttest.Agent) (s crowdStatus) {
+	s.err = agent.Get("/v1/status", &s)
 	return s
 }
 

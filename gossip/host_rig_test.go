@@ -5,6 +5,7 @@ package gossip
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -188,17 +190,19 @@ func (s *stories) tell(name string, fn func(t *testing.T)) {
 	s.Go(func() { s.t.Run(name, fn) })
 }
 
-// eventually waits for a condition on hosts.
-func eventually(t *testing.T, what string, ok func() bool, all ...*host) {
+// awaitHosts waits until ok holds. A failure shows what the hosts report.
+func awaitHosts(t *testing.T, what string, ok func() bool, all ...*host) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(end) {
-			for _, h := range all {
-				t.Logf("%s: %+v", h.name, h.look())
-			}
-			t.Fatalf("not within a minute: %s", what)
+	poll.Eventually(t, time.Minute, what, func() error {
+		if ok() {
+			return nil
 		}
-	}
+		var views strings.Builder
+		for _, h := range all {
+			fmt.Fprintf(&views, "\n%s: %+v", h.name, h.look())
+		}
+		return errors.New(views.String())
+	})
 }
 
 // TestHostProcess is the process of a host. By itself it tests nothing.

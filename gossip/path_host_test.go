@@ -110,7 +110,7 @@ func TestWhoCannotReachWhom(t *testing.T) {
 // says waits until a host says that of another one.
 func says(t *testing.T, h *host, of, want string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%s says of %s: %q", h.name, of, want), func() bool {
+	awaitHosts(t, fmt.Sprintf("%s says of %s: %q", h.name, of, want), func() bool {
 		got := ""
 		for _, w := range h.look().Ways {
 			if w.Node == of {
@@ -159,7 +159,7 @@ func TestSeedIsAnotherProgram(t *testing.T) {
 	}
 	all[0].ask(order{Do: "serve"})
 	all[1].start("10.0.0.1")
-	eventually(t, "lb2 says what is at its seed", func() bool {
+	awaitHosts(t, "lb2 says what is at its seed", func() bool {
 		return strings.Contains(strings.Join(all[1].look().Why, "; "), "the program there speaks HTTP")
 	}, all[1])
 }
@@ -183,7 +183,7 @@ func TestHostStandsStill(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, h := range all {
-			eventually(t, h.name+" finds nothing wrong", func() bool {
+			awaitHosts(t, h.name+" finds nothing wrong", func() bool {
 				ways := h.look().Ways
 				for _, w := range ways {
 					if w.Fault == NoPackets || w.Fault == NoStreams || w.Fault == Unheard {

@@ -1,23 +1,22 @@
-// Package test has everything that needs more than one package: the rules for
-// imports, end-to-end tests on real kernels (build tag e2e), the demo
-// (cmd/demo) and the programs that tests put on hosts (cmd/labmap, cmd/labinit,
-// cmd/gateway and cmd/balancer, which have the habits of programs that people
-// run).
+// Package test checks the repository as a whole: its imports, its docs, its suites, and the names
+// that releases have promised. docs/contributing/testing.md says how to run the suites below it.
 //
-// cmd/programs tries programs of others, whose connections must outlive their
-// host. cmd/replay puts the packets of these connections through them.
+// Suites:
 //
-// Package test/lab makes the hosts. Package test/stage puts the agent on them.
-// Package test/e2e/nat has end-to-end tests of a NAT: in namespaces of this machine (tag e2e), and in a guest (tag lab).
-// Package test/need decides whether a test may be skipped on this machine.
-// Package test/seed fixes the seeds of tests, unless MAPGOSSIP_SEED asks for fresh ones.
-// Package test/overdue recognises an agent that ran out of time while it stopped.
-// Package test/drive captures changes where hosts refuse trampolines.
-// Package test/ways finds out what becomes of each kind of change to a map
-// (cmd/ways, in a guest), and cmd/kernels writes the results to
-// docs/contributing/kernel-matrix.md.
+//   - e2e runs real agents on three kernels, and the packages below it on one.
+//   - manual runs the commands of the README and the guides as they stand there.
+//   - upgrade runs agents beside those of each release.
+//   - deploy and kubernetes test the files that we ship.
+//   - sim and chaos run clusters in virtual time.
+//   - ways finds out what becomes of each kind of change to a map. cmd/kernels writes the results to
+//     docs/contributing/kernel-matrix.md.
+//   - cmd/programs tries public programs, through which cmd/replay puts packets.
 //
-// Environment variables make some end-to-end tests longer than the soak needs:
-// MAPGOSSIP_CHURN for TestChurn (see parseChurn), MAPGOSSIP_BANS for TestDnsdist
-// and MAPGOSSIP_STANDBY for TestGateways.
+// Rigs:
+//
+//   - agenttest runs real agents, and nodetest runs Nodes on fake kernels.
+//   - lab makes hosts whose kernels allow hooks. stage puts the agent and the programs of cmd on them.
+//   - drive captures changes where hosts refuse trampolines.
+//   - need decides whether a test may be skipped, seed fixes its seeds, and poll waits for a condition.
+//   - overdue recognises an agent that ran out of time while it stopped.
 package test

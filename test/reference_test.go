@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/agenttest"
 )
 
 var update = flag.Bool("update", false, "write the generated pages of docs/reference")
@@ -55,10 +57,7 @@ type helpPage struct {
 // helpPages returns the overview, then the commands in its order, and then the topics that are no commands.
 func helpPages(t *testing.T) []helpPage {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "mapgossip")
-	if out, err := exec.Command("go", "build", "-o", program, "../cmd/mapgossip").CombinedOutput(); err != nil {
-		t.Fatalf("build mapgossip: %v\n%s", err, out)
-	}
+	program := agenttest.Program(t)
 	help := func(args ...string) string {
 		out, err := exec.Command(program, append([]string{"help"}, args...)...).Output()
 		if err != nil {

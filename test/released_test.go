@@ -25,9 +25,7 @@ import (
 // tree returns the files of a commit, by path.
 func tree(t testing.TB, commit string) map[string]string {
 	t.Helper()
-	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		need.Skip(t, "needs the git history back to the released commit "+commit+"; 'git fetch --unshallow' gets what a shallow clone lacks")
-	}
+	need.Commit(t, commit)
 	archive := exec.Command("git", "archive", "--format=tar", commit)
 	archive.Dir = ".."
 	out, err := archive.Output()

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/overdue"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestAgentsReplicate: three agents, three kernel maps, one content.
@@ -71,7 +72,7 @@ func TestAgentsReplicate(t *testing.T) {
 			return s.Ready && s.Healthy && s.InSync && alive == 3 && s.Cluster == "test" && s.Maps[0].Entries == len(want)
 		})
 		at := "--http=" + agents[name].http.String()
-		eventually(t, "the commands say the same of "+name, func() error { // a busy host may be suspect for a moment
+		poll.Eventually(t, patience, "the commands say the same of "+name, func() error { // a busy host may be suspect for a moment
 			if r := invoke(t, nil, "members", at); r.code != 0 || strings.Count(r.stdout, "alive") != 3 || !strings.Contains(r.stdout, name+" (self)") {
 				return fmt.Errorf("members: %+v", r)
 			}
@@ -84,7 +85,7 @@ func TestAgentsReplicate(t *testing.T) {
 			t.Errorf("maps: %+v", r)
 		}
 	}
-	if n := strings.Count(agents["a"].log.String(), "msg=\"capture by "); n != 1 {
+	if n := strings.Count(agents["a"].Log.String(), "msg=\"capture by "); n != 1 {
 		t.Errorf("the log says %d times how changes are captured, want once", n)
 	}
 
@@ -96,12 +97,12 @@ func TestAgentsReplicate(t *testing.T) {
 	wantContent(t, "c's last write is in a", maps["a"], want)
 	// A keyring is put in force by SIGHUP; one with a fault changes nothing.
 	rewriteFile(t, keyring, "no key\n")
-	agents["c"].signal(t, syscall.SIGHUP)
-	agents["c"].wantLog(t, "what was in force stays in force")
+	agents["c"].Send(t, syscall.SIGHUP)
+	agents["c"].WaitLog(t, "what was in force stays in force")
 	rewriteFile(t, keyring, invoke(t, nil, "keygen").stdout+key)
 	for _, name := range names {
-		agents[name].signal(t, syscall.SIGHUP)
-		agents[name].wantLog(t, "configuration reloaded")
+		agents[name].Send(t, syscall.SIGHUP)
+		agents[name].WaitLog(t, "configuration reloaded")
 	}
 	want[6] = 66
 	if err := maps["b"].Put(uint32(6), uint64(66)); err != nil {
@@ -109,23 +110,23 @@ func TestAgentsReplicate(t *testing.T) {
 	}
 	wantContent(t, "a write after the change of keys is in c", maps["c"], want)
 
-	agents["c"].signal(t, syscall.SIGTERM)
+	agents["c"].Send(t, syscall.SIGTERM)
 	// An agent that had no time for its goodbye says so, and the others take it for dead.
-	goodbye := agents["c"].wantStopped(t) && !strings.Contains(agents["c"].log.String(), `msg="leave cluster"`)
-	agents["c"].wantLog(t, "a second signal exits at once")
+	goodbye := agents["c"].WantStopped(t) && !strings.Contains(agents["c"].Log.String(), `msg="leave cluster"`)
+	agents["c"].WaitLog(t, "a second signal exits at once")
 	agents["a"].wantStatus(t, "c has left", func(s node.Status) bool { return states(s)["c"] == "left" || !goodbye && states(s)["c"] == "dead" })
 
 	// A second signal is not waited for. Both wait while b is stopped, so b cannot end between them.
 	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGCONT} {
-		agents["b"].signal(t, s)
+		agents["b"].Send(t, s)
 	}
-	agents["b"].wantExit(t, exitFailed)
-	if log := agents["b"].log.String(); overdue.Is(exitFailed, log) || strings.Contains(log, "agent has left the cluster") {
+	agents["b"].WantExit(t, exitFailed)
+	if log := agents["b"].Log.String(); overdue.Is(exitFailed, log) || strings.Contains(log, "agent has left the cluster") {
 		t.Error("b did not end at the second signal")
 	}
 
-	agents["a"].signal(t, syscall.SIGTERM)
-	agents["a"].wantStopped(t)
+	agents["a"].Send(t, syscall.SIGTERM)
+	agents["a"].WantStopped(t)
 }
 
 func TestSeedThatDoesNotResolve(t *testing.T) {
@@ -136,8 +137,8 @@ func TestSeedThatDoesNotResolve(t *testing.T) {
 	p.wantStatus(t, "the map is bound, the cluster is not joined, and the reason says so", func(s node.Status) bool {
 		return s.Maps[0].Bound && !s.Ready && strings.Contains(strings.Join(s.NotReady, "\n"), "seed.invalid")
 	})
-	p.signal(t, syscall.SIGTERM)
-	p.wantStopped(t)
+	p.Send(t, syscall.SIGTERM)
+	p.WantStopped(t)
 }
 
 func TestSecondMemberWithOneID(t *testing.T) {
@@ -148,13 +149,13 @@ func TestSecondMemberWithOneID(t *testing.T) {
 	first := startAgent(t, "a", "--map", "flows="+filepath.Join(dir, "1"))
 	first.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
 	second := startAgent(t, "a", "--map", "flows="+filepath.Join(dir, "2"), "--join", first.bind)
-	second.wantExit(t, exitUsage)
-	if said := lastLine(second.log.String()); !strings.HasPrefix(said, "mapgossip: ") || !strings.Contains(said, first.bind) {
+	second.WantExit(t, exitUsage)
+	if said := lastLine(second.Log.String()); !strings.HasPrefix(said, "mapgossip: ") || !strings.Contains(said, first.bind) {
 		t.Errorf("the second says %q, want a sentence with %s in it", said, first.bind)
 	}
 	first.wantStatus(t, "goes on", func(s node.Status) bool { return s.Maps[0].Bound })
-	first.signal(t, syscall.SIGTERM)
-	first.wantStopped(t)
+	first.Send(t, syscall.SIGTERM)
+	first.WantStopped(t)
 }
 
 // TestLayoutThatDiffersFromTheClusters: a member whose map has another layout runs on and
@@ -180,8 +181,8 @@ func TestLayoutThatDiffersFromTheClusters(t *testing.T) {
 		})
 	}
 	for _, p := range []*process{second, first} {
-		p.signal(t, syscall.SIGTERM)
-		p.wantStopped(t)
+		p.Send(t, syscall.SIGTERM)
+		p.WantStopped(t)
 	}
 }
 
@@ -198,7 +199,7 @@ func TestLeaveOverHTTP(t *testing.T) {
 	if a, err := p.ask().Leave(t.Context()); err != nil || !a.Value.Leaving {
 		t.Errorf("%s, %v", a.JSON, err)
 	}
-	if p.wantStopped(t) {
-		p.wantLog(t, "agent has left the cluster")
+	if p.WantStopped(t) {
+		p.WaitLog(t, "agent has left the cluster")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestOnEvent: an agent runs the program, also another one after a reload.
@@ -26,7 +27,7 @@ func TestOnEvent(t *testing.T) {
 	file := writeFile(t, text+first, 0o600)
 	wantLine := func(line string) {
 		t.Helper()
-		eventually(t, line, func() error {
+		poll.Eventually(t, patience, line, func() error {
 			got, err := os.ReadFile(log)
 			if !slices.Contains(strings.Split(string(got), "\n"), line) {
 				return fmt.Errorf("the programs wrote %q, %v", got, err)
@@ -39,9 +40,9 @@ func TestOnEvent(t *testing.T) {
 	b := startAgent(t, "b", "--capture", "scan", "--map", "flows="+dir+"/flows2", "--join", a.bind)
 	wantLine("first joined b")
 	a.reload(t, file, text+"/nonexistent", refused)
-	a.wantLog(t, `on-event \"/nonexistent\": no such file or directory`)
+	a.WaitLog(t, `on-event \"/nonexistent\": no such file or directory`)
 	a.reload(t, file, text+second, reloaded)
-	b.signal(t, syscall.SIGKILL)
+	b.Send(t, syscall.SIGKILL)
 	wantLine("second lost b")
-	a.wantLog(t, `output="I fail\n"`)
+	a.WaitLog(t, `output="I fail\n"`)
 }

@@ -32,12 +32,12 @@ func startHanging(t *testing.T) *process {
 func TestWatchdog(t *testing.T) {
 	t.Parallel()
 	p := startHanging(t)
-	p.wantExit(t, exitFailed)
-	if overdue.Is(exitFailed, p.log.String()) {
+	p.WantExit(t, exitFailed)
+	if overdue.Is(exitFailed, p.Log.String()) {
 		t.Error("it looks like an agent that was slow to stop")
 	}
 	for _, want := range []string{"level=ERROR", "no progress for 30s: ", "hangingMap.Current > cmd/mapgossip.hang > [select (no cases)", "\ngoroutine "} {
-		if !strings.Contains(p.log.String(), want) {
+		if !strings.Contains(p.Log.String(), want) {
 			t.Errorf("its last words lack %q", want)
 		}
 	}
@@ -57,12 +57,12 @@ func TestStopOfAgentThatHangs(t *testing.T) {
 	if _, err := client.Read(make([]byte, 1)); err != nil { // it follows, or the owner hangs already, which is as good
 		t.Fatal(err)
 	}
-	p.signal(t, syscall.SIGTERM)
-	p.wantExit(t, exitFailed)
-	if !overdue.Is(exitFailed, p.log.String()) {
+	p.Send(t, syscall.SIGTERM)
+	p.WantExit(t, exitFailed)
+	if !overdue.Is(exitFailed, p.Log.String()) {
 		t.Error("its last words do not say that its time to stop ran out")
 	}
-	if !strings.Contains(p.log.String(), "\ngoroutine ") {
+	if !strings.Contains(p.Log.String(), "\ngoroutine ") {
 		t.Error("its last words have no goroutines")
 	}
 }

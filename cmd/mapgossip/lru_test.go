@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // The agents of these tests have the system call filter and the capabilities of the systemd unit.
@@ -57,7 +58,7 @@ func (f flows) count(from, to int) (n int) {
 
 func (f flows) wantCount(t *testing.T, from, to, want int) {
 	t.Helper()
-	eventually(t, "elements", func() error {
+	poll.Eventually(t, patience, "elements", func() error {
 		if got := f.count(from, to); got != want {
 			return fmt.Errorf("%d, want %d", got, want)
 		}
@@ -113,7 +114,7 @@ func TestTakeoverIntoLists(t *testing.T) {
 			}
 			a.awaitScan(t)
 			b.wantStatus(t, "has all entries", func(s node.Status) bool { return s.Maps[0].Held == all })
-			eventually(t, "the active host is fit", func() error { return a.run(t, "status", "--self").err() })
+			poll.Eventually(t, patience, "the active host is fit", func() error { return a.run(t, "status", "--self").err() })
 			check := exec.Command("/proc/self/exe", "agent", "--check", "--node", "c", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", standby.pin)
 			check.Env = []string{asProgram + "=1", unit.variable(t)}
 			checked, err := check.CombinedOutput()
@@ -121,7 +122,7 @@ func TestTakeoverIntoLists(t *testing.T) {
 				t.Errorf("--check: %v\n%s", err, checked)
 			}
 			for _, command := range [][]string{{"status", "--self"}, {"status"}, {"rehearse", "a"}} {
-				eventually(t, command[0], func() error {
+				poll.Eventually(t, patience, command[0], func() error {
 					got := b.run(t, command...)
 					if !strings.Contains(got.stdout, remedy) || (got.code == exitOK) != (remedy == "") {
 						return fmt.Errorf("%+v", got)
@@ -134,12 +135,12 @@ func TestTakeoverIntoLists(t *testing.T) {
 				t.Errorf("the map has %d of %d elements: %+v", written, all, got)
 			}
 			if name == "an older unit" {
-				b.wantLog(t, "cannot test when this kernel's LRU maps evict")
-			} else if log := b.log.String(); strings.Contains(log, `msg="cannot `) {
+				b.WaitLog(t, "cannot test when this kernel's LRU maps evict")
+			} else if log := b.Log.String(); strings.Contains(log, `msg="cannot `) {
 				t.Error("the unit forbids something")
 			}
-			eventually(t, "no thread stays pinned", func() error {
-				if masks := threadStates(t, b.command.Process.Pid, "Cpus_allowed"); len(masks) != 1 {
+			poll.Eventually(t, patience, "no thread stays pinned", func() error {
+				if masks := threadStates(t, b.PID, "Cpus_allowed"); len(masks) != 1 {
 					return fmt.Errorf("threads have the masks %v", masks)
 				}
 				return nil
@@ -225,7 +226,7 @@ func floodTimers(t *testing.T, joinsLate bool) {
 	if left := flooded.count(0, live); left < live*9/10 { // the kernel evicts a few of them without any agent
 		t.Errorf("%d of %d live connections were evicted, and %d idle entries are left", live-left, live, flooded.count(live, live+idle))
 	}
-	if strings.Contains(b.log.String(), `msg="cannot `) {
+	if strings.Contains(b.Log.String(), `msg="cannot `) {
 		t.Error("the unit forbids something")
 	}
 }

@@ -46,16 +46,16 @@ func TestServiceManager(t *testing.T) {
 		t.Errorf("start: %q", text)
 	}
 	next("WATCHDOG=1")
-	p.signal(t, syscall.SIGHUP)
+	p.Send(t, syscall.SIGHUP)
 	if text := next("RELOADING=1"); !strings.Contains(text, "\nMONOTONIC_USEC=") {
 		t.Errorf("reload: %q", text)
 	}
 	next("READY=1")
-	p.wantLog(t, "configuration reloaded")
+	p.WaitLog(t, "configuration reloaded")
 	next("WATCHDOG=1")
-	p.signal(t, syscall.SIGTERM)
+	p.Send(t, syscall.SIGTERM)
 	next("STOPPING=1")
-	p.wantStopped(t)
+	p.WantStopped(t)
 }
 
 // TestAbort: an agent that a watchdog aborts, or that panics, must not end with the code
@@ -66,17 +66,13 @@ func TestAbort(t *testing.T) {
 	pinMap(t, filepath.Join(dir, "flows"), 8)
 	p := startAgent(t, "a", "--map", filepath.Join(dir, "flows"))
 	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
-	p.signal(t, syscall.SIGABRT)
-	select {
-	case <-p.ended:
-	case <-time.After(patience):
-		t.Fatal("still runs")
-	}
+	p.Send(t, syscall.SIGABRT)
+	p.WaitExit(t)
 	status, ok := p.command.ProcessState.Sys().(syscall.WaitStatus)
 	if !ok || !status.Signaled() || status.Signal() != syscall.SIGABRT {
 		t.Errorf("ended as %v, want SIGABRT", p.command.ProcessState)
 	}
-	if !strings.Contains(p.log.String(), "node.(*replicator).run(") {
-		t.Errorf("the last words have no goroutines: %q", lastLine(p.log.String()))
+	if !strings.Contains(p.Log.String(), "node.(*replicator).run(") {
+		t.Errorf("the last words have no goroutines: %q", lastLine(p.Log.String()))
 	}
 }

@@ -55,7 +55,7 @@ func TestPrivilegesAreDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready && s.Encrypted && s.Maps[0].Entries == 1 })
-	p.wantLog(t, "capabilities dropped")
+	p.WaitLog(t, "capabilities dropped")
 	var name unix.Utsname
 	must(t, unix.Uname(&name))
 	var major, minor int
@@ -70,7 +70,7 @@ func TestPrivilegesAreDropped(t *testing.T) {
 		bits |= 1 << unix.CAP_SYSLOG
 	}
 	labels := []string{"CapInh", "CapPrm", "CapEff", "CapAmb", "NoNewPrivs"}
-	states := threadStates(t, p.command.Process.Pid, labels...)
+	states := threadStates(t, p.PID, labels...)
 	want := []string{"NoNewPrivs 1"}
 	for i, mask := range []uint64{0, bits, bits, 0} {
 		want = append(want, fmt.Sprintf("%s %016x", labels[i], mask))
@@ -95,10 +95,10 @@ func TestPrivilegesAreDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.wantStatus(t, "is captured anew", func(s node.Status) bool { return s.Ready && s.Maps[0].Entries == 2 })
-	p.signal(t, syscall.SIGHUP)
-	p.wantLog(t, "configuration reloaded")
-	p.signal(t, syscall.SIGTERM)
-	if p.wantStopped(t) && strings.Contains(p.log.String(), "level=ERROR") {
+	p.Send(t, syscall.SIGHUP)
+	p.WaitLog(t, "configuration reloaded")
+	p.Send(t, syscall.SIGTERM)
+	if p.WantStopped(t) && strings.Contains(p.Log.String(), "level=ERROR") {
 		t.Error("the log has errors")
 	}
 }
@@ -116,8 +116,8 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 	}
 	p := startAgent(t, "a", "--map", pin)
 	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
-	p.wantLog(t, "file modes are overridden")
-	p.wantLog(t, "CAP_DAC_OVERRIDE CAP_PERFMON")
+	p.WaitLog(t, "file modes are overridden")
+	p.WaitLog(t, "CAP_DAC_OVERRIDE CAP_PERFMON")
 	if err := os.Remove(pin); err != nil {
 		t.Fatal(err)
 	}
@@ -129,6 +129,6 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.wantStatus(t, "binds it anew", func(s node.Status) bool { return s.Ready && s.Maps[0].Entries == 1 })
-	p.signal(t, syscall.SIGTERM)
-	p.wantStopped(t)
+	p.Send(t, syscall.SIGTERM)
+	p.WantStopped(t)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // reload changes the configuration file of an agent, and sends it a SIGHUP.
@@ -27,10 +28,10 @@ func (p *process) reload(t *testing.T, file, text, says string) {
 // hangUp sends a SIGHUP and waits until the log says that once more.
 func (p *process) hangUp(t *testing.T, says string) {
 	t.Helper()
-	before := strings.Count(p.log.String(), says)
-	p.signal(t, syscall.SIGHUP)
-	eventually(t, p.name+" has read its files", func() error {
-		if strings.Count(p.log.String(), says) == before {
+	before := strings.Count(p.Log.String(), says)
+	p.Send(t, syscall.SIGHUP)
+	poll.Eventually(t, patience, p.Name+" has read its files", func() error {
+		if strings.Count(p.Log.String(), says) == before {
 			return fmt.Errorf("its log does not say %q again", says)
 		}
 		return nil
@@ -40,7 +41,7 @@ func (p *process) hangUp(t *testing.T, says string) {
 // wantConfigAdvice waits until status says that of the configuration file, or for "" until status does not name the file.
 func (p *process) wantConfigAdvice(t *testing.T, text string) {
 	t.Helper()
-	eventually(t, p.name+" knows whether its file is in force", func() error {
+	poll.Eventually(t, patience, p.Name+" knows whether its file is in force", func() error {
 		r := invoke(t, nil, "status", "--http", p.http.String())
 		if r.stdout == "" || !strings.Contains(r.stdout, text) || strings.Contains(r.stdout, "the configuration file") != (text != "") {
 			return fmt.Errorf("want %q: %+v", text, r)
@@ -75,16 +76,16 @@ func TestReload(t *testing.T) {
 	a.reload(t, file, text+"    direction: up\nlog-levle: debug\n", refused)
 	a.wantConfigAdvice(t, "the last reload failed")
 	for _, want := range []string{file + `:4: map flows: direction`, file + `:5: unknown setting`, `did you mean log-level?`} {
-		a.wantLog(t, want)
+		a.WaitLog(t, want)
 	}
 	a.reload(t, file, text+"  - name: other\n    target: name:other\n", refused)
-	a.wantLog(t, "this configuration needs CAP_SYS_ADMIN, which the agent dropped at its start: restart it")
+	a.WaitLog(t, "this configuration needs CAP_SYS_ADMIN, which the agent dropped at its start: restart it")
 	a.wantStatus(t, "is as before", func(s node.Status) bool { return s.Ready && len(s.Maps) == 1 && s.Maps[0].Error == "" })
 
 	a.reload(t, file, text+"  - target: "+dir+"/acl\njoin: ["+other.bind+"]\nlog-level: debug\nforget-after: 30h\nmetrics: 127.0.0.1:0\nmax-clock-skew: 5000ms\n", reloaded)
-	a.wantLog(t, `settings="forget-after, metrics"`)
+	a.WaitLog(t, `settings="forget-after, metrics"`)
 	a.wantConfigAdvice(t, "(forget-after, metrics): restart")
-	a.wantLog(t, "level=DEBUG")
+	a.WaitLog(t, "level=DEBUG")
 	for _, m := range []*ebpf.Map{flows, theirACL} {
 		if err := m.Put(uint32(1), uint64(7)); err != nil {
 			t.Fatal(err)
@@ -103,8 +104,8 @@ func TestReload(t *testing.T) {
 	a.wantConfigAdvice(t, "")
 	a.wantStatus(t, "has one map again", func(s node.Status) bool { return len(s.Maps) == 1 && s.Maps[0].Name == "flows" })
 	for _, p := range []*process{a, other} {
-		p.signal(t, syscall.SIGTERM)
-		p.wantStopped(t)
+		p.Send(t, syscall.SIGTERM)
+		p.WantStopped(t)
 	}
 }
 
@@ -172,8 +173,8 @@ func TestReloadUnderLoad(t *testing.T) {
 		wantContent(t, "acl of "+name, acl[name], written[2])
 	}
 	for _, p := range agents {
-		if strings.Contains(p.log.String(), refused) {
-			t.Errorf("%s refused a reload", p.name)
+		if strings.Contains(p.Log.String(), refused) {
+			t.Errorf("%s refused a reload", p.Name)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func TestCheckBesideAnAgent(t *testing.T) {
 	path, state := filepath.Join(need.BPFFS(t), "flows"), t.TempDir()
 	pinMap(t, path, 8)
 	p := startAgent(t, "lb-1", "--map", path, "--state-dir", state)
-	p.wantLog(t, "agent starts")
+	p.WaitLog(t, "agent starts")
 	r := invoke(t, nil, "agent", "--check", "--node", "lb-1", "--bind", p.bind, "--http", p.http.String(), "--map", path, "--state-dir", state)
 	if r.code != 0 || strings.Count(r.stdout, "the agent that runs has it") != 3 || !strings.Contains(r.stdout, "ready to run") {
 		t.Errorf("%+v", r)
@@ -31,7 +31,7 @@ func TestCheckBesideAnAgentOfAContainer(t *testing.T) {
 	path := filepath.Join(need.BPFFS(t), "flows")
 	pinMap(t, path, 8)
 	p := startAgent(t, "lb-1", "--map", path)
-	p.wantLog(t, "agent starts")
+	p.WaitLog(t, "agent starts")
 	_, port, _ := strings.Cut(p.bind, ":")
 	c := exec.Command(p.command.Path, "agent", "--check", "--node", "lb-2", "--bind", "0.0.0.0:"+port, "--http", "", "--map", path)
 	c.Env = []string{asProgram + "=1"}
@@ -57,8 +57,8 @@ func TestCheckWithTheRightsOfTheUnit(t *testing.T) {
 	}
 	target := "flows=id:" + fmt.Sprint(id)
 	p := startAgentIn(t, []string{"PATH=" + dir}, "lb-1", "--map", target, "--check")
-	p.wantExit(t, exitKernel)
-	p.wantLog(t, "CAP_SYS_ADMIN")
+	p.WantExit(t, exitKernel)
+	p.WaitLog(t, "CAP_SYS_ADMIN")
 	p = startAgentIn(t, []string{"PATH=" + dir}, "lb-1", "--map", path, "--check")
-	p.wantExit(t, exitOK)
+	p.WantExit(t, exitOK)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // standbyMap pins a map with roles, and returns its value for --map.
@@ -37,8 +38,8 @@ func (p *process) takesOverAndStops(t *testing.T) {
 	if r := invoke(t, nil, "takeover", "--http", p.http.String()); r.code != exitOK {
 		t.Fatalf("takeover: %+v", r)
 	}
-	p.signal(t, syscall.SIGTERM)
-	p.wantStopped(t)
+	p.Send(t, syscall.SIGTERM)
+	p.WantStopped(t)
 }
 
 // fullPipe returns a pipe in which the next write blocks.
@@ -63,9 +64,9 @@ func stallFile(t *testing.T, path string) (awaitOpen, resume func()) {
 		_, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, kind)
 		return err
 	}
-	eventually(t, "take a lease", func() error { return lease(unix.F_WRLCK) })
+	poll.Eventually(t, patience, "take a lease", func() error { return lease(unix.F_WRLCK) })
 	awaitOpen = func() {
-		eventually(t, "the agent opens "+path, func() error {
+		poll.Eventually(t, patience, "the agent opens "+path, func() error {
 			kind, err := unix.FcntlInt(file.Fd(), unix.F_GETLEASE, 0)
 			if kind == unix.F_WRLCK {
 				return errors.New("no process waits")
@@ -82,7 +83,7 @@ func TestStalledLog(t *testing.T) {
 	_, log := fullPipe(t)
 	failing := startAgentLogging(t, log, nil, "b", "--no-such-flag")
 	startAgentLogging(t, log, nil, "a", "--map", standbyMap(t)).takesOverAndStops(t)
-	failing.wantExit(t, exitUsage)
+	failing.WantExit(t, exitUsage)
 }
 
 func TestClosedLog(t *testing.T) {
@@ -91,7 +92,7 @@ func TestClosedLog(t *testing.T) {
 	reader.Close()
 	metrics := freePort(t)
 	p := startAgentLogging(t, log, nil, "a", "--map", standbyMap(t), "--metrics", metrics)
-	eventually(t, "dropped lines are counted", func() error {
+	poll.Eventually(t, patience, "dropped lines are counted", func() error {
 		answer, err := http.Get("http://" + metrics + "/metrics")
 		if err != nil {
 			return err
@@ -124,7 +125,7 @@ func TestStalledServiceManager(t *testing.T) {
 	}
 	p := startAgentIn(t, []string{"NOTIFY_SOCKET=" + path}, "a", "--map", standbyMap(t),
 		"--on-event", writeFile(t, "#!/bin/sh\nexit 1\n", 0o700))
-	p.wantLog(t, "event=fit") // READY follows the status that caused this event, at the latest.
+	p.WaitLog(t, "event=fit") // READY follows the status that caused this event, at the latest.
 	p.hangUp(t, "SIGHUP changes nothing")
 	p.takesOverAndStops(t)
 }
@@ -140,7 +141,7 @@ func TestStalledConfiguration(t *testing.T) {
 	resume()
 	p.hangUp(t, "configuration reloaded")
 	awaitOpen, _ := stallFile(t, file)
-	p.signal(t, syscall.SIGHUP)
+	p.Send(t, syscall.SIGHUP)
 	awaitOpen()
 	p.takesOverAndStops(t)
 }
@@ -151,7 +152,7 @@ func TestStalledEventProgram(t *testing.T) {
 	t.Run("never ends", func(t *testing.T) {
 		began := filepath.Join(t.TempDir(), "began")
 		p := startAgent(t, "a", "--map", standbyMap(t), "--on-event", writeFile(t, fmt.Sprintf("#!/bin/sh\n: >%s\nexec sleep 600\n", began), 0o700))
-		eventually(t, "the program runs", func() error { _, err := os.Stat(began); return err })
+		poll.Eventually(t, patience, "the program runs", func() error { _, err := os.Stat(began); return err })
 		p.takesOverAndStops(t)
 	})
 	t.Run("cannot be read", func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // unitConfig has a map for each feature that asks more of the kernel than reads and writes. lru_test.go has timers,
@@ -84,7 +85,7 @@ func startUnitHost(t *testing.T, unit sandbox, name string, args ...string) unit
 // wantElement waits until holds accepts the value of a key.
 func wantElement[K, V any](t *testing.T, h unitHost, name string, key K, holds func(V) bool) {
 	t.Helper()
-	eventually(t, name, func() error {
+	poll.Eventually(t, patience, name, func() error {
 		_, _ = h.status(t) // fails the test if the agent has crashed
 		var value V
 		if err := h.maps[name].Lookup(key, &value); err != nil || !holds(value) {
@@ -134,12 +135,12 @@ func TestFeaturesUnderTheUnit(t *testing.T) {
 		t.Errorf("rehearse: %+v", got)
 	}
 	for _, h := range []unitHost{a, b} {
-		h.signal(t, syscall.SIGHUP)
-		h.wantLog(t, "configuration reloaded")
-		h.signal(t, syscall.SIGTERM)
-		h.wantStopped(t)
-		if strings.Contains(h.log.String(), `msg="cannot `) {
-			t.Errorf("a probe of %s has failed", h.name)
+		h.Send(t, syscall.SIGHUP)
+		h.WaitLog(t, "configuration reloaded")
+		h.Send(t, syscall.SIGTERM)
+		h.WantStopped(t)
+		if strings.Contains(h.Log.String(), `msg="cannot `) {
+			t.Errorf("a probe of %s has failed", h.Name)
 		}
 	}
 }
@@ -168,7 +169,7 @@ func TestNotesEndWithTheirMap(t *testing.T) {
 	wantNotes := func(when string, ids ...string) {
 		t.Helper()
 		slices.Sort(ids)
-		eventually(t, when, func() error {
+		poll.Eventually(t, patience, when, func() error {
 			files, err := filepath.Glob(filepath.Join(dir, "mapgossip", "tally_*"))
 			for i, file := range files {
 				files[i] = strings.Split(filepath.Base(file), "_")[1]
@@ -189,8 +190,8 @@ func TestNotesEndWithTheirMap(t *testing.T) {
 	second.Close()
 	wantNotes("after the end of a map", kept, thirdID)
 
-	p.signal(t, syscall.SIGKILL)
-	p.exitCode(t)
+	p.Send(t, syscall.SIGKILL)
+	p.WaitExit(t)
 	third.Close()
 	_, fourth := reload()
 	unit.start(t, "a", "--config", countConfig(t, pin))
@@ -204,7 +205,7 @@ func TestOldVersionNumber(t *testing.T) {
 	unit.OldVersion = true
 	pinMap(t, pin, 8)
 	p := unit.start(t, "a", "--map", pin)
-	if p.wantLog(t, "capabilities dropped"); !strings.Contains(p.log.String(), `kept="CAP_BPF CAP_PERFMON"`) {
+	if p.WaitLog(t, "capabilities dropped"); !strings.Contains(p.Log.String(), `kept="CAP_BPF CAP_PERFMON"`) {
 		t.Error("the agent has dropped what it needs")
 	}
 }

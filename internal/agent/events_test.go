@@ -17,6 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // told removes all queued events, and returns a line for each.
@@ -132,14 +133,14 @@ func TestRunEvent(t *testing.T) {
 			defer close(ended)
 			output, err = runEvent(limit, program, what, time.Hour)
 		}()
-		eventually(t, "the program has started its child", func() error { _, err := os.Stat(pid); return err })
+		poll.Eventually(t, patience, "the program has started its child", func() error { _, err := os.Stat(pid); return err })
 		close(limit.passed)
 		<-ended
 		if output != "waiting\n" || err == nil || err.Error() != "killed after 1h" {
 			t.Errorf("%s: %q, %v", wait, output, err)
 		}
 		text, _ := os.ReadFile(pid)
-		eventually(t, "its child has ended", func() error {
+		poll.Eventually(t, patience, "its child has ended", func() error {
 			state, err := os.ReadFile("/proc/" + strings.TrimSpace(string(text)) + "/stat")
 			if err == nil && !strings.Contains(string(state), ") Z ") {
 				return fmt.Errorf("it runs: %s", state)

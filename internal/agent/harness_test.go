@@ -2,7 +2,6 @@ package agent
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,27 +15,6 @@ import (
 // patience limits each wait in a test. A wait usually takes a second or two, but the machine
 // may be busy, and the race detector is slow.
 const patience = 5 * time.Minute
-
-// eventually polls until holds returns nil. After patience it fails the test with the
-// last error.
-func eventually(t *testing.T, what string, holds func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	again := time.NewTicker(20 * time.Millisecond)
-	defer again.Stop()
-	for {
-		err := holds()
-		if err == nil {
-			return
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: still not after %s: %v", what, patience, err)
-		}
-	}
-}
 
 // transcript collects what a process writes. It can be read while the process runs.
 type transcript struct {

@@ -14,18 +14,11 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const root = "../.."
-
-// program builds mapgossip as deploy/ does and returns its path.
-func program(t *testing.T) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mapgossip")
-	build(t, root, path)
-	return path
-}
 
 // build runs the command of the Dockerfile in a source tree.
 func build(t *testing.T, source, target string, env ...string) {
@@ -136,7 +129,7 @@ func TestNames(t *testing.T) {
 // TestExitCodes: the agent is not restarted after an error that only a change
 // of the configuration or of the host can fix.
 func TestExitCodes(t *testing.T) {
-	mapgossip := program(t)
+	mapgossip := agenttest.Program(t)
 	text := help(t, "agent")
 	for _, line := range []string{"\n  2  usage or configuration", "\n  3  this kernel or these privileges"} {
 		if !strings.Contains(text, line) {
@@ -249,7 +242,7 @@ func TestManifest(t *testing.T) {
 	need.Root(t)
 	m := readManifest(t)
 	dir := t.TempDir()
-	mapgossip := program(t)
+	mapgossip := agenttest.Program(t)
 	key, err := exec.Command(mapgossip, "keygen").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/lab"
 )
 
 // release makes the release of the last commit of a repository, as 'make
@@ -14,8 +16,8 @@ import (
 func release(t *testing.T, repository, target string, env ...string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "release")
-	if out, err := exec.Command("go", "build", "-C", filepath.Join(root, "deploy/release"), "-o", program, ".").CombinedOutput(); err != nil {
-		t.Fatalf("build the program that makes releases: %v\n%s", err, out)
+	if err := lab.BuildIn(t.Context(), filepath.Join(root, "deploy/release"), program, "."); err != nil {
+		t.Fatal(err)
 	}
 	repository, err := filepath.Abs(repository)
 	if err != nil {

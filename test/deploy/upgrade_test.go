@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/agenttest"
 )
 
 // TestEnvironmentFile: a host that has its settings in mapgossip.env, as the first release had
 // them, goes on with them and with what its unit set. An agent.yaml that is there stays as it is.
 func TestEnvironmentFile(t *testing.T) {
-	mapgossip := program(t)
+	mapgossip := agenttest.Program(t)
 	unit := read(t, "deploy/systemd/mapgossip.service")
 	if got := setting(unit, "EnvironmentFile"); !slices.Equal(got, []string{"-/etc/mapgossip/mapgossip.env"}) {
 		t.Errorf("EnvironmentFile=%q", got)

@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // balancerAgent is the configuration of an agent beside test/cmd/balancer, which has a map for
@@ -49,7 +50,7 @@ func send(t *testing.T, command string, through *lab.Host, flows int) []answer {
 // startBalancer starts a balancer with these servers, and its agent.
 func startBalancer(t *testing.T, h *lab.Host, servers string) *agent {
 	t.Helper()
-	log := new(stage.Log)
+	log := new(agenttest.Log)
 	c := h.Command(context.Background(), strings.Fields("balancer run eth0 "+servers)...)
 	c.Stdout, c.Stderr = log, log
 	if err := c.Start(); err != nil {
@@ -65,7 +66,9 @@ func startBalancer(t *testing.T, h *lab.Host, servers string) *agent {
 		}
 		do("busybox rm -rf /sys/fs/bpf/balancer")
 	})
-	eventually(t, "a balancer runs on "+h.Name(), func() (bool, string) { return strings.Contains(log.String(), "running"), log.String() })
+	poll.Eventually(t, timeLeft(t), "a balancer runs on "+h.Name(), func() error {
+		return poll.Want(strings.Contains(log.String(), "running"), log.String())
+	})
 	write(t, h, "/lab/balancer.yaml", fmt.Sprintf(balancerAgent, clusterName(t)))
 	return startAgent(t, h, "--config /lab/balancer.yaml")
 }
@@ -76,14 +79,14 @@ func TestBalancers(t *testing.T) {
 	const flows = 10_000
 	agents := []*agent{startBalancer(t, shared.hosts[alpha], "1 2 3 4 5"), startBalancer(t, shared.hosts[beta], "2 3 5 6 7")}
 	for _, a := range agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	settled := func(what string) {
 		t.Helper()
-		eventually(t, what, func() (bool, string) {
+		poll.Eventually(t, timeLeft(t), what, func() error {
 			one, other := agents[0].state(t), agents[1].state(t)
-			return one.Entries == flows && one.Digest == other.Digest &&
-				one.PendingApply+one.Unsettled+other.PendingApply+other.Unsettled == 0, fmt.Sprintf("%+v %+v", one, other)
+			return poll.Want(one.Entries == flows && one.Digest == other.Digest &&
+				one.PendingApply+one.Unsettled+other.PendingApply+other.Unsettled == 0, fmt.Sprintf("%+v %+v", one, other))
 		})
 	}
 	learned := send(t, "open", shared.hosts[alpha], flows)
@@ -121,10 +124,10 @@ func TestBalancers(t *testing.T) {
 	stay(shared.hosts[alpha])
 
 	t.Log("beta's program gets new maps for flows of other hosts")
-	bound := strings.Count(agents[1].log.String(), `msg="map bound"`)
+	bound := strings.Count(agents[1].Log.String(), `msg="map bound"`)
 	do(t, shared.hosts[beta], "balancer renew others")
-	eventually(t, "the agent has filled the new maps", func() (bool, string) {
-		return strings.Count(agents[1].log.String(), `msg="map bound"`) > bound, ""
+	poll.Eventually(t, timeLeft(t), "the agent has filled the new maps", func() error {
+		return poll.Want(strings.Count(agents[1].Log.String(), `msg="map bound"`) > bound, "")
 	})
 	settled("the new maps are filled")
 	stay(shared.hosts[beta])

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
@@ -146,7 +147,7 @@ func (c checkCase) says(t *testing.T, h *lab.Host, flags string, code int, lines
 		t.Fatal(err)
 	}
 	pattern := strings.Join(lines, "\n") + "\n"
-	if got := exitCode(err); got != code ||
+	if got := agenttest.ExitCode(err); got != code ||
 		!regexp.MustCompile("^"+pattern+"$").MatchString(out.String()) || !regexp.MustCompile("^"+stderr+"$").MatchString(talk.String()) {
 		t.Errorf("--check%s: exit code %d, want %d, of\n%s%s\nwant\n%s%s", flags, got, code, &out, &talk, pattern, stderr)
 	}

@@ -17,8 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // churnEntries is the size of the map in TestChurn.
@@ -176,7 +177,7 @@ func (r *churnRun) crash(i int, down time.Duration, pause pausePoint) {
 	r.assembled()
 	r.note(i, "agent is a member again")
 	t.Logf("%s's agent was killed, and is a member again %v after its start; writers paused %v", h.Name(), time.Since(begin).Round(time.Millisecond), pause)
-	r.agents[i].logs(t, "state restored")
+	r.agents[i].WaitLog(t, "state restored")
 	if pause == onceMember {
 		pauseAll()
 	}
@@ -195,8 +196,8 @@ func (r *churnRun) killQuiet(i int) {
 	wait := rand.N(100 * time.Millisecond)
 	w.paused = true
 	w.reports++
-	a.told.Do(func() { a.killed = true })
-	line := fmt.Sprintf("kill -USR1 %d; usleep %d; kill -KILL %d", w.cmd.PID(), wait.Microseconds(), a.cmd.PID())
+	a.killed = true
+	line := fmt.Sprintf("kill -USR1 %d; usleep %d; kill -KILL %d", w.cmd.PID(), wait.Microseconds(), a.PID)
 	if _, err := a.host.Do(r.t.Context(), "sh", "-c", line); err != nil {
 		r.t.Fatal(err)
 	}
@@ -209,7 +210,7 @@ func (r *churnRun) settled(reports [3]writerReport, kill *agentKill) [3]mapState
 	begin := time.Now()
 	states := r.equal(-1)
 	for _, a := range r.agents {
-		a.ready(r.t)
+		a.WaitReady(r.t)
 	}
 	r.t.Logf("equal and ready %v after the last write: %d entries", time.Since(begin).Round(time.Millisecond), states[0].Entries)
 	if r.trace != nil {
@@ -288,10 +289,10 @@ func (r *churnRun) check(t *testing.T, reports [3]writerReport, kill *agentKill)
 type writer struct {
 	host     *lab.Host
 	cmd      *lab.Cmd
-	out      stage.Log // a line for each report
-	reports  int       // asked for
+	out      agenttest.Log // a line for each report
+	reports  int           // asked for
 	paused   bool
-	progress stage.Log
+	progress agenttest.Log
 }
 
 // writerReport is what labmap churn prints.
@@ -356,15 +357,15 @@ func (w *writer) end(t *testing.T) writerReport {
 // report waits for the latest report that was asked for.
 func (w *writer) report(t *testing.T) (r writerReport) {
 	t.Helper()
-	eventually(t, "reported by the writer on "+w.host.Name(), func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "reported by the writer on "+w.host.Name(), func() error {
 		lines := strings.SplitAfter(w.out.String(), "\n")
 		if len(lines) <= w.reports { // the last has no end yet
-			return false, fmt.Sprintf("%d reports of %d; it said: %s", len(lines)-1, w.reports, &w.progress)
+			return fmt.Errorf("%d reports of %d; it said: %s", len(lines)-1, w.reports, &w.progress)
 		}
 		if err := json.Unmarshal([]byte(lines[w.reports-1]), &r); err != nil {
 			t.Fatalf("read the report of the writer on %s: %v", w.host.Name(), err)
 		}
-		return true, ""
+		return nil
 	})
 	return r
 }
@@ -410,12 +411,12 @@ func (r *churnRun) watch(t *testing.T, d time.Duration) {
 				continue
 			}
 			select {
-			case <-a.cmd.Done():
-				t.Fatalf("the agent on %s ended: %v", a.host.Name(), a.cmd.Wait())
+			case <-a.Done():
+				t.Fatalf("the agent on %s ended: %v", a.host.Name(), a.Wait())
 			default:
 			}
 			var answer struct{ Maps []mapState }
-			if _, err := a.get("/debug/maps", &answer); err != nil || len(answer.Maps) == 0 {
+			if err := a.Get("/debug/maps", &answer); err != nil || len(answer.Maps) == 0 {
 				r.silent[i]++ // busy for longer than it waits for itself
 				continue
 			}
@@ -452,7 +453,7 @@ var residentPattern = regexp.MustCompile(`VmRSS:\s+(\d+) kB`)
 // megabytes is the memory that the agent has.
 func (a *agent) megabytes(t *testing.T) int {
 	t.Helper()
-	status, err := a.host.ReadFile(context.Background(), fmt.Sprintf("/proc/%d/status", a.cmd.PID()))
+	status, err := a.host.ReadFile(context.Background(), fmt.Sprintf("/proc/%d/status", a.PID))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -91,7 +91,7 @@ func (l *trace) follow(t *testing.T, a *agent, name string) {
 				l.add(fmt.Sprintf("%s: the feed of changes ended: %v", a.host.Name(), err))
 			}
 			select {
-			case <-a.cmd.Done():
+			case <-a.Done():
 				return
 			case <-ctx.Done():
 			case <-time.After(200 * time.Millisecond): // the agent may not listen yet

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 const countsAgent = `join: [alpha]
@@ -41,7 +42,7 @@ func TestCounts(t *testing.T) {
 		agents[i] = startAgent(t, h, "--config /lab/counts.yaml")
 	}
 	for _, a := range agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	for key := range keys {
 		do(t, shared.hosts[0], "labmap put %s %02x000000 %032x", pin, key, 0)
@@ -65,7 +66,7 @@ func TestCounts(t *testing.T) {
 			agents[victim].kill(t)
 			kills++
 			agents[victim] = startAgent(t, shared.hosts[victim], "--config /lab/counts.yaml")
-			agents[victim].ready(t)
+			agents[victim].WaitReady(t)
 			select {
 			case <-done:
 				counting = false
@@ -79,7 +80,7 @@ func TestCounts(t *testing.T) {
 	total := uint64(len(agents) * threads * adds * rounds)
 	want := fmt.Sprintf("%x", counterBytes(total))
 	t.Logf("%d additions to each of %d elements, while agents were killed %d times", total, keys, kills)
-	eventually(t, "the exact sum everywhere", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "the exact sum everywhere", func() error {
 		var wrong []string
 		for _, h := range shared.hosts {
 			for line := range strings.Lines(do(t, h, "labmap dump %s", pin)) {
@@ -88,7 +89,7 @@ func TestCounts(t *testing.T) {
 				}
 			}
 		}
-		return len(wrong) == 0, "want " + want + ":\n" + strings.Join(wrong, "\n")
+		return poll.Want(len(wrong) == 0, "want "+want+":\n"+strings.Join(wrong, "\n"))
 	})
 	for _, a := range agents {
 		if s := a.state(t); s.Entries != keys {

@@ -10,8 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // dnsdistConfig bans an address for 20 s if it sends more than 20 queries a second.
@@ -61,14 +62,17 @@ func TestDnsdist(t *testing.T) {
 		agents[i] = startAgent(t, h, "--config /lab/dnsdist.yaml")
 	}
 	for _, a := range agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	addresses := moreAddresses(t, shared.hosts[gamma], clients)
 	for ended := 0; ended < bans; {
 		now := addresses[:min(clients, bans-ended)]
 		banned(t, servers, now)
 		for _, a := range agents {
-			eventually(t, "no ban left", func() (bool, string) { s := a.state(t); return s.Entries == 0, fmt.Sprintf("%+v", s) })
+			poll.Eventually(t, timeLeft(t), "no ban left", func() error {
+				s := a.state(t)
+				return poll.Want(s.Entries == 0, fmt.Sprintf("%+v", s))
+			})
 		}
 		ended += len(now)
 		t.Logf("%d of %d bans began and ended on both hosts", ended, bans)
@@ -97,7 +101,7 @@ func banned(t *testing.T, servers []*lab.Host, clients []string) {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
-	var logs []*stage.Log
+	var logs []*agenttest.Log
 	for _, h := range servers {
 		log, err := asks(ctx, h, 2, clients)
 		if err != nil {
@@ -109,8 +113,8 @@ func banned(t *testing.T, servers []*lab.Host, clients []string) {
 		t.Helper()
 		for i, h := range servers {
 			for _, client := range clients {
-				eventually(t, fmt.Sprintf("%s %s by %s", client, what, h.Name()), func() (bool, string) {
-					return strings.HasPrefix(saidOf(logs[i], client), said), logs[i].String()
+				poll.Eventually(t, timeLeft(t), fmt.Sprintf("%s %s by %s", client, what, h.Name()), func() error {
+					return poll.Want(strings.HasPrefix(saidOf(logs[i], client), said), logs[i].String())
 				})
 			}
 		}
@@ -128,8 +132,8 @@ func banned(t *testing.T, servers []*lab.Host, clients []string) {
 
 // asks lets gamma send queries to a server from these addresses, rate a second from each,
 // until ctx ends. The log says who gets answers.
-func asks(ctx context.Context, server *lab.Host, rate int, clients []string) (*stage.Log, error) {
-	log := new(stage.Log)
+func asks(ctx context.Context, server *lab.Host, rate int, clients []string) (*agenttest.Log, error) {
+	log := new(agenttest.Log)
 	c := shared.hosts[gamma].Command(ctx, append(strings.Fields(fmt.Sprintf("labmap ask %s:5300 %d", server.Addr(), rate)), clients...)...)
 	c.Stdout, c.Stderr = log, log
 	return log, c.Start()
@@ -148,7 +152,7 @@ func startDnsdist(t *testing.T, h *lab.Host, program string) {
 	t.Helper()
 	copyFolder(t, h, program, "/lab/dnsdist")
 	write(t, h, "/lab/dnsdist/dnsdist.conf", fmt.Sprintf(dnsdistConfig, h.Addr()))
-	log := new(stage.Log)
+	log := new(agenttest.Log)
 	c := h.Command(context.Background(), strings.Fields("/lab/dnsdist/loader --library-path /lab/dnsdist /lab/dnsdist/dnsdist --supervised --disable-syslog -C /lab/dnsdist/dnsdist.conf")...)
 	c.Stdout, c.Stderr = log, log
 	if err := c.Start(); err != nil {
@@ -166,12 +170,12 @@ func startDnsdist(t *testing.T, h *lab.Host, program string) {
 			t.Logf("dnsdist on %s said:\n%s", h.Name(), log)
 		}
 	})
-	eventually(t, "dnsdist listens on "+h.Name(), func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "dnsdist listens on "+h.Name(), func() error {
 		select {
 		case <-c.Done():
 			t.Fatalf("dnsdist ended: %v", c.Wait())
 		default:
 		}
-		return strings.Contains(log.String(), "Listening on"), log.String()
+		return poll.Want(strings.Contains(log.String(), "Listening on"), log.String())
 	})
 }

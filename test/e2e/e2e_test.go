@@ -5,20 +5,20 @@ package e2e
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/overdue"
+	"github.com/mapgossip/mapgossip/test/poll"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
 
@@ -28,13 +28,9 @@ const module = "github.com/mapgossip/mapgossip"
 // machine, so only a fault reaches it.
 const patience = 15 * time.Minute
 
-// lastWords limits the wait for an agent that has to print its goroutines and
-// end.
-const lastWords = time.Minute
-
 // Each test keeps reserve before the package's timeout, to show the agents'
 // logs. The timeout itself ends the process without them.
-const reserve = 5 * lastWords
+const reserve = 5 * time.Minute
 
 // deadline returns the time at which t must stop waiting.
 func deadline(t *testing.T) time.Time {
@@ -44,6 +40,9 @@ func deadline(t *testing.T) time.Time {
 	}
 	return until
 }
+
+// timeLeft returns the limit of a wait that begins now.
+func timeLeft(t *testing.T) time.Duration { return time.Until(deadline(t)) }
 
 // world is the lab that all tests share: three hosts with three kernels.
 type world struct {
@@ -83,7 +82,7 @@ func TestMain(m *testing.M) {
 		}
 		defer l.Close()
 		shared = world{Lab: l, hosts: [3]*lab.Host{l.Hosts()[0], l.Hosts()[1], l.Hosts()[2]}}
-		shared.labmap = filepath.Join(cmp.Or(os.Getenv(stage.Programs), folder), "labmap")
+		shared.labmap = filepath.Join(cmp.Or(os.Getenv(agenttest.ProgramsVariable), folder), "labmap")
 		return m.Run()
 	}())
 }
@@ -91,7 +90,7 @@ func TestMain(m *testing.M) {
 // testPrograms builds the programs that tests run on hosts beside the agent. A
 // host that is itself the lab has no Go.
 func testPrograms(ctx context.Context, folder string) (map[string]string, error) {
-	if os.Getenv(stage.Programs) != "" {
+	if os.Getenv(agenttest.ProgramsVariable) != "" {
 		return nil, nil
 	}
 	files := make(map[string]string)
@@ -146,147 +145,54 @@ func together(t *testing.T, commands map[*lab.Host]string) {
 
 // agent is an agent on a host, running or ended.
 type agent struct {
-	t      *testing.T // the test that started it
-	host   *lab.Host
-	cmd    *lab.Cmd
-	log    *stage.Log
-	told   sync.Once // asks it to end
-	killed bool      // by this test, so the exit code does not matter
+	*agenttest.Agent
+	host     *lab.Host
+	stopping bool // it has got SIGTERM
+	killed   bool // by this test, so the exit code does not matter
 }
 
-// startAgent starts an agent with these arguments and stops it when t ends. If
-// t failed, it shows the agent's log with the stacks of its goroutines.
+// startAgent starts an agent with these arguments. Unless t fails, the agent must stop in order
+// when t ends.
 func startAgent(t *testing.T, h *lab.Host, args string, prefix ...string) *agent {
 	t.Helper()
-	a := &agent{t: t, host: h, log: new(stage.Log)}
-	argv := append(prefix, "mapgossip", "agent", "--operator", "root")
-	a.cmd = h.Command(context.Background(), append(argv, strings.Fields(args)...)...)
-	a.cmd.Stdout, a.cmd.Stderr = a.log, a.log
-	if err := a.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	argv := slices.Concat(prefix, []string{"mapgossip", "agent", "--operator", "root"}, strings.Fields(args))
+	a := &agent{host: h, Agent: agenttest.Start(t, agenttest.Config{
+		Name: h.Name(), Command: agenttest.InLab(h, argv...), HTTP: "127.0.0.1:7947", Patience: max(timeLeft(t), time.Minute),
+	})}
 	t.Cleanup(func() {
-		a.stop(t)
-		if t.Failed() {
-			t.Logf("the agent on %s, PID %d, said:\n%s", h.Name(), a.cmd.PID(), a.log)
+		if !t.Failed() {
+			a.stop(t)
 		}
 	})
 	return a
 }
 
-// terminate asks the agent once to end. If the test failed it sends SIGQUIT,
-// which makes a Go program print the stacks of all goroutines.
+// terminate sends SIGTERM only once, because a second signal would cut the stop short.
 func (a *agent) terminate(t *testing.T) {
 	t.Helper()
-	a.told.Do(func() {
-		select {
-		case <-a.cmd.Done():
-			return
-		default:
-		}
-		how := syscall.SIGTERM
-		if t.Failed() {
-			how, a.killed = syscall.SIGQUIT, true
-		}
-		if err := a.cmd.Signal(how); err != nil {
-			t.Errorf("stop the agent on %s: %v", a.host.Name(), err)
-		}
-	})
+	if !a.stopping && !a.killed && !a.Ended() {
+		a.stopping = true
+		a.Send(t, syscall.SIGTERM)
+	}
 }
 
-// kill ends the agent like a crash.
+// kill ends the agent like a crash, unless the test has done so.
 func (a *agent) kill(t *testing.T) {
 	t.Helper()
-	a.told.Do(func() {
+	if !a.killed {
 		a.killed = true
-		if err := a.cmd.Kill(); err != nil {
-			t.Errorf("kill the agent on %s: %v", a.host.Name(), err)
-		}
-	})
-	_ = a.cmd.Wait() // reports that it was killed
+		a.Send(t, syscall.SIGKILL)
+	}
+	a.WaitExit(t)
 }
 
-// stop ends the agent as an operator does, and expects exit code 0; but see package overdue. If the
-// agent hangs, stop makes it print its stacks and kills it.
+// stop ends the agent as an operator does, unless the test has killed it.
 func (a *agent) stop(t *testing.T) {
 	t.Helper()
-	a.terminate(t)
-	if limit := max(time.Until(deadline(t)), lastWords); !a.endsWithin(limit) {
-		t.Errorf("the agent on %s did not end within %v of being told to, and is made to print its goroutines", a.host.Name(), limit.Round(time.Second))
-		a.killed = true
-		_ = a.cmd.Signal(syscall.SIGQUIT) // fails if it has just ended
-		if !a.endsWithin(lastWords) {
-			t.Errorf("the agent on %s did not end on SIGQUIT either, and is killed", a.host.Name())
-			_ = a.cmd.Kill()
-		}
+	if !a.killed {
+		a.terminate(t)
+		a.WantStopped(t)
 	}
-	switch err := a.cmd.Wait(); {
-	case err == nil || a.killed:
-	case overdue.Excused(exitCode(err), a.log.String()):
-		t.Logf("the agent on %s ran out of time to stop", a.host.Name())
-	default:
-		t.Errorf("the agent on %s: %v", a.host.Name(), err)
-	}
-}
-
-func (a *agent) endsWithin(d time.Duration) bool {
-	select {
-	case <-a.cmd.Done():
-		return true
-	case <-time.After(d):
-		return false
-	}
-}
-
-// logs waits until the agent's log has the text. The log takes another path
-// than the agent's answers, so it may arrive later.
-func (a *agent) logs(t *testing.T, text string) {
-	t.Helper()
-	eventually(t, fmt.Sprintf("%q in the log of the agent on %s", text, a.host.Name()), func() (bool, string) {
-		return strings.Contains(a.log.String(), text), ""
-	})
-}
-
-// get sends a request to the agent's HTTP endpoint.
-func (a *agent) get(path string, into any) (int, error) {
-	client := a.host.HTTPClient()
-	client.Timeout = max(time.Until(deadline(a.t)), time.Second)
-	response, err := client.Get("http://127.0.0.1:7947" + path)
-	if err != nil {
-		return 0, err
-	}
-	defer response.Body.Close()
-	return response.StatusCode, json.NewDecoder(response.Body).Decode(into)
-}
-
-// eventually polls until done returns true. It asks ever more rarely, because each question takes
-// time from emulated hosts, and with it from what they are to finish.
-func eventually(t *testing.T, what string, done func() (bool, string)) {
-	t.Helper()
-	var last string
-	begin := time.Now()
-	for until := deadline(t); time.Now().Before(until); time.Sleep(min(max(time.Since(begin)/8, 50*time.Millisecond), time.Second)) {
-		ok, state := done()
-		if ok {
-			return
-		}
-		last = state
-	}
-	t.Fatalf("after %v still not %s: %s", time.Since(begin).Round(time.Second), what, last)
-}
-
-func (a *agent) ready(t *testing.T) {
-	t.Helper()
-	eventually(t, "ready", func() (bool, string) {
-		select {
-		case <-a.cmd.Done():
-			t.Fatalf("the agent on %s ended: %v\n%s", a.host.Name(), a.cmd.Wait(), a.log)
-		default:
-		}
-		var answer struct{ Reasons []string }
-		code, err := a.get("/readyz", &answer)
-		return code == http.StatusOK, fmt.Sprint(a.host.Name(), code, answer.Reasons, err)
-	})
 }
 
 // mapState is the part of /debug/maps that tests need.
@@ -315,13 +221,10 @@ type counters struct {
 // maps returns the state of the agent's maps. It asks again while the agent is too busy to answer.
 func (a *agent) maps(t *testing.T) []mapState {
 	t.Helper()
-	var answer struct {
-		Maps  []mapState
-		Error string
-	}
-	eventually(t, "answered by the agent on "+a.host.Name(), func() (bool, string) {
-		_, err := a.get("/debug/maps", &answer)
-		return err == nil && len(answer.Maps) > 0, fmt.Sprint(err, answer.Error)
+	var answer struct{ Maps []mapState }
+	poll.Eventually(t, timeLeft(t), "answered by the agent on "+a.host.Name(), func() error {
+		err := a.Get("/debug/maps", &answer)
+		return poll.Want(err == nil && len(answer.Maps) > 0, fmt.Sprint(err))
 	})
 	return answer.Maps
 }
@@ -365,7 +268,7 @@ func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string) *c
 		}
 		group.Wait()
 	})
-	if os.Getenv(stage.Programs) == "" { // else all hosts are in one emulated machine, see TestNative
+	if os.Getenv(agenttest.ProgramsVariable) == "" { // else all hosts are in one emulated machine, see TestNative
 		args = "--sync-interval 1s " + args
 	}
 	for i := range shared.hosts {
@@ -378,11 +281,13 @@ func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string) *c
 	}
 	t.Cleanup(func() { // all at once: the agents' own cleanups then find them stopping
 		for _, a := range c.agents {
-			a.terminate(t)
+			if !t.Failed() {
+				a.terminate(t)
+			}
 		}
 	})
 	for _, a := range c.agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	return c
 }
@@ -398,9 +303,9 @@ func (c *cluster) start(i int) { c.agents[i] = startAgent(c.t, shared.hosts[i], 
 func (c *cluster) equal(elements int) [3]mapState {
 	c.t.Helper()
 	var states [3]mapState
-	eventually(c.t, "equal", func() (bool, string) {
+	poll.Eventually(c.t, timeLeft(c.t), "equal", func() error {
 		if ok := c.agree(&states); !ok { // without a look at the kernels' maps, which takes their hosts longer
-			return false, fmt.Sprintf("%+v", states)
+			return fmt.Errorf("%+v", states)
 		}
 		var sums [3]string
 		var errs [3]error
@@ -413,7 +318,7 @@ func (c *cluster) equal(elements int) [3]mapState {
 			c.t.Fatal(err)
 		}
 		ok := c.agree(&states) && sums[1] == sums[0] && sums[2] == sums[0]
-		return ok && (elements < 0 || strings.HasPrefix(sums[0], fmt.Sprint(elements, " "))), fmt.Sprintf("%q %+v", sums, states)
+		return poll.Want(ok && (elements < 0 || strings.HasPrefix(sums[0], fmt.Sprint(elements, " "))), fmt.Sprintf("%q %+v", sums, states))
 	})
 	return states
 }
@@ -428,16 +333,4 @@ func (c *cluster) agree(states *[3]mapState) bool {
 		ok = ok && states[i].Digest == states[0].Digest && states[i].Unsettled == 0 && states[i].PendingApply == 0
 	}
 	return ok
-}
-
-// exitCode returns the exit code of a command on a host, -1 if it did not run.
-func exitCode(err error) int {
-	var exit *lab.ExitError
-	switch {
-	case err == nil:
-		return 0
-	case errors.As(err, &exit):
-		return exit.Code
-	}
-	return -1
 }

@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // gatewayAgent is the configuration of an agent that replicates the maps of test/cmd/gateway.
@@ -60,7 +61,7 @@ type gateways struct {
 	t      *testing.T
 	agents [2]*agent
 	run    [2]*lab.Cmd // test/cmd/gateway
-	logs   [2]*stage.Log
+	logs   [2]*agenttest.Log
 }
 
 // idle is how long a gateway keeps an idle connection.
@@ -131,7 +132,7 @@ func newGateways(t *testing.T) *gateways {
 		g.start(i)
 	}
 	for _, a := range g.agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	g.through(alpha)
 	return g
@@ -141,7 +142,7 @@ func newGateways(t *testing.T) *gateways {
 func (g *gateways) start(i int) {
 	t, h := g.t, shared.hosts[i]
 	t.Helper()
-	log := new(stage.Log)
+	log := new(agenttest.Log)
 	g.logs[i] = log
 	g.run[i] = h.Command(context.Background(), append(asHost(i), "gateway", "run", "eth0", idle.String())...)
 	g.run[i].Stdout, g.run[i].Stderr = log, log
@@ -158,7 +159,9 @@ func (g *gateways) start(i int) {
 			t.Logf("the gateway on %s said:\n%s", h.Name(), log)
 		}
 	})
-	eventually(t, "a gateway runs on "+h.Name(), func() (bool, string) { return strings.Contains(log.String(), "running"), log.String() })
+	poll.Eventually(t, timeLeft(t), "a gateway runs on "+h.Name(), func() error {
+		return poll.Want(strings.Contains(log.String(), "running"), log.String())
+	})
 	write(t, h, "/lab/gateway.yaml", fmt.Sprintf(gatewayAgent, clusterName(t)))
 	g.agents[i] = startAgent(t, h, "--config /lab/gateway.yaml", asHost(i)...)
 }
@@ -189,7 +192,7 @@ func (g *gateways) settled(c *connection) {
 	g.t.Helper()
 	ask := func() [2][]mapState { return [2][]mapState{g.agents[0].maps(g.t), g.agents[1].maps(g.t)} }
 	before := ask()
-	eventually(g.t, "the gateways' maps are equal", func() (bool, string) {
+	poll.Eventually(g.t, timeLeft(g.t), "the gateways' maps are equal", func() error {
 		c.works()
 		now, equal := ask(), true
 		for m, one := range now[0] {
@@ -197,7 +200,7 @@ func (g *gateways) settled(c *connection) {
 			equal = equal && one.Digest == other.Digest && one.PendingApply+other.PendingApply+one.Unsettled+other.Unsettled == 0 &&
 				one.Counters.Scans >= before[0][m].Counters.Scans+2 && other.Counters.Scans >= before[1][m].Counters.Scans+2
 		}
-		return equal, fmt.Sprintf("%+v", now)
+		return poll.Want(equal, fmt.Sprintf("%+v", now))
 	})
 }
 
@@ -211,14 +214,14 @@ type connection struct {
 // end is a program that sends what it reads, and prints what it receives.
 type end struct {
 	in  *io.PipeWriter
-	out *stage.Log
+	out *agenttest.Log
 	cmd *lab.Cmd
 }
 
 func newEnd(t *testing.T, network, command string) end {
 	t.Helper()
 	in, w := io.Pipe()
-	e := end{w, new(stage.Log), shared.hosts[gamma].Command(t.Context(), append([]string{"nsenter", "--net=/run/netns/" + network}, strings.Fields(command)...)...)}
+	e := end{w, new(agenttest.Log), shared.hosts[gamma].Command(t.Context(), append([]string{"nsenter", "--net=/run/netns/" + network}, strings.Fields(command)...)...)}
 	e.cmd.Stdin, e.cmd.Stdout, e.cmd.Stderr = in, e.out, e.out
 	if err := e.cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -233,9 +236,9 @@ func (g *gateways) connect(address, port int) *connection {
 	t := g.t
 	t.Helper()
 	c := &connection{t: t, to: newEnd(t, "outside", fmt.Sprintf("busybox nc -l -p %d", port))}
-	eventually(t, fmt.Sprint("port ", port, " is open"), func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), fmt.Sprint("port ", port, " is open"), func() error {
 		open := do(t, shared.hosts[gamma], "nsenter --net=/run/netns/outside busybox netstat -ltn")
-		return strings.Contains(open, fmt.Sprintf(":%d ", port)), open
+		return poll.Want(strings.Contains(open, fmt.Sprintf(":%d ", port)), open)
 	})
 	c.from = newEnd(t, "inside", fmt.Sprintf("busybox nc 10.78.2.%d %d", address, port))
 	return c
@@ -253,7 +256,7 @@ func (c *connection) works() {
 		if _, err := io.WriteString(way.from.in, line); err != nil {
 			c.t.Fatal(err)
 		}
-		eventually(c.t, "received "+line, func() (bool, string) {
+		poll.Eventually(c.t, timeLeft(c.t), "received "+line, func() error {
 			select {
 			case <-c.from.cmd.Done():
 				c.t.Fatalf("the connection ended: %v", c.from.cmd.Wait())
@@ -261,7 +264,7 @@ func (c *connection) works() {
 				c.t.Fatalf("the connection ended: %v", c.to.cmd.Wait())
 			default:
 			}
-			return strings.Contains(way.to.out.String(), line), way.to.out.String()
+			return poll.Want(strings.Contains(way.to.out.String(), line), way.to.out.String())
 		})
 	}
 }
@@ -342,11 +345,11 @@ func TestGateways(t *testing.T) {
 	for _, c := range []*connection{c, another, banned} {
 		c.close()
 	}
-	eventually(t, "nothing is left", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "nothing is left", func() error {
 		left := ""
 		for _, m := range []string{"bans", "connections", "bindings", "ports"} {
 			left += do(t, shared.hosts[beta], "bpftool map dump pinned /sys/fs/bpf/gateway/%s", m)
 		}
-		return !strings.Contains(left, "key"), left
+		return poll.Want(!strings.Contains(left, "key"), left)
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/lab/ether"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // Places in c.agents and shared.hosts.
@@ -74,16 +75,16 @@ func statusOf(t *testing.T, h *lab.Host) string {
 func fullDisk(c *cluster) {
 	t, h := c.t, shared.hosts[gamma]
 	rounds := 0
-	complains := func() (bool, string) {
+	complains := func() error {
 		rounds++ // the agent may have freed some room, or found some in its last page
 		fill(t, h, fmt.Sprint("filler-", rounds))
 		do(t, h, "labmap burst %s 2000 500 %d", c.pin, 3+rounds)
 		reasons := c.agents[gamma].unhealthy(t)
 		status := statusOf(t, h)
-		return strings.Contains(reasons, "no space left") && strings.Contains(status, "no space left"), reasons + "\n" + status
+		return poll.Want(strings.Contains(reasons, "no space left") && strings.Contains(status, "no space left"), reasons+"\n"+status)
 	}
-	eventually(t, "told by /healthz and status that the disk is full", complains)
-	c.agents[gamma].logs(t, "no space left")
+	poll.Eventually(t, timeLeft(t), "told by /healthz and status that the disk is full", complains)
+	c.agents[gamma].WaitLog(t, "no space left")
 	do(t, shared.hosts[alpha], "labmap burst %s 0 100 9", c.pin)
 	c.equal(1300)
 
@@ -92,13 +93,13 @@ func fullDisk(c *cluster) {
 	do(t, shared.hosts[alpha], "labmap burst %s 0 100 10", c.pin)
 	do(t, shared.hosts[alpha], "labmap drain %s 0 50", c.pin)
 	c.start(gamma)
-	c.agents[gamma].ready(t)
+	c.agents[gamma].WaitReady(t)
 	now := c.equal(1250)
 	// What it gave up had left room: it may have kept all again before it was killed.
 	if local := now[gamma].Counters.Local; local != 0 {
 		t.Errorf("gamma believed an outdated state: %d keys that others changed were stamped", local)
 	}
-	eventually(t, "told so by an agent that started with a full disk", complains)
+	poll.Eventually(t, timeLeft(t), "told so by an agent that started with a full disk", complains)
 	if _, err := h.Do(t.Context(), "sh", "-c", "rm "+stateDir+"/filler*"); err != nil {
 		t.Fatal(err)
 	}
@@ -107,16 +108,16 @@ func fullDisk(c *cluster) {
 // roomAgain: gamma keeps its state again, without having been told.
 func roomAgain(c *cluster) {
 	t := c.t
-	eventually(t, "keeping state again, by /healthz and status", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "keeping state again, by /healthz and status", func() error {
 		reasons := c.agents[gamma].unhealthy(t)
 		status := statusOf(t, shared.hosts[gamma])
-		return reasons == "" && !strings.Contains(status, "no space left"), reasons + "\n" + status
+		return poll.Want(reasons == "" && !strings.Contains(status, "no space left"), reasons+"\n"+status)
 	})
 	before := c.equal(-1)
 	c.agents[gamma].kill(t)
 	c.start(gamma)
-	c.agents[gamma].ready(t)
-	c.agents[gamma].logs(t, "state restored")
+	c.agents[gamma].WaitReady(t)
+	c.agents[gamma].WaitLog(t, "state restored")
 	after := c.equal(before[gamma].Entries)
 	if local := after[gamma].Counters.Local; local != 0 || after[gamma].Digest != before[gamma].Digest {
 		t.Errorf("of an unchanged map %d keys were stamped again", local)
@@ -136,8 +137,8 @@ func killedAgent(c *cluster) {
 	do(t, h, "labmap drain %s 2001 1", c.pin)
 	do(t, h, "labmap drain %s 3001 1", c.pin)
 	c.start(beta)
-	c.agents[beta].ready(t)
-	c.agents[beta].logs(t, "state restored")
+	c.agents[beta].WaitReady(t)
+	c.agents[beta].WaitLog(t, "state restored")
 	after := c.equal(-1)
 	if local := after[beta].Counters.Local; local != 4 {
 		t.Errorf("4 keys were changed while the agent was down, %d were stamped", local)
@@ -169,14 +170,14 @@ func removedMember(c *cluster) {
 	do(t, shared.hosts[alpha], "labmap drain %s 100 50", c.pin)
 	begin = time.Now()
 	for _, i := range []int{alpha, gamma} {
-		eventually(t, "held back by beta", func() (bool, string) {
+		poll.Eventually(t, timeLeft(t), "held back by beta", func() error {
 			s := c.agents[i].state(t)
-			return s.HeldBackBy == "beta" && s.Tombstones == 50, fmt.Sprintf("%+v", s)
+			return poll.Want(s.HeldBackBy == "beta" && s.Tombstones == 50, fmt.Sprintf("%+v", s))
 		})
 	}
-	eventually(t, "known to be dead", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "known to be dead", func() error {
 		states, err := c.agents[alpha].members()
-		return err == nil && states["beta"] == "dead", fmt.Sprint(states, err)
+		return poll.Want(err == nil && states["beta"] == "dead", fmt.Sprint(states, err))
 	})
 	t.Logf("beta holds tombstones back and is dead %v later", time.Since(begin).Round(time.Millisecond))
 	t.Log(strings.TrimSpace(do(t, shared.hosts[alpha], "mapgossip remove beta")))
@@ -185,7 +186,7 @@ func removedMember(c *cluster) {
 	t.Logf("no tombstone is left %v later", time.Since(begin).Round(time.Millisecond))
 	do(t, shared.hosts[beta], "labmap burst %s 100 1 60", c.pin)
 	c.start(beta)
-	c.agents[beta].ready(t)
+	c.agents[beta].WaitReady(t)
 	begin = time.Now()
 	states := c.equal(entries - 49)
 	t.Logf("beta is back, and equal %v later", time.Since(begin).Round(time.Millisecond))
@@ -209,7 +210,10 @@ func fill(t *testing.T, h *lab.Host, name string) {
 func (a *agent) unhealthy(t *testing.T) string {
 	t.Helper()
 	var answer struct{ Reasons []string }
-	code, err := a.get("/healthz", &answer)
+	code, body, err := a.Request("/healthz")
+	if err == nil {
+		err = json.Unmarshal(body, &answer)
+	}
 	if err != nil || (code == http.StatusOK) != (len(answer.Reasons) == 0) {
 		t.Fatalf("ask the agent on %s for its health: %d %q %v", a.host.Name(), code, answer.Reasons, err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 const keyringFile = "/lab/mapgossip.keys"
@@ -102,7 +103,7 @@ func (c *incidents) list() []incident {
 				c.until(beta, "mapgossip status", `is 'mapgossip agent' running on this host`)
 			},
 			repair: "The agent is started again.",
-			mend:   func() { c.start(beta); c.agents[beta].ready(t) },
+			mend:   func() { c.start(beta); c.agents[beta].WaitReady(t) },
 		},
 		{
 			title: "A map is full",
@@ -157,7 +158,7 @@ func (c *incidents) list() []incident {
 				c.agents[beta].stop(t)
 				c.keyring(t, h[beta], ourKey)
 				c.start(beta)
-				c.agents[beta].ready(t)
+				c.agents[beta].WaitReady(t)
 			},
 		},
 	}
@@ -182,14 +183,14 @@ func (c *incidents) ask(host int, command string) string {
 func (c *incidents) until(host int, command string, patterns ...string) string {
 	c.t.Helper()
 	out := ""
-	eventually(c.t, "telling what is wrong", func() (bool, string) {
+	poll.Eventually(c.t, timeLeft(c.t), "telling what is wrong", func() error {
 		out = c.ask(host, command)
 		for _, p := range patterns {
 			if !regexp.MustCompile(p).MatchString(out) {
-				return false, fmt.Sprintf("no %q in what %s prints on %s:\n%s", p, command, shared.hosts[host].Name(), out)
+				return fmt.Errorf("no %q in what %s prints on %s:\n%s", p, command, shared.hosts[host].Name(), out)
 			}
 		}
-		return true, ""
+		return nil
 	})
 	if command == "mapgossip status" {
 		out = whatDiffers(c.well[host], out)
@@ -212,9 +213,9 @@ func (c *incidents) inSync() {
 	well := regexp.MustCompile(`in sync +yes, with 2 other members`)
 	complaint := regexp.MustCompile(`(?m)^(ready|healthy|fit|what to do)\b`) // On a terminal, these verdicts appear only if they say no.
 	for i := range shared.hosts {
-		eventually(c.t, "in sync", func() (bool, string) {
+		poll.Eventually(c.t, timeLeft(c.t), "in sync", func() error {
 			c.well[i] = c.ask(i, "mapgossip status")
-			return well.MatchString(c.well[i]) && !complaint.MatchString(c.well[i]), c.well[i]
+			return poll.Want(well.MatchString(c.well[i]) && !complaint.MatchString(c.well[i]), c.well[i])
 		})
 	}
 }

@@ -14,8 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // gateway is the address that keepalived moves between alpha and beta.
@@ -34,8 +35,8 @@ func TestKeepalived(t *testing.T) {
 	talkToItself(t, shared.hosts[2])
 
 	alpha.agent, beta.agent = alpha.startAgent(t), beta.startAgent(t)
-	alpha.agent.ready(t)
-	beta.agent.ready(t)
+	alpha.agent.WaitReady(t)
+	beta.agent.WaitReady(t)
 	alpha.startKeepalived(t)
 	alpha.becomes(t, "active")
 	beta.startKeepalived(t)
@@ -78,7 +79,7 @@ func TestKeepalived(t *testing.T) {
 	do(t, beta.host, "ip address flush dev eth0 to %s", gateway)
 	shared.Rejoin(beta.host)
 	beta.agent = beta.startAgent(t)
-	beta.agent.ready(t)
+	beta.agent.WaitReady(t)
 	beta.startKeepalived(t)
 	beta.becomes(t, "standby")
 	beta.knows(t, 1)
@@ -90,7 +91,7 @@ func TestKeepalived(t *testing.T) {
 	alpha.stopKeepalived(t)
 	beta.becomes(t, "active")
 	alpha.agent = alpha.startAgent(t)
-	alpha.agent.ready(t)
+	alpha.agent.WaitReady(t)
 	alpha.becomes(t, "standby")
 	echo(t, conn, "after keepalived was stopped")
 }
@@ -101,14 +102,14 @@ type router struct {
 	priority   int
 	agent      *agent
 	keepalived *lab.Cmd
-	log        *stage.Log
+	log        *agenttest.Log
 }
 
 const connections = "/sys/fs/bpf/connections"
 
 func newRouter(t *testing.T, i int) *router {
 	t.Helper()
-	r := &router{host: shared.hosts[i], peer: shared.hosts[1-i], priority: 250 - i, log: new(stage.Log)}
+	r := &router{host: shared.hosts[i], peer: shared.hosts[1-i], priority: 250 - i, log: new(agenttest.Log)}
 	for _, program := range []string{"keepalived", "ip", "flock"} {
 		if err := shared.Put(t.Context(), r.host, program); err != nil {
 			t.Fatal(err)
@@ -180,10 +181,10 @@ func (r *router) startKeepalived(t *testing.T) {
 // awaitFirstScript waits until the script that keepalived starts for its first state has ended.
 func (r *router) awaitFirstScript(t *testing.T) {
 	t.Helper()
-	eventually(t, "the script on "+r.host.Name()+" has run", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "the script on "+r.host.Name()+" has run", func() error {
 		_, err := r.host.Do(t.Context(), "busybox", "test", "-e", "/run/mapgossip-keepalived.lock")
 		processes := do(t, r.host, "busybox ps -o args")
-		return err == nil && !strings.Contains(processes, "mapgossip.sh "+gateway), processes
+		return poll.Want(err == nil && !strings.Contains(processes, "mapgossip.sh "+gateway), processes)
 	})
 }
 
@@ -206,18 +207,18 @@ func (r *router) killKeepalived(t *testing.T) {
 // becomes waits until the host has a role.
 func (r *router) becomes(t *testing.T, role string) {
 	t.Helper()
-	eventually(t, r.host.Name()+" is "+role, func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), r.host.Name()+" is "+role, func() error {
 		s := r.agent.state(t)
-		return s.Role == role, fmt.Sprintf("%+v", s)
+		return poll.Want(s.Role == role, fmt.Sprintf("%+v", s))
 	})
 }
 
 // knows waits until the agent has so many connections.
 func (r *router) knows(t *testing.T, n int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d connections known on %s", n, r.host.Name()), func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), fmt.Sprintf("%d connections known on %s", n, r.host.Name()), func() error {
 		s := r.agent.state(t)
-		return s.Entries == n, fmt.Sprintf("%+v", s)
+		return poll.Want(s.Entries == n, fmt.Sprintf("%+v", s))
 	})
 }
 
@@ -269,9 +270,9 @@ func talkToItself(t *testing.T, h *lab.Host) {
 		_ = server.Kill()
 		_ = server.Wait()
 	})
-	eventually(t, "a server at port 22", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "a server at port 22", func() error {
 		listening := do(t, h, "busybox netstat -ltn")
-		return strings.Contains(listening, ":22 "), listening
+		return poll.Want(strings.Contains(listening, ":22 "), listening)
 	})
 }
 

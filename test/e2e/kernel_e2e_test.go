@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
 )
 
 // TestNative holds that where a machine's kernel allows trampolines, 'make demo'
@@ -25,7 +25,7 @@ func TestNative(t *testing.T) {
 		"e2e.test -test.v -test.run=TestPartition",
 	} {
 		c := h.Command(t.Context(), strings.Fields(command)...)
-		c.Env = []string{"MAPGOSSIP_LAB=native", stage.Programs + "=/lab", "MAPGOSSIP_LABINIT=/lab/labinit"}
+		c.Env = []string{"MAPGOSSIP_LAB=native", agenttest.ProgramsVariable + "=/lab", "MAPGOSSIP_LABINIT=/lab/labinit"}
 		out, err := c.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, out)

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestBurst writes 10,000 distinct keys as fast as the syscall allows. All
@@ -53,7 +55,10 @@ func waitForScans(t *testing.T, c *cluster) {
 	for _, a := range c.agents {
 		scans := func() uint64 { return a.state(t).Counters.Scans }
 		before := scans()
-		eventually(t, "scanned twice", func() (bool, string) { n := scans(); return n >= before+2, fmt.Sprint(n) })
+		poll.Eventually(t, timeLeft(t), "scanned twice", func() error {
+			n := scans()
+			return poll.Want(n >= before+2, fmt.Sprint(n))
+		})
 	}
 }
 
@@ -103,7 +108,7 @@ func TestSoftirq(t *testing.T) {
 		c.agents[2].host: fmt.Sprintf("labmap send %s 4000 1000 8", beta.Addr()),
 	})
 	// The last packets may still be on their way when their sender has ended.
-	eventually(t, "the flows that the program inserted are on all hosts", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "the flows that the program inserted are on all hosts", func() error {
 		inserted := do(t, beta, "bpftool map lookup name outcomes key hex 00 00 00 00")
 		states := c.equal(-1)
 		flows := states[0].Entries - 5000
@@ -113,7 +118,7 @@ func TestSoftirq(t *testing.T) {
 		if ok {
 			t.Log(state)
 		}
-		return ok, state
+		return poll.Want(ok, state)
 	})
 }
 
@@ -200,14 +205,14 @@ func TestFullMap(t *testing.T) {
 	do(t, small.host, "labmap create %s 4 4 60", c.pin)
 	do(t, c.agents[0].host, "labmap burst %s 0 100 1", c.pin)
 	c.agents[2] = startAgent(t, small.host, "--map "+c.pin+" --sync-interval 1s --join alpha --cluster "+clusterName(t))
-	eventually(t, "told to be full", func() (bool, string) {
+	poll.Eventually(t, timeLeft(t), "told to be full", func() error {
 		var answer struct{ Maps []mapState }
-		_, err := c.agents[2].get("/debug/maps", &answer)
+		err := c.agents[2].Get("/debug/maps", &answer)
 		if err != nil || len(answer.Maps) == 0 {
-			return false, fmt.Sprint(err)
+			return fmt.Errorf("no map: %v", err)
 		}
 		s := answer.Maps[0]
-		return s.PendingApply == 40 && s.Entries == 100 && strings.Contains(s.Error, "max_entries"), fmt.Sprintf("%+v", s)
+		return poll.Want(s.PendingApply == 40 && s.Entries == 100 && strings.Contains(s.Error, "max_entries"), fmt.Sprintf("%+v", s))
 	})
 	do(t, c.agents[1].host, "labmap drain %s 0 50", c.pin)
 	c.equal(50)
@@ -228,9 +233,12 @@ func TestCapabilities(t *testing.T) {
 		return []string{"setpriv", "--inh-caps=-all", "--bounding-set=-all" + caps}
 	}
 	a := startAgent(t, h, "--map "+pin+" --capture fexit", with(",+bpf,+perfmon")...)
-	a.ready(t)
+	a.WaitReady(t)
 	do(t, h, "labmap put %s 01020304 05060708", pin)
-	eventually(t, "captured", func() (bool, string) { s := a.state(t); return s.Counters.Captured == 1, fmt.Sprint(s) })
+	poll.Eventually(t, timeLeft(t), "captured", func() error {
+		s := a.state(t)
+		return poll.Want(s.Counters.Captured == 1, fmt.Sprint(s))
+	})
 	a.stop(t)
 
 	for caps, want := range map[string]string{
@@ -239,7 +247,7 @@ func TestCapabilities(t *testing.T) {
 	} {
 		argv := append(with(caps), "mapgossip", "agent", "--map", pin, "--capture", "fexit")
 		out, err := h.Command(t.Context(), argv...).CombinedOutput()
-		if code := exitCode(err); code != 3 || !strings.Contains(string(out), want) {
+		if code := agenttest.ExitCode(err); code != 3 || !strings.Contains(string(out), want) {
 			t.Errorf("with capabilities %q: exit code %d, want 3, and %s in:\n%s", caps, code, want, out)
 		}
 	}

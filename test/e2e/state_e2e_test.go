@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // stateDir is where agents keep their state, on a disk of its own.
@@ -36,14 +37,14 @@ func (c *cluster) assembled() {
 			running++
 		}
 	}
-	eventually(c.t, "assembled", func() (bool, string) {
+	poll.Eventually(c.t, timeLeft(c.t), "assembled", func() error {
 		for _, a := range c.agents {
 			if a.killed {
 				continue
 			}
 			states, err := a.members()
 			if err != nil {
-				return false, err.Error()
+				return err
 			}
 			alive := 0
 			for _, state := range states {
@@ -52,10 +53,10 @@ func (c *cluster) assembled() {
 				}
 			}
 			if alive != running {
-				return false, fmt.Sprintf("%s sees %v", a.host.Name(), states)
+				return fmt.Errorf("%s sees %v", a.host.Name(), states)
 			}
 		}
-		return true, ""
+		return nil
 	})
 }
 
@@ -64,7 +65,7 @@ func (a *agent) members() (map[string]string, error) {
 	var answer struct {
 		Members []struct{ Node, State string }
 	}
-	if _, err := a.get("/debug/members", &answer); err != nil {
+	if err := a.Get("/debug/members", &answer); err != nil {
 		return nil, fmt.Errorf("ask the agent on %s for its members: %w", a.host.Name(), err)
 	}
 	states := make(map[string]string)
@@ -79,7 +80,7 @@ func (a *agent) members() (map[string]string, error) {
 // collected waits until no agent that runs has a tombstone left.
 func (c *cluster) collected() {
 	c.t.Helper()
-	eventually(c.t, "rid of tombstones", func() (bool, string) {
+	poll.Eventually(c.t, timeLeft(c.t), "rid of tombstones", func() error {
 		var told []string
 		left := 0
 		for _, a := range c.agents {
@@ -90,6 +91,6 @@ func (c *cluster) collected() {
 			left += s.Tombstones
 			told = append(told, fmt.Sprintf("%s has %d, floor %v, held back by %q", a.host.Name(), s.Tombstones, s.Floor, s.HeldBackBy))
 		}
-		return left == 0, strings.Join(told, "; ")
+		return poll.Want(left == 0, strings.Join(told, "; "))
 	})
 }

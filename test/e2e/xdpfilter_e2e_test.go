@@ -12,8 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 const xdpFilterAgent = `join: [alpha]
@@ -42,10 +43,10 @@ func TestXDPFilter(t *testing.T) {
 		agents = append(agents, startAgent(t, h, "--config /lab/xdp-filter.yaml"))
 	}
 	for _, a := range agents {
-		a.ready(t)
+		a.WaitReady(t)
 	}
 	addresses := moreAddresses(t, client, 6)
-	var logs []*stage.Log
+	var logs []*agenttest.Log
 	for _, h := range shared.hosts[:2] {
 		answers := h.Command(t.Context(), "labmap", "answer", h.Addr().String()+server)
 		if err := answers.Start(); err != nil {
@@ -62,8 +63,8 @@ func TestXDPFilter(t *testing.T) {
 		t.Helper()
 		for _, c := range clients {
 			for i, h := range shared.hosts[:2] {
-				eventually(t, fmt.Sprintf("%s is %s by %s", c, what, h.Name()), func() (bool, string) {
-					return strings.HasSuffix(saidOf(logs[i], c), what), logs[i].String()
+				poll.Eventually(t, timeLeft(t), fmt.Sprintf("%s is %s by %s", c, what, h.Name()), func() error {
+					return poll.Want(strings.HasSuffix(saidOf(logs[i], c), what), logs[i].String())
 				})
 			}
 		}
@@ -77,9 +78,9 @@ func TestXDPFilter(t *testing.T) {
 		}
 		for _, h := range shared.hosts {
 			for _, c := range blocked {
-				eventually(t, fmt.Sprintf("%s blocks %s on every CPU", h.Name(), c), func() (bool, string) {
+				poll.Eventually(t, timeLeft(t), fmt.Sprintf("%s blocks %s on every CPU", h.Name(), c), func() error {
 					cpus := ruleOf(t, h, c)
-					return len(cpus) > 1 && !slices.ContainsFunc(cpus, func(v uint64) bool { return v&63 != 1 }), fmt.Sprintf("%#x", cpus) // MAP_FLAG_SRC
+					return poll.Want(len(cpus) > 1 && !slices.ContainsFunc(cpus, func(v uint64) bool { return v&63 != 1 }), fmt.Sprintf("%#x", cpus)) // MAP_FLAG_SRC
 				})
 			}
 		}
@@ -88,9 +89,9 @@ func TestXDPFilter(t *testing.T) {
 			for _, h := range shared.hosts[:2] {
 				before := ruleOf(t, h, blocked[0])[cpu] >> 6
 				write(t, h, "/sys/class/net/eth0/queues/rx-0/rps_cpus", fmt.Sprint(1<<cpu))
-				eventually(t, fmt.Sprintf("CPU %d of %s drops packets", cpu, h.Name()), func() (bool, string) {
+				poll.Eventually(t, timeLeft(t), fmt.Sprintf("CPU %d of %s drops packets", cpu, h.Name()), func() error {
 					cpus := ruleOf(t, h, blocked[0])
-					return cpus[cpu]>>6 > before+20, fmt.Sprintf("%#x", cpus)
+					return poll.Want(cpus[cpu]>>6 > before+20, fmt.Sprintf("%#x", cpus))
 				})
 			}
 			now(blocked, "ignored")
@@ -100,9 +101,9 @@ func TestXDPFilter(t *testing.T) {
 		}
 		for _, h := range shared.hosts {
 			for _, c := range blocked {
-				eventually(t, fmt.Sprintf("%s no longer blocks %s", h.Name(), c), func() (bool, string) {
+				poll.Eventually(t, timeLeft(t), fmt.Sprintf("%s no longer blocks %s", h.Name(), c), func() error {
 					cpus := ruleOf(t, h, c)
-					return cpus == nil, fmt.Sprintf("%#x", cpus)
+					return poll.Want(cpus == nil, fmt.Sprintf("%#x", cpus))
 				})
 			}
 		}
@@ -116,7 +117,7 @@ func TestXDPFilter(t *testing.T) {
 }
 
 // saidOf returns what asks has printed of one client.
-func saidOf(log *stage.Log, client string) string {
+func saidOf(log *agenttest.Log, client string) string {
 	var own []string
 	for line := range strings.Lines(log.String()) {
 		if address, what, _ := strings.Cut(strings.TrimSpace(line), " "); address == client {

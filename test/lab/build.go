@@ -27,12 +27,22 @@ func Build(ctx context.Context, to, pkg string, arguments ...string) error {
 
 // BuildFor is Build for another architecture, as in HostConfig.Arch.
 func BuildFor(ctx context.Context, arch, to, pkg string, arguments ...string) error {
+	return build(ctx, ".", arch, to, pkg, arguments)
+}
+
+// BuildIn is Build for the module in the folder source. The path to must be absolute.
+func BuildIn(ctx context.Context, source, to, pkg string) error {
+	return build(ctx, source, runtime.GOARCH, to, pkg, nil)
+}
+
+func build(ctx context.Context, source, arch, to, pkg string, arguments []string) error {
 	line := []string{"build"}
 	if len(arguments) > 0 && arguments[0] == "test" {
 		line, arguments = []string{"test", "-c"}, arguments[1:]
 	}
 	line = append(line, "-trimpath", "-ldflags=-s -w", "-o", to)
 	cmd := exec.CommandContext(ctx, "go", append(append(line, arguments...), pkg)...)
+	cmd.Dir = source
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", pkg, err, out)

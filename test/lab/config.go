@@ -39,6 +39,10 @@ type Config struct {
 	// applets. Native hosts always see all programs of this machine.
 	Programs []string
 
+	// Folders are patterns of this machine's folders, such as those of C headers. Their files are
+	// copied to the same paths in every guest.
+	Folders []string
+
 	Mode     Mode
 	Network  netip.Prefix // default 10.77.0.0/24
 	Seed     uint64       // for losses and jitter on the network
@@ -61,7 +65,7 @@ type HostConfig struct {
 	Parallel bool
 
 	// ByInstructions makes a guest's clocks advance by one nanosecond with each instruction, so that
-	// times are numbers of instructions. It is for measurements on one host.
+	// times are numbers of instructions. It skips idle time, so it suits only a lab of one host.
 	ByInstructions bool
 
 	// Preempt and Lockdown are for guests only. New returns ErrPreempt or

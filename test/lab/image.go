@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"context"
 	"debug/elf"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -84,6 +86,8 @@ func baseFiles(ctx context.Context, c Config) ([]file, error) {
 		{path: "/etc/hosts"},
 		{path: "/etc/nsswitch.conf", content: []byte("hosts: files\n")},
 		{path: "/lab/.keep"},
+		{path: "/var/lib/.keep"},
+		{path: "/var/run", link: "/run"},
 	}
 	for on, local := range c.Files {
 		files = append(files, file{path: on, local: local})
@@ -95,7 +99,31 @@ func baseFiles(ctx context.Context, c Config) ([]file, error) {
 		}
 		files = append(files, more...)
 	}
+	for _, pattern := range c.Folders {
+		more, err := folderFiles(pattern)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, more...)
+	}
 	return files, nil
+}
+
+// folderFiles returns the files below this machine's folders that match a pattern.
+func folderFiles(pattern string) (files []file, err error) {
+	folders, _ := filepath.Glob(pattern) // A malformed pattern matches nothing.
+	if len(folders) == 0 {
+		return nil, fmt.Errorf("put %s into guests: this machine has no such folder; install its package", pattern)
+	}
+	for _, folder := range folders {
+		err = errors.Join(err, filepath.WalkDir(folder+"/", func(at string, entry fs.DirEntry, err error) error {
+			if err == nil && !entry.IsDir() {
+				files = append(files, file{path: at, local: at})
+			}
+			return err
+		}))
+	}
+	return files, err
 }
 
 func moduleFiles(k kernels.Kernel) (files []file) {

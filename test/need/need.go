@@ -6,7 +6,8 @@
 // the kernel is a fault and fails the test.
 //
 // go test prints skipped tests only with -v. So if MAPGOSSIP_SKIPPED names a file,
-// each skipped test appends a line with its reason, and 'make test' counts the lines.
+// each skipped test appends a line with its name, a tab and its reason. 'make test'
+// counts the reasons, and the gate runs the named tests in its next stage.
 package need
 
 import (
@@ -27,14 +28,14 @@ func Skip(t testing.TB, reason string) {
 	skip(t, reason)
 }
 
-// skip records the reason without its details, and skips the test.
+// skip records the test and the reason without its details, and skips the test.
 func skip(t testing.TB, reason string) {
 	t.Helper()
 	if path := os.Getenv("MAPGOSSIP_SKIPPED"); path != "" {
 		file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 		if err == nil {
 			line, _, _ := strings.Cut(reason, ": ")
-			_, err = fmt.Fprintln(file, line)
+			_, err = fmt.Fprintf(file, "%s\t%s\n", t.Name(), line)
 			err = errors.Join(err, file.Close())
 		}
 		if err != nil {
@@ -66,6 +67,14 @@ func Programs(t testing.TB, names ...string) {
 		if _, err := exec.LookPath(name); err != nil {
 			Skip(t, "needs the program "+name)
 		}
+	}
+}
+
+// Commit needs the git history back to a commit.
+func Commit(t testing.TB, commit string) {
+	t.Helper()
+	if out, err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
+		Skip(t, fmt.Sprintf("needs the git history, which 'git fetch --unshallow' completes: commit %s: %v %s", commit, err, out))
 	}
 }
 

@@ -50,7 +50,7 @@ func TestSkipRecordsReasons(t *testing.T) {
 			test(&recorder{TB: t})
 		}()
 	}
-	const want = "needs the moon\nneeds the program no-such-program\n"
+	want := t.Name() + "\tneeds the moon\n" + t.Name() + "\tneeds the program no-such-program\n"
 	if got, err := os.ReadFile(path); string(got) != want {
 		t.Errorf("recorded %q (%v), want %q", got, err, want)
 	}

@@ -4,7 +4,6 @@
 package stage
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
 	"fmt"
@@ -12,8 +11,8 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"sync"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 )
 
@@ -33,10 +32,6 @@ var flows []byte
 
 //go:embed firewall.bpf.o
 var firewall []byte
-
-// Programs is an environment variable with a folder of built programs. A
-// machine without Go needs it: a guest that is itself the lab.
-const Programs = "MAPGOSSIP_PROGRAMS"
 
 // Kernels returns the kernel series of the hosts in every end-to-end test and
 // in the demo, one for each host.
@@ -61,8 +56,8 @@ func Files(ctx context.Context, folder string, progress io.Writer) (map[string]s
 		"mapgossip": "github.com/mapgossip/mapgossip/cmd/mapgossip",
 		"labmap":    "github.com/mapgossip/mapgossip/test/cmd/labmap",
 	} {
-		binary := filepath.Join(os.Getenv(Programs), name)
-		if os.Getenv(Programs) == "" {
+		binary := filepath.Join(os.Getenv(agenttest.ProgramsVariable), name)
+		if os.Getenv(agenttest.ProgramsVariable) == "" {
 			binary = filepath.Join(folder, name)
 			fmt.Fprintf(progress, "building %s\n", name)
 			if err := lab.Build(ctx, binary, pkg); err != nil {
@@ -87,24 +82,4 @@ func Open(ctx context.Context, folder string, progress io.Writer, extra map[stri
 	}
 	maps.Copy(files, extra)
 	return lab.New(ctx, lab.Config{Hosts: hosts, Files: files, Programs: programs, Progress: progress})
-}
-
-// Log keeps what an agent prints, to show it after a failure. The zero value is
-// ready for use. It is safe for concurrent use.
-type Log struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-// Write implements io.Writer.
-func (l *Log) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *Log) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

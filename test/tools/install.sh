@@ -33,6 +33,7 @@ redis-check-rdb      -v         redis-tools                 /usr/bin/redis-check
 setpriv              --version  util-linux                  util-linux
 shellcheck           --version  shellcheck                  ShellCheck
 socat                -V         socat                       socat
+ss                   -V         iproute2                    iproute
 sysctl               --version  procps                      procps-ng
 systemd-analyze      --version  systemd                     systemd
 tc                   -V         iproute2                    iproute-tc

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
@@ -10,7 +9,9 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestAddressChanges: members of each release follow a member of this source tree to another
@@ -18,11 +19,11 @@ import (
 func TestAddressChanges(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
-	newer := build(t, "")
+	newer := agenttest.Program(t)
 	for _, commit := range Releases() {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
-			older, bpf := build(t, commit), need.BPFFS(t)
+			older, bpf := agenttest.Release(t, commit), need.BPFFS(t)
 			between := newNetwork(t)
 			between.run("ip", "link", "add", "br0", "type", "bridge")
 			between.run("ip", "link", "set", "br0", "up")
@@ -43,12 +44,12 @@ func TestAddressChanges(t *testing.T) {
 				between.run("ip", "link", "add", name, "master", "br0", "up", "type", "veth", "peer", "name", "eth0", "netns", fmt.Sprint(host.pid))
 				host.run("ip", "link", "set", "eth0", "up")
 				host.run("ip", "address", "add", addr+"/24", "dev", "eth0")
-				args := []string{program, "agent", "--node", name, "--http", "unix:" + filepath.Join(t.TempDir(), "http"), "--map", "flows=" + pin,
-					"--capture", "scan", "--scan-interval", "200ms", "--sync-interval", "1s", "--join", "10.0.0.2", "--join", "10.0.0.3"}
+				args := []string{program, "agent", "--map", "flows=" + pin,
+					"--scan-interval", "200ms", "--sync-interval", "1s", "--join", "10.0.0.2", "--join", "10.0.0.3"}
 				if program == older {
 					args = append(args, "--advertise", addr)
 				}
-				host.start(args...)
+				startAgent(t, name, "unix:"+filepath.Join(t.TempDir(), "http"), host.command(args...))
 				hosts, maps = append(hosts, host), append(maps, m)
 			}
 			exchange := func(when string, round int) {
@@ -59,7 +60,7 @@ func TestAddressChanges(t *testing.T) {
 				}
 				for i, m := range maps {
 					for from := range maps {
-						eventually(t, fmt.Sprintf("%s, h%d has what was written on h%d", when, i+1, from+1), func() error {
+						poll.Eventually(t, patience, fmt.Sprintf("%s, h%d has what was written on h%d", when, i+1, from+1), func() error {
 							var value uint64
 							return m.Lookup(uint32(10*round+from), &value)
 						})
@@ -111,26 +112,4 @@ func (n network) run(args ...string) {
 	if out, err := n.command(args...).CombinedOutput(); err != nil {
 		n.t.Fatalf("%s: %v: %s", args, err, out)
 	}
-}
-
-// start runs a program in the network until the test ends.
-func (n network) start(args ...string) {
-	n.t.Helper()
-	log, err := os.Create(filepath.Join(n.t.TempDir(), "log"))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	program := n.command(args...)
-	program.Stderr = log
-	if err := need.Start(n.t, program); err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() {
-		_ = program.Process.Kill()
-		_ = program.Wait()
-		if text, err := os.ReadFile(log.Name()); n.t.Failed() {
-			n.t.Logf("%s: %v\n%s", args, err, text)
-		}
-		_ = log.Close()
-	})
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestCommandsOfOlderAgent: between the installation of a package and the restart of the agent,
@@ -20,11 +22,11 @@ import (
 // tree.
 func TestCommandsOfOlderAgent(t *testing.T) {
 	fs := need.BPFFS(t)
-	older, newer := build(t, Releases()[0]), build(t, "")
-	first := freeAddress(t)
+	older, newer := agenttest.Release(t, Releases()[0]), agenttest.Program(t)
+	first := agenttest.FreeAddress(t)
 	var kernel []*ebpf.Map
 	var sockets []string
-	var agents []*exec.Cmd
+	var agents []*agenttest.Agent
 	for i, name := range []string{"a", "b"} {
 		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 64})
 		if err != nil {
@@ -36,28 +38,16 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 		if name != "a" {
-			bind = freeAddress(t)
+			bind = agenttest.FreeAddress(t)
 		}
-		agent := exec.Command([]string{older, newer}[i], "agent", "--node", name, "--map", "flows="+pin, "--bind", bind, "--join", first,
-			"--http", "unix:"+socket, "--capture", "scan", "--scan-interval", "50ms", "--sync-interval", "300ms")
-		log := new(strings.Builder)
-		agent.Env, agent.Stderr = []string{}, log
-		if err := need.Start(t, agent); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			_ = agent.Process.Kill() // it may have ended
-			_ = agent.Wait()
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", name, log)
-			}
-		})
+		agent := startAgent(t, name, "unix:"+socket, exec.Command([]string{older, newer}[i], "agent",
+			"--map", "flows="+pin, "--bind", bind, "--join", first, "--scan-interval", "50ms", "--sync-interval", "300ms"))
 		kernel, sockets, agents = append(kernel, m), append(sockets, socket), append(agents, agent)
 	}
 	if err := kernel[0].Put(uint32(1), uint64(7)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the other host has the entry", func() error {
+	poll.Eventually(t, patience, "the other host has the entry", func() error {
 		var value uint64
 		return kernel[1].Lookup(uint32(1), &value)
 	})
@@ -70,16 +60,14 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := need.Start(t, watch); err != nil {
-		t.Fatal(err)
-	}
+	watching := agenttest.Start(t, agenttest.Config{Name: "watch", Command: agenttest.Local(watch)})
 	seen := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(changes).ReadString('\n')
 		seen <- line
 	}()
 	value := uint64(100)
-	eventually(t, "watch shows a change", func() error {
+	poll.Eventually(t, patience, "watch shows a change", func() error {
 		value++
 		if err := kernel[0].Put(uint32(5), value); err != nil {
 			return err
@@ -94,12 +82,10 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 			return fmt.Errorf("no change yet")
 		}
 	})
-	if err := watch.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Error(err)
-	}
-	_ = wait(t, watch) // the signal ends it
+	watching.Send(t, syscall.SIGTERM)
+	watching.WaitExit(t)
 
-	eventually(t, "today's agent compares its map with that of the old one", func() error {
+	poll.Eventually(t, patience, "today's agent compares its map with that of the old one", func() error {
 		out, err := exec.CommandContext(t.Context(), newer, "diff", "flows", "a", "--exit-code", "--http", "unix:"+sockets[1]).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -121,7 +107,7 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 		{"keys", `encryption is off`}, // says that agent
 		{"leave", `leaves the cluster`},
 	} {
-		eventually(t, test.args, func() error { // members may have yet to exchange the last write
+		poll.Eventually(t, patience, test.args, func() error { // members may have yet to exchange the last write
 			out, err := command(strings.Fields(test.args)...).CombinedOutput()
 			if !regexp.MustCompile(test.says).Match(out) {
 				return fmt.Errorf("%w: %s", err, out)
@@ -129,10 +115,8 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 			return nil
 		})
 	}
-	if err := wait(t, agents[0]); err != nil {
-		t.Errorf("the agent after leave: %v", err)
-	}
-	eventually(t, "remove", func() error { // b refuses until it has learned that a is gone
+	agents[0].WantExit(t, 0)
+	poll.Eventually(t, patience, "remove", func() error { // b refuses until it has learned that a is gone
 		out, err := exec.CommandContext(t.Context(), newer, "remove", "a", "--http", "unix:"+sockets[1]).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "a is removed") {
 			return fmt.Errorf("%v: %s", err, out)

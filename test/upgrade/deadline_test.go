@@ -5,17 +5,17 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestDeadlineBesideRelease: a member that declares a deadline opens the state of the latest release, and exchanges the
+// TestDeadlineBesideRelease: a member that declares a deadline opens the state of 8827b2b, the last release without deadlines, and exchanges the
 // map with a member of that release.
 func TestDeadlineBesideRelease(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
 	const never = math.MaxUint64 // No host translates this time.
-	releases := Releases()
-	older := build(t, releases[len(releases)-1])
+	older := agenttest.Release(t, Releases()[4])
 	c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl"}}
 	upgraded, released := c.add("upgraded"), c.add("released")
 	send := func(from, to *host, key uint32) {
@@ -37,7 +37,7 @@ func TestDeadlineBesideRelease(t *testing.T) {
 
 	upgraded.useLRU("flows", 1000)
 	upgraded.field += " deadline"
-	upgraded.start(build(t, ""), upgraded)
+	upgraded.start(agenttest.Program(t), upgraded)
 	upgraded.wants("flows", 1, never, "the saved entry")
 	released.start(older, upgraded)
 	send(released, upgraded, 2)

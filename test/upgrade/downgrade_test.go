@@ -4,7 +4,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestDowngrade follows docs/operating.md: each release but the first opens the state of this source
@@ -12,9 +14,9 @@ import (
 func TestDowngrade(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
-	newer := build(t, "")
+	newer := agenttest.Program(t)
 	for _, commit := range Releases()[1:] {
-		older := build(t, commit)
+		older := agenttest.Release(t, commit)
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
 			c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl", counts},
@@ -40,7 +42,7 @@ func TestDowngrade(t *testing.T) {
 			b.start(older, a)
 			c.exchange()
 			for _, h := range c.hosts {
-				eventually(t, "all deletes hold on host "+h.name, func() error { return h.holds("acl", c.want["acl"]) })
+				poll.Eventually(t, patience, "all deletes hold on host "+h.name, func() error { return h.holds("acl", c.want["acl"]) })
 			}
 		})
 	}

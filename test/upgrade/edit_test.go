@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestEditBesideRelease: put, delete and load count on a member of each release, also for entries that this member owns.
@@ -13,12 +15,12 @@ import (
 func TestEditBesideRelease(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
-	newer := build(t, "")
+	newer := agenttest.Program(t)
 	const firstWithEdits = 4 // the index of 8827b2b, the first release whose agent has these commands
 	for i, commit := range Releases() {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
-			older := build(t, commit)
+			older := agenttest.Release(t, commit)
 			help, err := exec.Command(older, "agent", "--help").Output()
 			if err != nil {
 				t.Fatal(err)
@@ -62,12 +64,12 @@ func TestEditBesideRelease(t *testing.T) {
 						t.Fatalf("%s: %v\n%s", args, err, out)
 					}
 					for _, h := range c.hosts {
-						eventually(t, strings.Join(args, " ")+" counts on "+h.name, func() error { return h.holds(name, want) })
+						poll.Eventually(t, patience, strings.Join(args, " ")+" counts on "+h.name, func() error { return h.holds(name, want) })
 					}
 					return out
 				}
 				all := map[uint32]uint64{1: 1, 2: 1, 3: 1}
-				eventually(t, "the owner's entries arrive", func() error { return operator.holds(name, all) })
+				poll.Eventually(t, patience, "the owner's entries arrive", func() error { return operator.holds(name, all) })
 				backup := step(all, "", "dump", name, "-o", "json")
 				step(map[uint32]uint64{2: 1, 3: 1}, "", "delete", name, "01000000")
 				step(map[uint32]uint64{2: 7, 3: 1}, "", "put", name, "02000000", seven)
@@ -81,7 +83,7 @@ func TestEditBesideRelease(t *testing.T) {
 						t.Fatalf("%s through the release's agent: %v\n%s", args, err, out)
 					}
 					for _, h := range c.hosts {
-						eventually(t, args[0]+" through the release's agent counts on "+h.name, func() error { return h.holds("acl", want) })
+						poll.Eventually(t, patience, args[0]+" through the release's agent counts on "+h.name, func() error { return h.holds("acl", want) })
 					}
 				}
 				step(map[uint32]uint64{2: 1, 3: 1}, "", "delete", "acl", "01000000")

@@ -10,7 +10,9 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestDropsBesideRelease: beside a member of 7e80a18, the last release that takes a drop for a delete,
@@ -19,7 +21,7 @@ import (
 func TestDropsBesideRelease(t *testing.T) {
 	const maxEntries, batch = 1000, 250
 	need.BPF(t)
-	newer := build(t, "")
+	newer := agenttest.Program(t)
 	releases := Releases()
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") == "" {
 		releases = releases[2:3]
@@ -33,7 +35,7 @@ func TestDropsBesideRelease(t *testing.T) {
 				h.useLRU("flows", maxEntries)
 			}
 			writer.start(newer, writer)
-			user.start(build(t, commit), writer)
+			user.start(agenttest.Release(t, commit), writer)
 			writer.wantMembers(2)
 
 			use := func() {
@@ -51,7 +53,7 @@ func TestDropsBesideRelease(t *testing.T) {
 					use()
 				}
 			}
-			eventually(t, "the stores are equal and within the bound", func() error {
+			poll.Eventually(t, patience, "the stores are equal and within the bound", func() error {
 				use()
 				out, _ := exec.Command(newer, "status", "-o", "json", "--http", "unix:"+writer.socket()).Output() // it fails unless all are in sync
 				var s node.Status

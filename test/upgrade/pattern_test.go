@@ -11,7 +11,9 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // TestPatternLetsGo: agents of 9fb8e93 replicated a program's global variables if a pattern
@@ -20,10 +22,10 @@ import (
 func TestPatternLetsGo(t *testing.T) {
 	need.Root(t)
 	dir := need.BPFFS(t)
-	older, newer := build(t, Releases()[1]), build(t, "")
+	older, newer := agenttest.Release(t, Releases()[1]), agenttest.Program(t)
 	type patternHost struct {
 		name, address, dir string
-		agent              *exec.Cmd
+		agent              *agenttest.Agent
 		globals, flows     *ebpf.Map
 	}
 	var hosts []*patternHost
@@ -40,7 +42,7 @@ func TestPatternLetsGo(t *testing.T) {
 	}
 	flows := ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 64}
 	for i, name := range []string{"a", "b"} {
-		h := &patternHost{name: name, address: freeAddress(t), dir: t.TempDir()}
+		h := &patternHost{name: name, address: agenttest.FreeAddress(t), dir: t.TempDir()}
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -55,22 +57,9 @@ func TestPatternLetsGo(t *testing.T) {
 		hosts = append(hosts, h)
 	}
 	start := func(h *patternHost, program string) {
-		h.agent = exec.Command(program, "agent", "--node", h.name, "--map", filepath.Join(dir, h.name)+"/*", "--bind", h.address,
-			"--join", hosts[0].address, "--join", hosts[1].address, "--http", "unix:"+h.dir+"/http", "--state-dir", h.dir+"/state",
-			"--capture", "scan", "--scan-interval", "50ms", "--sync-interval", "300ms")
-		log := new(strings.Builder)
-		h.agent.Env, h.agent.Stderr = []string{}, log
-		if err := need.Start(t, h.agent); err != nil {
-			t.Fatal(err)
-		}
-		agent := h.agent
-		t.Cleanup(func() {
-			_ = agent.Process.Kill() // it may have ended
-			_ = agent.Wait()
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", h.name, log)
-			}
-		})
+		h.agent = startAgent(t, h.name, "unix:"+h.dir+"/http", exec.Command(program, "agent",
+			"--map", filepath.Join(dir, h.name)+"/*", "--bind", h.address, "--join", hosts[0].address, "--join", hosts[1].address,
+			"--state-dir", h.dir+"/state", "--scan-interval", "50ms", "--sync-interval", "300ms"))
 	}
 	status := func(h *patternHost) error {
 		if out, err := exec.Command(newer, "status", "--http", "unix:"+h.dir+"/http").CombinedOutput(); err != nil {
@@ -101,8 +90,8 @@ func TestPatternLetsGo(t *testing.T) {
 	for _, h := range hosts {
 		start(h, older)
 	}
-	eventually(t, "the old agents replicate flows", equal)
-	eventually(t, "they replicate global variables", func() error {
+	poll.Eventually(t, patience, "the old agents replicate flows", equal)
+	poll.Eventually(t, patience, "they replicate global variables", func() error {
 		if a, b := variable(hosts[0]), variable(hosts[1]); a != b {
 			return fmt.Errorf("they are %d and %d", a, b)
 		}
@@ -115,8 +104,8 @@ func TestPatternLetsGo(t *testing.T) {
 	}
 	moved := hosts[0].flows
 	hosts[0].flows = pinned(hosts[0], "flows", flows)
-	eventually(t, "the new map is filled", equal)
-	eventually(t, "the old agent takes the pin that was moved aside", func() error {
+	poll.Eventually(t, patience, "the new map is filled", equal)
+	poll.Eventually(t, patience, "the old agent takes the pin that was moved aside", func() error {
 		out, err := exec.Command(newer, "maps", "--http", "unix:"+hosts[0].dir+"/http").CombinedOutput()
 		if err == nil && !strings.Contains(string(out), "flows:pending") {
 			err = fmt.Errorf("it has %s", out)
@@ -128,18 +117,16 @@ func TestPatternLetsGo(t *testing.T) {
 	}
 
 	for i, h := range hosts {
-		if err := h.agent.Process.Signal([]syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}[i]); err != nil {
-			t.Fatal(err)
-		}
-		_ = wait(t, h.agent) // it was killed
+		h.agent.Send(t, []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}[i])
+		h.agent.WaitExit(t)
 		if err := h.globals.Put(uint32(0), uint64(10+i)); err != nil {
 			t.Fatal(err)
 		}
 		start(h, newer)
-		eventually(t, "all is well on "+h.name, func() error { return status(h) })
+		poll.Eventually(t, patience, "all is well on "+h.name, func() error { return status(h) })
 	}
 	for _, h := range hosts {
-		eventually(t, "all is well in the end", func() error { return status(h) })
+		poll.Eventually(t, patience, "all is well in the end", func() error { return status(h) })
 	}
 	if err := equal(); err != nil {
 		t.Error(err)

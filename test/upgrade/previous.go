@@ -7,12 +7,7 @@ package upgrade
 
 import (
 	_ "embed"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"testing"
-
-	"github.com/mapgossip/mapgossip/test/need"
 )
 
 //go:embed previous
@@ -26,20 +21,4 @@ func Releases() (commits []string) {
 		}
 	}
 	return commits
-}
-
-// Source returns a directory with the source of a released commit. root is the top of this source
-// tree.
-func Source(t testing.TB, root, commit string) string {
-	t.Helper()
-	if out, err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		need.Skip(t, "needs the git history back to the first release, "+commit+"; 'git fetch --unshallow' gets what a shallow clone lacks: "+string(out))
-	}
-	dir := filepath.Join(t.TempDir(), "source")
-	for _, args := range [][]string{{"clone", "-q", "--shared", "--no-checkout", root, dir}, {"-C", dir, "checkout", "-q", "--detach", commit}} {
-		if out, err := exec.Command("git", args...).CombinedOutput(); err != nil {
-			t.Fatalf("git %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-	}
-	return dir
 }

@@ -2,15 +2,10 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
-	"net"
-	"net/http"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,20 +17,22 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 const (
 	root     = "../.."
-	patience = 5 * time.Minute // limits each wait; the machine may be busy
-	ownKeys  = 500             // of each map, that one host's program writes
-	common   = 1 << 20         // the first key that several hosts write
+	patience = agenttest.Patience
+	ownKeys  = 500     // of each map, that one host's program writes
+	common   = 1 << 20 // the first key that several hosts write
 )
 
 // TestReleases: what was released stays in the list, in its place.
 func TestReleases(t *testing.T) {
-	first := []string{"e4603e4890da", "9fb8e93bb078", "7e80a18093e1", "54675af2d769", "8827b2b651bb"}
+	first := []string{"e4603e4890da", "9fb8e93bb078", "7e80a18093e1", "54675af2d769", "8827b2b651bb", "77fac33a2610"}
 	releases := Releases()
 	for i, commit := range first {
 		if i >= len(releases) || !strings.HasPrefix(releases[i], commit) {
@@ -49,11 +46,11 @@ func TestReleases(t *testing.T) {
 // so does one of this source tree. In the end, all maps hold the last write to each key.
 func TestRollingUpgrade(t *testing.T) {
 	need.BPF(t)
-	newer := build(t, "")
+	newer := agenttest.Program(t)
 	for _, commit := range Releases() {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
-			c := &cluster{t: t, older: build(t, commit), newer: newer, bpf: need.BPFFS(t),
+			c := &cluster{t: t, older: agenttest.Release(t, commit), newer: newer, bpf: need.BPFFS(t),
 				maps: []string{"flows", "acl"}, want: make(map[string]map[uint32]uint64)}
 			help, err := exec.Command(c.older, "agent", "--help").Output()
 			if err != nil {
@@ -120,7 +117,7 @@ func (c *cluster) roll() {
 			maps.Copy(want, h.content[name])
 		}
 		for _, h := range c.hosts {
-			eventually(c.t, "map "+name+" on host "+h.name+" holds the last write to each key", func() error { return h.holds(name, want) })
+			poll.Eventually(c.t, patience, "map "+name+" on host "+h.name+" holds the last write to each key", func() error { return h.holds(name, want) })
 		}
 	}
 }
@@ -215,13 +212,12 @@ type host struct {
 	kernel   map[string]*ebpf.Map
 	content  map[string]map[uint32]uint64 // the last writes of the program
 	field    string                       // of the first map, which is then the only one; empty: none
-	agent    *exec.Cmd
-	log      *os.File
+	agent    *agenttest.Agent
 }
 
 func (c *cluster) add(name string) *host {
 	c.t.Helper()
-	h := &host{cluster: c, name: name, first: uint32(len(c.hosts) * 2 * ownKeys), address: freeAddress(c.t), dir: c.t.TempDir(),
+	h := &host{cluster: c, name: name, first: uint32(len(c.hosts) * 2 * ownKeys), address: agenttest.FreeAddress(c.t), dir: c.t.TempDir(),
 		kernel: make(map[string]*ebpf.Map), content: make(map[string]map[uint32]uint64)}
 	for _, m := range c.maps {
 		kernel, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 8192})
@@ -234,16 +230,6 @@ func (c *cluster) add(name string) *host {
 		}
 		h.kernel[m], h.content[m] = kernel, make(map[uint32]uint64)
 	}
-	var err error
-	if h.log, err = os.Create(filepath.Join(h.dir, "log")); err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() {
-		if text, err := os.ReadFile(h.log.Name()); c.t.Failed() {
-			c.t.Logf("log of %s: %v\n%s", name, err, text)
-		}
-		_ = h.log.Close()
-	})
 	c.hosts = append(c.hosts, h)
 	return h
 }
@@ -256,9 +242,8 @@ func (h *host) start(program string, seed *host) {
 	if err := os.WriteFile(keyring, []byte(strings.Repeat("A", 43)+"=\n"), 0o600); err != nil {
 		h.t.Fatal(err)
 	}
-	args := []string{"agent", "--node", h.name, "--bind", h.address, "--join", seed.address, "--keyring", keyring,
-		"--http", "unix:" + h.socket(), "--state-dir", filepath.Join(h.dir, "state"),
-		"--capture", "scan", "--scan-interval", "200ms", "--sync-interval", "1s"}
+	args := []string{"agent", "--bind", h.address, "--join", seed.address, "--keyring", keyring,
+		"--state-dir", filepath.Join(h.dir, "state"), "--scan-interval", "200ms", "--sync-interval", "1s"}
 	for _, m := range h.maps[:2] {
 		args = append(args, "--map", m+"="+h.pin(m)+h.options[m])
 	}
@@ -279,41 +264,27 @@ func (h *host) start(program string, seed *host) {
 		}
 		args = append(args[:len(args)-4], "--config", file)
 	}
-	agent := exec.Command(program, args...)
-	agent.Env, agent.Stderr = []string{}, h.log
-	if err := need.Start(h.t, agent); err != nil {
-		h.t.Fatal(err)
-	}
-	h.agent = agent
-	h.t.Cleanup(func() {
-		_ = agent.Process.Kill() // it may have ended
-		_ = agent.Wait()
-	})
+	h.agent = startAgent(h.t, h.name, "unix:"+h.socket(), exec.Command(program, args...))
 }
 
-// stop ends an agent of a release. On a busy machine, that agent can miss its limit of 9 s to stop.
+// startAgent completes an agent's command with its name, its HTTP endpoint and the capture mode of
+// this run, and starts it.
+func startAgent(t *testing.T, name, http string, command *exec.Cmd) *agenttest.Agent {
+	t.Helper()
+	command.Args = append(command.Args, "--node", name, "--http", http, "--capture", agenttest.Capture())
+	command.Env = []string{}
+	return agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: http})
+}
+
+// stop ends the host's agent. On a busy machine, an agent can miss its limit of 9 s to stop.
 // It then ends as if it was killed, which must lose nothing either.
 func (h *host) stop(signal syscall.Signal) {
 	h.t.Helper()
-	if err := h.agent.Process.Signal(signal); err != nil {
-		h.t.Fatal(err)
+	if signal == syscall.SIGKILL {
+		h.agent.Kill(h.t)
+	} else {
+		h.agent.Stop(h.t)
 	}
-	if err := wait(h.t, h.agent); err != nil && signal != syscall.SIGKILL {
-		if log, _ := os.ReadFile(h.log.Name()); !strings.Contains(string(log), "it has not stopped within") {
-			h.t.Fatalf("the agent on %s: %v", h.name, err)
-		}
-	}
-}
-
-// wait waits for the end of a process. After patience, it kills the process and fails the test.
-func wait(t *testing.T, process *exec.Cmd) error {
-	t.Helper()
-	limit := time.AfterFunc(patience, func() { _ = process.Process.Kill() })
-	err := process.Wait()
-	if !limit.Stop() {
-		t.Fatalf("%s has not ended after %s", process, patience)
-	}
-	return err
 }
 
 func (h *host) socket() string { return filepath.Join(h.dir, "http") }
@@ -321,31 +292,12 @@ func (h *host) socket() string { return filepath.Join(h.dir, "http") }
 // wantMembers waits until the agent is ready and sees so many living members.
 func (h *host) wantMembers(n int) {
 	h.t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", h.socket())
-	}}}
-	get := func(path string) ([]byte, error) {
-		r, err := client.Get("http://agent" + path)
-		if err != nil {
-			return nil, err
+	poll.Eventually(h.t, patience, "the agent on "+h.name+" is ready", func() error {
+		h.agent.WantRunning(h.t)
+		var answer struct {
+			Members []struct{ Node, State string }
 		}
-		defer r.Body.Close()
-		body, err := io.ReadAll(r.Body)
-		if err == nil && r.StatusCode != http.StatusOK {
-			err = fmt.Errorf("%s: %s", r.Status, body)
-		}
-		return body, err
-	}
-	eventually(h.t, "the agent on "+h.name+" is ready", func() error {
-		if _, err := get("/readyz"); err != nil {
-			return err
-		}
-		body, err := get("/debug/members")
-		if err != nil {
-			return err
-		}
-		var answer struct{ Members []struct{ State string } }
-		if err := json.Unmarshal(body, &answer); err != nil {
+		if err := errors.Join(h.agent.Get("/readyz", new(struct{})), h.agent.Get("/debug/members", &answer)); err != nil {
 			return err
 		}
 		alive := 0
@@ -355,7 +307,7 @@ func (h *host) wantMembers(n int) {
 			}
 		}
 		if alive != n {
-			return fmt.Errorf("%d members are alive: %s", alive, body)
+			return fmt.Errorf("%d members are alive: %v", alive, answer.Members)
 		}
 		return nil
 	})
@@ -388,7 +340,7 @@ func (h *host) write(ctx context.Context) {
 
 func (h *host) wants(mapName string, key uint32, value uint64, what string) {
 	h.t.Helper()
-	eventually(h.t, fmt.Sprintf("%s to key %d of map %s reaches %s", what, key, mapName, h.name), func() error {
+	poll.Eventually(h.t, patience, fmt.Sprintf("%s to key %d of map %s reaches %s", what, key, mapName, h.name), func() error {
 		var got uint64
 		if err := h.kernel[mapName].Lookup(key, &got); err != nil || got != value {
 			return fmt.Errorf("%d (%v), want %d", got, err, value)
@@ -421,60 +373,4 @@ func (h *host) holds(mapName string, want map[uint32]uint64) error {
 	return nil
 }
 
-// programs is the folder of the agents that build has built.
-var programs string
-
-func TestMain(m *testing.M) {
-	var err error
-	if programs, err = os.MkdirTemp("", "upgrade-"); err != nil {
-		panic(err)
-	}
-	code := m.Run()
-	_ = os.RemoveAll(programs)
-	os.Exit(code)
-}
-
-// build returns the agent of a released commit, or that of this source tree for "". Tests share it.
-func build(t *testing.T, commit string) string {
-	t.Helper()
-	program := filepath.Join(programs, "mapgossip"+commit)
-	if _, err := os.Stat(program); err == nil {
-		return program
-	}
-	command := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./cmd/mapgossip")
-	command.Dir, command.Env = root, append(os.Environ(), "CGO_ENABLED=0")
-	if commit != "" {
-		command.Dir = Source(t, root, commit)
-	}
-	if out, err := command.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", commit, err, out)
-	}
-	return program
-}
-
-// freeAddress returns a loopback address of its own, so that nothing else takes
-// the port.
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	ip := netip.AddrFrom4([4]byte{127, byte(1 + rand.N(254)), byte(rand.N(256)), byte(1 + rand.N(254))})
-	listener, err := net.Listen("tcp", netip.AddrPortFrom(ip, 0).String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
-	return listener.Addr().String()
-}
-
-// eventually polls until holds returns nil.
-func eventually(t *testing.T, what string, holds func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		err := holds()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: still not after %s: %v", what, patience, err)
-		}
-	}
-}
+func TestMain(m *testing.M) { agenttest.Main(m) }

@@ -4,6 +4,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -11,7 +12,7 @@ import (
 // is upgraded and their seeds have a common address. The members that are not upgraded follow.
 func TestSplitHeals(t *testing.T) {
 	need.BPF(t)
-	newer, older, bpf := build(t, ""), build(t, Releases()[2]), need.BPFFS(t)
+	newer, older, bpf := agenttest.Program(t), agenttest.Release(t, Releases()[2]), need.BPFFS(t)
 	t.Parallel()
 	pair := func(first, second string, key uint32) (*cluster, *host, *host) {
 		c := &cluster{t: t, bpf: bpf, maps: []string{"flows", "acl"}, want: map[string]map[uint32]uint64{"acl": {}}}

@@ -17,17 +17,22 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestReleasedDecoders gives the fullest message of each encoder, as a member of a release gets it, to the decoder
 // in that release's source. A release may skip a kind that it does not know, but must reject nothing.
 func TestReleasedDecoders(t *testing.T) {
+	const firstSet = wire.CapMapTypes | wire.CapGuests | wire.CapDrops | wire.CapPast |
+		wire.CapTickets | wire.CapUnresolved | wire.CapOptionalFields
 	capabilities := map[string]wire.Capabilities{
 		"e4603e4": wire.ImpliedCapabilities(wire.Protocol2, "a-f123456789abcdef"),
 		"9fb8e93": wire.ImpliedCapabilities(wire.Protocol, "a-f123456789abcdef"),
 		"7e80a18": wire.ImpliedCapabilities(wire.Protocol, "a-m123456789abcdef"),
 		"54675af": wire.ImpliedCapabilities(wire.Protocol, "a-o123456789abcdef"),
-		"8827b2b": wire.CapMapTypes | wire.CapGuests | wire.CapDrops | wire.CapPast | wire.CapTickets | wire.CapUnresolved | wire.CapOptionalFields,
+		"8827b2b": firstSet,
+		"77fac33": firstSet | wire.CapFoldedDigests,
 		"today":   wire.AllCapabilities,
 	}
 	for _, commit := range append(Releases(), "today") {
@@ -40,7 +45,11 @@ func TestReleasedDecoders(t *testing.T) {
 			}
 			source := root
 			if commit != "today" {
-				source = Source(t, root, commit)
+				need.Commit(t, commit)
+				source = filepath.Join(t.TempDir(), "source")
+				if err := agenttest.Checkout(t.Context(), source, commit); err != nil {
+					t.Fatal(err)
+				}
 			}
 			messages := fullestMessages(t, to)
 			truncated := slices.Clone(messages) // these show that a decoder ran
@@ -249,7 +258,7 @@ func decodeIn(t *testing.T, source string, messages []message) (results []string
 	for path, text := range files {
 		overlay[path] = tempFile(t, []byte(text))
 	}
-	// The flags are those of build, so that both use the same compiled packages.
+	// The flags are those of lab.Build, so that both use the same compiled packages.
 	command := exec.Command("go", "run", "-trimpath", "-overlay", tempFile(t, marshal(t, map[string]any{"Replace": overlay})), "./decode")
 	command.Dir, command.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	command.Stdin, command.Stderr = bytes.NewReader(marshal(t, messages)), t.Output()

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
@@ -47,7 +48,7 @@ type demo struct {
 	beta  *lab.Host
 	gamma *lab.Host
 
-	agents map[*lab.Host]running
+	agents map[*lab.Host]*agenttest.Process
 	err    error // the first one; after it, all steps do nothing
 }
 

@@ -8,15 +8,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/stage"
 )
-
-// running is an agent on a host.
-type running struct {
-	cmd *lab.Cmd
-	log *stage.Log
-}
 
 // fail keeps the first error, together with the agents' logs.
 func (d *demo) fail(err error) {
@@ -24,7 +18,7 @@ func (d *demo) fail(err error) {
 		return
 	}
 	for host, a := range d.agents {
-		err = fmt.Errorf("%w\n%s said:\n%s", err, host.Name(), a.log)
+		err = fmt.Errorf("%w\n%s said:\n%s", err, host.Name(), a.Log)
 	}
 	d.err = err
 }
@@ -56,13 +50,15 @@ func (d *demo) run(h *lab.Host, command string) {
 		return
 	}
 	fmt.Fprintf(d.out, "  %-6s # %s &\n", h.Name(), command)
-	a := running{h.Command(d.ctx, strings.Fields(command)...), new(stage.Log)}
-	a.cmd.Stdout, a.cmd.Stderr = a.log, a.log
+	a, err := agenttest.Launch(agenttest.InLab(h, strings.Fields(command)...))
+	if err != nil {
+		d.fail(err)
+		return
+	}
 	if d.agents == nil {
-		d.agents = make(map[*lab.Host]running)
+		d.agents = make(map[*lab.Host]*agenttest.Process)
 	}
 	d.agents[h] = a
-	d.fail(a.cmd.Start())
 }
 
 // stop ends an agent as systemd does, and waits for it.
@@ -72,8 +68,8 @@ func (d *demo) stop(h *lab.Host) {
 	}
 	fmt.Fprintf(d.out, "  %-6s # pkill -TERM mapgossip\n", h.Name())
 	begin := time.Now()
-	d.fail(d.agents[h].cmd.Signal(syscall.SIGTERM))
-	if err := d.agents[h].cmd.Wait(); err != nil {
+	d.fail(d.agents[h].Signal(syscall.SIGTERM))
+	if err := d.agents[h].Wait(); err != nil {
 		d.fail(err)
 		return
 	}
@@ -94,8 +90,8 @@ func (d *demo) ready(h *lab.Host) {
 			}
 		}
 		select {
-		case <-d.agents[h].cmd.Done():
-			d.fail(fmt.Errorf("the agent on %s ended: %w", h.Name(), d.agents[h].cmd.Wait()))
+		case <-d.agents[h].Done():
+			d.fail(fmt.Errorf("the agent on %s ended: %w", h.Name(), d.agents[h].Wait()))
 		case <-time.After(20 * time.Millisecond):
 		}
 		if time.Since(begin) > patience {

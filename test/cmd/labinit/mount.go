@@ -51,6 +51,12 @@ func mountGuest() error {
 	if err != nil {
 		return err
 	}
+	// Shell scripts use these links, which udev creates on a real machine.
+	for name, target := range map[string]string{"fd": "/proc/self/fd", "stdin": "fd/0", "stdout": "fd/1", "stderr": "fd/2"} {
+		if err := os.Symlink(target, "/dev/"+name); err != nil {
+			return err
+		}
+	}
 	return mountAll("/", ofHost)
 }
 

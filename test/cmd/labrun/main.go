@@ -11,6 +11,10 @@
 // "dmesg"). labrun builds what the guest itself needs, so run it inside the
 // module.
 //
+// With -suite, the program is a test binary from go test -exec, which 'make TARGET HOOKS=1' sets up.
+// The tests run in a copy of their folder, with the agents and tools that suite.go lists. The
+// guest's clock counts instructions, so their waits hold on a busy machine.
+//
 // Standard output and error are the program's. Messages of the lab also go to
 // standard error. The exit status is the program's, or 128 plus the number of
 // the signal that ended it. It is 125 if the guest did not start the program or
@@ -65,10 +69,13 @@ type runs struct {
 	host    lab.HostConfig
 	files   map[string]string // as lab.Config.Files
 	tools   []string          // as lab.Config.Programs
+	folders []string          // as lab.Config.Folders
 	argv    []string
+	dir     string
 	env     []string
 	timeout time.Duration
 	console bool
+	suite   bool
 }
 
 // list is a flag that can be given several times.
@@ -93,6 +100,7 @@ func parse(arguments []string, stderr io.Writer) (runs, error) {
 	f.IntVar(&r.host.MemoryMB, "memory", 768, "memory in `MB`")
 	f.DurationVar(&r.timeout, "timeout", time.Hour, "limit on all of it, from boot to end")
 	f.BoolVar(&r.console, "console", false, "print the guest's console at the end")
+	f.BoolVar(&r.suite, "suite", false, "PROGRAM tests the package in the working directory, and its agents must get hooks")
 	f.Var(&env, "env", "`KEY=value` for the program; may be repeated")
 	f.Var(&files, "file", "`FILE` of this machine, or NAME=FILE, to put into /lab; may be repeated")
 	f.Var(&tools, "tool", "`program` of this machine to have in the guest, with its libraries (bpftool); may be repeated")
@@ -137,11 +145,22 @@ func parse(arguments []string, stderr io.Writer) (runs, error) {
 func (r runs) run(ctx context.Context, stdout, stderr io.Writer) (err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("not done within %v", r.timeout))
 	defer cancel()
+	if r.suite {
+		scratch, err := os.MkdirTemp("", "mapgossip-suite-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(scratch)
+		if err := r.addSuite(ctx, scratch); err != nil {
+			return err
+		}
+	}
 	if err := lab.Install(ctx, stderr, append([]string{lab.Emulator(r.host.Arch)}, r.tools...)...); err != nil {
 		return err
 	}
 	l, err := lab.New(ctx, lab.Config{
-		Hosts: []lab.HostConfig{r.host}, Mode: lab.Guests, Files: r.files, Programs: r.tools, Progress: stderr,
+		Hosts: []lab.HostConfig{r.host}, Mode: lab.Guests, Files: r.files, Programs: r.tools,
+		Folders: r.folders, Progress: stderr,
 	})
 	if err != nil {
 		return err
@@ -156,7 +175,7 @@ func (r runs) run(ctx context.Context, stdout, stderr io.Writer) (err error) {
 		}()
 	}
 	c := h.Command(ctx, r.argv...)
-	c.Env, c.Stdout, c.Stderr = r.env, stdout, stderr
+	c.Dir, c.Env, c.Stdout, c.Stderr = r.dir, r.env, stdout, stderr
 	begin := time.Now()
 	err = c.Run()
 	fmt.Fprintf(stderr, "ran %.1f s\n", time.Since(begin).Seconds())

@@ -26,7 +26,7 @@ import (
 // knownGo is the release whose runtime the edits were tested with.
 const knownGo = "go1.26"
 
-const remedy = "Install " + knownGo + " and pass GO=/path/to/bin/go to make, or adapt test/cmd/overlay and run make test-replay."
+const remedy = "Install " + knownGo + " and pass GO=/path/to/bin/go to make, or adapt test/cmd/overlay and run make soak-limits."
 
 func main() {
 	command := flag.String("go", "go", "the go `command` that will build with the overlay")

@@ -41,6 +41,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
@@ -171,18 +172,18 @@ func (m *measurement) run(ctx context.Context, names []string) (err error) {
 
 // files builds the programs once for all pairs, and returns what hosts need beside those of package stage.
 func (m *measurement) files(ctx context.Context, folder string) (map[string]string, error) {
-	if os.Getenv(stage.Programs) == "" {
+	if os.Getenv(agenttest.ProgramsVariable) == "" {
 		if _, err := stage.Files(ctx, folder, os.Stderr); err != nil {
 			return nil, err
 		}
 		if err := lab.Build(ctx, filepath.Join(folder, "replay"), "github.com/mapgossip/mapgossip/test/cmd/replay"); err != nil {
 			return nil, err
 		}
-		if err := os.Setenv(stage.Programs, folder); err != nil {
+		if err := os.Setenv(agenttest.ProgramsVariable, folder); err != nil {
 			return nil, err
 		}
 	}
-	files := map[string]string{"/lab/replay": filepath.Join(os.Getenv(stage.Programs), "replay")}
+	files := map[string]string{"/lab/replay": filepath.Join(os.Getenv(agenttest.ProgramsVariable), "replay")}
 	found, err := filepath.Glob(filepath.Join(m.objects, "*.o"))
 	for _, object := range found {
 		files["/lab/objects/"+filepath.Base(object)] = object

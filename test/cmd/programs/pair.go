@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
@@ -31,7 +32,7 @@ type pair struct {
 	lab     *lab.Lab
 	hosts   [2]*lab.Host
 	uptimes [2]time.Duration
-	agents  [2]process
+	agents  [2]*agenttest.Process
 
 	inventories  [2]inventory // of the loaded program
 	capabilities string       // the bounding set with which the agents have started
@@ -40,7 +41,7 @@ type pair struct {
 // process is a program that runs on a host.
 type process struct {
 	*lab.Cmd
-	out, log *stage.Log
+	out, log *agenttest.Log
 }
 
 // errRefused says that an agent has not taken its configuration.
@@ -67,10 +68,14 @@ func openPair(ctx context.Context, s settings, folder string, files map[string]s
 	return p, nil
 }
 
-// on returns a command on a host, which sees that it has been up for long.
+// withUptime returns the words of a command that sees that its host has been up for long.
+func (p *pair) withUptime(host int, command string) []string {
+	return strings.Fields(fmt.Sprintf("unshare --time --monotonic %.0[1]f --boottime %.0[1]f nsenter --time=/proc/self/ns/time_for_children %s", p.uptimes[host].Seconds(), command))
+}
+
+// on returns a command on a host.
 func (p *pair) on(ctx context.Context, host int, command string) process {
-	argv := strings.Fields(fmt.Sprintf("unshare --time --monotonic %.0[1]f --boottime %.0[1]f nsenter --time=/proc/self/ns/time_for_children %s", p.uptimes[host].Seconds(), command))
-	c := process{p.hosts[host].Command(ctx, argv...), new(stage.Log), new(stage.Log)}
+	c := process{p.hosts[host].Command(ctx, p.withUptime(host, command)...), new(agenttest.Log), new(agenttest.Log)}
 	c.Stdout, c.Stderr = c.out, c.log
 	return c
 }
@@ -229,7 +234,7 @@ func (p *pair) failover(ctx context.Context, r *result) error {
 		}
 		p.lab.Isolate(p.hosts[active])
 		defer p.lab.Rejoin(p.hosts[active])
-		p.agents[active].end()
+		p.agents[active].Close()
 		if err := p.role(ctx, standby, r.config, "takeover"); err != nil {
 			return err
 		}
@@ -323,14 +328,14 @@ func (p *pair) reload(ctx context.Context, host int, t trial) error {
 		return fmt.Errorf("--check refuses an answer: %w%s", err, out)
 	}
 	agent := p.agents[host]
-	before := len(agent.log.String())
+	before := len(agent.Log.String())
 	if err := agent.Signal(syscall.SIGHUP); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for {
-		switch logged := agent.log.String()[before:]; {
+		switch logged := agent.Log.String()[before:]; {
 		case strings.Contains(logged, rejected):
 			return fmt.Errorf("the reload refuses an answer: %s", logged)
 		case strings.Contains(logged, accepted):
@@ -338,7 +343,7 @@ func (p *pair) reload(ctx context.Context, host int, t trial) error {
 		}
 		select {
 		case <-agent.Done():
-			return fmt.Errorf("the agent ended during a reload: %s", agent.log)
+			return fmt.Errorf("the agent ended during a reload: %s", agent.Log)
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the reload: %w", ctx.Err())
 		case <-time.After(200 * time.Millisecond):
@@ -378,11 +383,10 @@ func (p *pair) startAgents(ctx context.Context, t trial) (err error) {
 		if err := p.writeConfig(ctx, host, t.config); err != nil {
 			return err
 		}
-		agent := p.on(context.WithoutCancel(ctx), host, p.agentCommand(t))
-		if err := agent.Start(); err != nil {
+		command := agenttest.InLab(p.hosts[host], p.withUptime(host, p.agentCommand(t))...)
+		if p.agents[host], err = agenttest.Launch(command); err != nil {
 			return err
 		}
-		p.agents[host] = agent
 		if err := p.serving(ctx, host, order[0]); err != nil {
 			return err
 		}
@@ -401,10 +405,10 @@ func (p *pair) serving(ctx context.Context, host, first int) error {
 		select {
 		case <-agent.Done():
 			const usage = 2
-			if exit := new(lab.ExitError); errors.As(agent.Wait(), &exit) && exit.Code == usage {
+			if agenttest.ExitCode(agent.Wait()) == usage {
 				return errRefused
 			}
-			return fmt.Errorf("the agent ended: %s", agent.log)
+			return fmt.Errorf("the agent ended: %s", agent.Log)
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(time.Second):
@@ -419,10 +423,10 @@ func (p *pair) serving(ctx context.Context, host, first int) error {
 // stopAgents ends the agents, and keeps their logs.
 func (p *pair) stopAgents(t trial) {
 	for host, a := range p.agents {
-		if a.Cmd != nil {
-			a.end()
-			p.save(t, fmt.Sprint("agent", host), a.log.String())
-			p.agents[host] = process{}
+		if a != nil {
+			a.Close()
+			p.save(t, fmt.Sprint("agent", host), a.Log.String())
+			p.agents[host] = nil
 		}
 	}
 }

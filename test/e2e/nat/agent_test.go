@@ -3,18 +3,16 @@
 package nat
 
 import (
-	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 
-	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // configure writes the agent's configuration. In maps, PINS stands for the directory of the NAT's maps.
@@ -23,12 +21,7 @@ func (g *gateway) configure(program, maps string) {
 	folder, err := os.MkdirTemp("", "mapgossip-nat-") // t.TempDir is too long for the path of a socket
 	must(t, err)
 	g.program, g.folder = program, folder
-	t.Cleanup(func() {
-		os.RemoveAll(folder)
-		if t.Failed() {
-			t.Logf("the agent on %s said:\n%s", g.name, &g.log)
-		}
-	})
+	t.Cleanup(func() { os.RemoveAll(folder) })
 	text := fmt.Sprintf("node: %s\nbind: 10.3.0.%d\njoin: [10.3.0.%d]\nstate-dir: %[4]s/state\nhttp: unix:%[4]s/http\nmaps:%s",
 		g.name, g.number, 3-g.number, folder, strings.ReplaceAll(maps, "PINS", g.pins))
 	must(t, os.WriteFile(filepath.Join(folder, "agent.yaml"), []byte(text), 0o600))
@@ -38,31 +31,27 @@ func (g *gateway) startAgent() {
 	agent := exec.Command("unshare", "--time", fmt.Sprintf("--monotonic=%.0f", g.uptime.Seconds()),
 		"nsenter", "--time=/proc/self/ns/time_for_children", "--net="+g.path,
 		g.program, "agent", "--config", filepath.Join(g.folder, "agent.yaml"))
-	agent.Stdout, agent.Stderr = &g.log, &g.log
-	must(g.t, need.Start(g.t, agent))
-	g.agent = agent
-	g.t.Cleanup(func() {
-		_ = agent.Process.Kill() // fails if it has ended
-		_ = agent.Wait()         // reports that it was killed
-	})
+	g.agent = agenttest.Start(g.t, agenttest.Config{Name: g.name, Command: agenttest.Local(agent), HTTP: g.http(), Patience: patience})
 }
+
+func (g *gateway) http() string { return "unix:" + g.folder + "/http" }
 
 // stopAgent ends the agent as an operator does.
 func (g *gateway) stopAgent() {
-	must(g.t, g.agent.Process.Signal(syscall.SIGTERM))
-	must(g.t, g.agent.Wait())
+	g.agent.Send(g.t, syscall.SIGTERM)
+	g.agent.WantExit(g.t, 0)
 }
 
 func (g *gateway) waitUntilInSync() {
-	eventually(g.t, "the agent on "+g.name+" is in sync with the other one", func() (bool, string) {
-		out, err := exec.Command(g.program, "members", "--http", "unix:"+filepath.Join(g.folder, "http")).CombinedOutput()
+	poll.Eventually(g.t, patience, "the agent on "+g.name+" is in sync with the other one", func() error {
+		out, err := exec.Command(g.program, "members", "--http", g.http()).CombinedOutput()
 		other := map[string]string{"a": "b ", "b": "a "}[g.name]
 		for line := range strings.Lines(string(out)) {
 			if strings.HasPrefix(line, other) && strings.Contains(line, " yes ") {
-				return true, ""
+				return nil
 			}
 		}
-		return false, fmt.Sprint(string(out), err)
+		return errors.New(fmt.Sprint(string(out), err))
 	})
 }
 
@@ -77,20 +66,8 @@ type mapState struct {
 
 // maps asks the agent for its maps, by name.
 func (g *gateway) maps() (map[string]mapState, error) {
-	dial := func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("unix", filepath.Join(g.folder, "http"))
-	}
-	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: patience}
-	response, err := client.Get("http://localhost/debug/maps")
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("ask the agent on %s: %s", g.name, response.Status)
-	}
 	var answer struct{ Maps []mapState }
-	err = json.NewDecoder(response.Body).Decode(&answer)
+	err := g.agent.Get("/debug/maps", &answer)
 	byName := make(map[string]mapState)
 	for _, m := range answer.Maps {
 		byName[m.Name] = m
@@ -103,12 +80,12 @@ func (g *gateway) maps() (map[string]mapState, error) {
 func (g *gateway) catchUp() {
 	g.t.Helper()
 	first := -1
-	eventually(g.t, "the agent on "+g.name+" has scanned three times", func() (bool, string) {
+	poll.Eventually(g.t, patience, "the agent on "+g.name+" has scanned three times", func() error {
 		maps, err := g.maps()
 		scans := maps["connections"].Counters.Scans
 		if err == nil && first < 0 {
 			first = scans
 		}
-		return err == nil && scans >= first+3, fmt.Sprint(maps, err)
+		return poll.Want(err == nil && scans >= first+3, fmt.Sprint(maps, err))
 	})
 }

@@ -1,9 +1,7 @@
 // Package nat tests agents with real packets through a NAT, between network namespaces:
 //
-//	go test -tags e2e ./test/e2e/nat                  # on this machine: root and Linux 6.6; without trampolines, agents scan
-//	go test -tags lab -timeout 30m -v ./test/e2e/nat  # the same in one guest (package lab), where agents must capture by fexit
-//
-// After the package, the second command takes -kernel SERIES and -variants REGEXP.
+//	make soak-nat          # on this machine: root and Linux 6.6; without trampolines, agents scan
+//	make soak-nat HOOKS=1  # the same in one guest, where agents must capture by fexit
 //
 // The NAT is bpf/nat.bpf.c. Its settings give it the habits of NATs that people run. Start with
 // nat_test.go, which has the configuration that each habit takes.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // failover holds the law of connections: one whose packets flow somewhere never ends, and one whose
@@ -56,10 +58,10 @@ func failover(n *network, h habits) {
 	n.through(b)
 	if h.source == natSourceCURSOR {
 		b.writeSubscriber()
-		eventually(t, "the cursor has left the ports in use", func() (bool, string) {
+		poll.Eventually(t, patience, "the cursor has left the ports in use", func() error {
 			var s natSubscriber
 			must(t, b.Subscribers.Lookup(clientKey(), &s))
-			return s.NextPort != firstPort, fmt.Sprintf("%+v", s)
+			return poll.Want(s.NextPort != firstPort, fmt.Sprintf("%+v", s))
 		})
 	}
 	for from := range uint16(8) {
@@ -76,9 +78,9 @@ func failover(n *network, h habits) {
 	}
 	silence(lasting)
 	if h.timers {
-		eventually(t, "timers have ended all connections", func() (bool, string) {
+		poll.Eventually(t, patience, "timers have ended all connections", func() error {
 			left := b.elements(b.Connections)
-			return left == 0, fmt.Sprint(left, " are left")
+			return poll.Want(left == 0, fmt.Sprint(left, " are left"))
 		})
 		b.startAgent()
 	}
@@ -128,18 +130,18 @@ func (n *network) have(h habits, connections []*connection, gateways ...*gateway
 		}
 		want[1], want[2] = len(sockets), len(sockets)
 	}
-	eventually(n.t, fmt.Sprint("connections, reverse and bindings have ", want, " elements"), func() (bool, string) {
+	poll.Eventually(n.t, patience, fmt.Sprint("connections, reverse and bindings have ", want, " elements"), func() error {
 		n.droppedNothing()
 		for _, g := range gateways {
 			if got := [3]int{g.elements(g.Connections), g.elements(g.Reverse), g.elements(g.Bindings)}; got != want {
-				return false, fmt.Sprint(g.name, " has ", got)
+				return fmt.Errorf("%s has %v", g.name, got)
 			}
 			// Otherwise the agent may be about to undo a delete.
 			if maps, err := g.maps(); err != nil || want != [3]int{maps["connections"].Entries, maps["reverse"].Entries, maps["bindings"].Entries} {
-				return false, fmt.Sprint("the agent on ", g.name, " has ", maps, err)
+				return fmt.Errorf("the agent on %s has %v: %v", g.name, maps, err)
 			}
 		}
-		return true, ""
+		return nil
 	})
 }
 
@@ -169,12 +171,12 @@ func (e natEndpoint) String() string {
 func (g *gateway) hasAllPorts() {
 	g.t.Helper()
 	free := make(map[[2]byte]bool)
-	eventually(g.t, "all ports are free on "+g.name, func() (bool, string) {
+	poll.Eventually(g.t, patience, "all ports are free on "+g.name, func() error {
 		for {
 			var port [2]byte
 			err := g.FreePorts.LookupAndDelete(nil, &port)
 			if errors.Is(err, ebpf.ErrKeyNotExist) {
-				return len(free) == ports, fmt.Sprint(len(free), " of ", ports, " are")
+				return poll.Want(len(free) == ports, fmt.Sprint(len(free), " of ", ports, " are"))
 			}
 			must(g.t, err)
 			if free[port] {

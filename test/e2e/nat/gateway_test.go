@@ -7,16 +7,16 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os/exec"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
-	"github.com/mapgossip/mapgossip/test/stage"
 )
 
 const (
@@ -50,8 +50,7 @@ type gateway struct {
 	stopDaemon func()
 
 	program, folder string // of the agent
-	agent           *exec.Cmd
-	log             stage.Log
+	agent           *agenttest.Agent
 
 	dead    bool
 	records int // the most that the agent has reported for one map
@@ -178,6 +177,6 @@ func (g *gateway) die() {
 	g.checkCapture()
 	g.dead = true
 	g.ip("rule add blackhole") // of all that it forwards or sends
-	must(g.t, g.agent.Process.Kill())
+	g.agent.Send(g.t, syscall.SIGKILL)
 	g.stopDaemon()
 }

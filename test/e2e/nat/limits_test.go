@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 const (
@@ -72,7 +74,9 @@ func ban(n *network, _ habits) {
 	const lasts = 3 * expire
 	t, end := n.t, time.Now().Add(lasts)
 	must(t, n.a.Bans.Put(clientKey(), natBan{Until: n.a.now() + uint64(lasts)}))
-	eventually(t, "b has the ban", func() (bool, string) { return n.b.elements(n.b.Bans) == 1, "" })
+	poll.Eventually(t, patience, "b has the ban", func() error {
+		return poll.Want(n.b.elements(n.b.Bans) == 1, "")
+	})
 	const banned, unclear, free = 0, 1, 2
 	s := n.spray(10, func() int64 {
 		switch left := time.Until(end); {
@@ -83,17 +87,19 @@ func ban(n *network, _ habits) {
 		}
 		return free
 	})
-	eventually(t, "packets pass both gateways again", func() (bool, string) {
+	poll.Eventually(t, patience, "packets pass both gateways again", func() error {
 		if sent, arrived := s.count(banned); arrived > 0 {
 			t.Fatalf("%d of %d packets passed, %v before the end of the ban", arrived, sent, time.Until(end))
 		}
 		sent, arrived := s.count(free)
-		return sent >= 10 && arrived >= sent, fmt.Sprint(arrived, " of ", sent, " did")
+		return poll.Want(sent >= 10 && arrived >= sent, fmt.Sprint(arrived, " of ", sent, " did"))
 	})
 	if sent, _ := s.count(banned); sent == 0 {
 		t.Error("the ban was over before the client sent a packet")
 	}
-	eventually(t, "no gateway has the ban", func() (bool, string) { return n.a.elements(n.a.Bans)+n.b.elements(n.b.Bans) == 0, "" })
+	poll.Eventually(t, patience, "no gateway has the ban", func() error {
+		return poll.Want(n.a.elements(n.a.Bans)+n.b.elements(n.b.Bans) == 0, "")
+	})
 }
 
 // rate: a client sends one and a half times its limit, so each gateway alone would let all pass. Together
@@ -109,10 +115,10 @@ func rate(n *network, _ habits) {
 	}
 	s := n.spray(offered/stretchSeconds, stretch)
 	var state string
-	eventually(n.t, "the limit holds for both gateways together", func() (bool, string) {
+	poll.Eventually(n.t, patience, "the limit holds for both gateways together", func() error {
 		sent, arrived := s.count(stretch() - 1)
 		state = fmt.Sprintf("%d of %d packets passed, and the limit is %d", arrived, sent, want)
-		return sent >= offered*95/100 && arrived >= want*90/100 && arrived <= want*110/100, state
+		return poll.Want(sent >= offered*95/100 && arrived >= want*90/100 && arrived <= want*110/100, state)
 	})
 	n.t.Log(state)
 }

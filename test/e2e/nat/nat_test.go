@@ -3,22 +3,12 @@
 package nat
 
 import (
-	"flag"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
-	"github.com/mapgossip/mapgossip/test/stage"
-)
-
-// TestNATInGuest sets these.
-var (
-	wantCapture = flag.String("capture", "", "`mode` by which each agent must capture each map (default: any)")
-	serial      = flag.Bool("serial", false, "run one variant at a time")
 )
 
 // Only a fault lets a wait take so long.
@@ -123,11 +113,7 @@ func variants() []variant {
 func TestNAT(t *testing.T) {
 	need.Root(t)
 	need.Kernel(t, 6, 6) // tcx
-	agent := filepath.Join(os.Getenv(stage.Programs), "mapgossip")
-	if os.Getenv(stage.Programs) == "" {
-		agent = filepath.Join(t.TempDir(), "mapgossip")
-		must(t, lab.Build(t.Context(), agent, "github.com/mapgossip/mapgossip/cmd/mapgossip"))
-	}
+	agent := agenttest.Program(t)
 
 	// Variants wait nearly all the time. t.Parallel would run only one for each CPU.
 	var all sync.WaitGroup
@@ -142,7 +128,9 @@ func TestNAT(t *testing.T) {
 				n.checkRecords()
 			})
 		})
-		if *serial {
+		// In a guest, the variants would share the instructions of one CPU, and each change would run
+		// the hooks of all agents.
+		if agenttest.Hooks() {
 			all.Wait()
 		}
 	}
@@ -152,24 +140,5 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// eventually waits until done returns true. Its text says what is still missing. If the test has failed
-// elsewhere, eventually ends it.
-func eventually(t *testing.T, what string, done func() (bool, string)) {
-	t.Helper()
-	for begin := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-		ok, state := done()
-		took := time.Since(begin).Round(100 * time.Millisecond)
-		switch {
-		case t.Failed():
-			t.Fatalf("ended in the wait until %s: %s", what, state)
-		case ok:
-			t.Logf("after %v, %s", took, what)
-			return
-		case took > patience:
-			t.Fatalf("waited %v in vain until %s: %s", took, what, state)
-		}
 	}
 }

@@ -5,9 +5,10 @@ package nat
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // takeover: one gateway is active, and the other one keeps the connections out of its kernel. The role moves on
@@ -54,11 +55,11 @@ func takeover(n *network, h habits) {
 // command runs a command of mapgossip with the gateway's agent, once that answers.
 func (g *gateway) command(name string) {
 	g.t.Helper()
-	eventually(g.t, "the agent on "+g.name+" answers", func() (bool, string) {
+	poll.Eventually(g.t, patience, "the agent on "+g.name+" answers", func() error {
 		_, err := g.maps()
-		return err == nil, fmt.Sprint(err)
+		return err
 	})
-	if out, err := exec.Command(g.program, name, "--http", "unix:"+filepath.Join(g.folder, "http")).CombinedOutput(); err != nil {
+	if out, err := exec.Command(g.program, name, "--http", g.http()).CombinedOutput(); err != nil {
 		g.t.Fatalf("%s# mapgossip %s: %v\n%s", g.name, name, err, out)
 	}
 }
@@ -66,8 +67,8 @@ func (g *gateway) command(name string) {
 // holds waits until the agent has the entries of so many connections.
 func (g *gateway) holds(connections int) {
 	g.t.Helper()
-	eventually(g.t, fmt.Sprint("the agent on ", g.name, " holds ", connections, " connections"), func() (bool, string) {
+	poll.Eventually(g.t, patience, fmt.Sprint("the agent on ", g.name, " holds ", connections, " connections"), func() error {
 		maps, err := g.maps()
-		return maps["connections"].Entries == connections && maps["reverse"].Entries == connections, fmt.Sprint(maps, err)
+		return poll.Want(maps["connections"].Entries == connections && maps["reverse"].Entries == connections, fmt.Sprint(maps, err))
 	})
 }

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // serverPorts returns where the server answers, by TCP and by UDP.
@@ -143,13 +145,13 @@ func work(t *testing.T, connections []*connection) {
 	for i, c := range connections {
 		before[i] = c.answers.Load()
 	}
-	eventually(t, "each connection gets answers", func() (bool, string) {
+	poll.Eventually(t, patience, "each connection gets answers", func() error {
 		for i, c := range connections {
 			if c.answers.Load() < before[i]+2 {
-				return false, c.String() + " gets none"
+				return errors.New(c.String() + " gets none")
 			}
 		}
-		return true, ""
+		return nil
 	})
 }
 

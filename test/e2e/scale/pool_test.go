@@ -17,7 +17,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -55,7 +55,7 @@ type host struct {
 	number, subnet int
 	name           string
 	m              *ebpf.Map
-	agent          *exec.Cmd
+	agent          *agenttest.Agent
 	client         api.Client
 	written        map[uint32]uint64 // what its program has left under its own keys; guarded by pool.mu
 }
@@ -63,15 +63,16 @@ type host struct {
 func newPool(t *testing.T) *pool {
 	need.Root(t)
 	p := &pool{t: t, dir: t.TempDir(), bpffs: need.BPFFS(t)}
-	p.check(lab.Build(t.Context(), filepath.Join(p.dir, "mapgossip"), "github.com/mapgossip/mapgossip/cmd/mapgossip"))
+	p.check(os.Symlink(agenttest.Program(t), filepath.Join(p.dir, "mapgossip")))
 	for _, mountPoint := range []string{"root/disk", "root/pins"} {
 		p.check(os.MkdirAll(filepath.Join(p.dir, mountPoint), 0o700))
 	}
 	router := exec.Command("sleep", "infinity")
 	router.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-	p.check(need.Start(t, router))
-	t.Cleanup(func() { kill(router) })
-	p.router = router.Process.Pid
+	holder, err := agenttest.Launch(agenttest.Local(router))
+	p.check(err)
+	t.Cleanup(holder.Close)
+	p.router = holder.PID
 	p.atRouter("echo 1 >/proc/sys/net/ipv4/ip_forward")
 	return p
 }
@@ -89,11 +90,6 @@ func (p *pool) atRouter(format string, args ...any) {
 	if out, err := exec.Command("nsenter", fmt.Sprintf("--net=/proc/%d/ns/net", p.router), "sh", "-ec", script).CombinedOutput(); err != nil {
 		p.t.Fatalf("%s: %v: %s", script, err, out)
 	}
-}
-
-func kill(process *exec.Cmd) {
-	_ = process.Process.Kill() // fails if it has ended
-	_ = process.Wait()         // reports that it was killed
 }
 
 func (p *pool) running() []*host {
@@ -141,26 +137,17 @@ func (p *pool) prepare(h *host) (start func()) {
 	p.check(err)
 	h.client = api.Client{At: []api.Endpoint{endpoint}}
 
-	log, err := os.Create(filepath.Join(disk, "log"))
-	p.check(err)
-	defer log.Close()
-	h.agent = exec.Command("sh", "-c", boot)
-	h.agent.Dir, h.agent.Stderr = filepath.Join(p.dir, "root"), log
-	h.agent.SysProcAttr = &syscall.SysProcAttr{
+	command := exec.Command("sh", "-c", boot)
+	command.Dir = filepath.Join(p.dir, "root")
+	command.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS,
 		Unshareflags: syscall.CLONE_NEWNS,
 		Setsid:       true, // the scheduler shares the CPUs among sessions: on a busy machine, 30 hosts would have the share of one
 	}
-	stdin, err := h.agent.StdinPipe()
+	stdin, err := command.StdinPipe()
 	p.check(err)
-	p.check(need.Start(p.t, h.agent))
-	p.t.Cleanup(func() {
-		kill(h.agent)
-		if text, _ := os.ReadFile(log.Name()); p.t.Failed() && slices.Contains(p.running(), h) {
-			p.t.Logf("the log of %s ends with:\n%s", h.name, text[max(0, len(text)-4096):])
-		}
-	})
-	p.atRouter("ip link add %[1]s up type veth peer name eth0 netns %[2]d; ip address add 10.0.%[3]d.1/24 dev %[1]s", h.name, h.agent.Process.Pid, h.subnet)
+	h.agent = agenttest.Start(p.t, agenttest.Config{Name: h.name, Command: agenttest.Local(command)})
+	p.atRouter("ip link add %[1]s up type veth peer name eth0 netns %[2]d; ip address add 10.0.%[3]d.1/24 dev %[1]s", h.name, h.agent.PID, h.subnet)
 	return func() {
 		_, err := fmt.Fprintln(stdin, h.name, h.subnet, disk, pins)
 		p.check(err)
@@ -175,7 +162,7 @@ func (p *pool) shrink(size int) {
 	p.mu.Unlock()
 	for _, h := range gone {
 		p.atRouter("ip link delete %s", h.name)
-		kill(h.agent)
+		h.agent.Kill(p.t)
 	}
 	p.list(p.running())
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 const (
@@ -83,12 +85,7 @@ func (p *pool) write() (stop func()) {
 func (p *pool) await(what string, check func() error) {
 	p.t.Helper()
 	begin := time.Now()
-	for err := check(); err != nil; err = check() {
-		if time.Since(begin) > patience || p.t.Failed() {
-			p.t.Fatalf("waited %v until %s: %v", time.Since(begin).Round(time.Second), what, err)
-		}
-		time.Sleep(200 * time.Millisecond)
-	}
+	poll.Eventually(p.t, patience, what, check)
 	p.t.Logf("after %v, %s", time.Since(begin).Round(100*time.Millisecond), what)
 }
 

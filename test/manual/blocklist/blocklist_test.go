@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -73,8 +74,8 @@ func TestBlocklistPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", dir, "../../../cmd/mapgossip").CombinedOutput(); err != nil {
-		t.Fatalf("build mapgossip: %v\n%s", err, out)
+	if _, err := agenttest.Build(t.Context(), dir, ""); err != nil {
+		t.Fatal(err)
 	}
 	script := lab + steps(t, feedURL.ReplaceAllLiteralString(string(page), "-o download file://"+dir+"/feed"))
 	shell := exec.Command("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script)

@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 type flow struct{ Backend, Packets uint32 }
@@ -118,10 +119,10 @@ func TestOwnMap(t *testing.T) {
 	}
 	check(t, n.Reload(t.Context(), config))
 	restarted.Close()
-	eventually(t, "the new map is filled", func() bool { return has(reloaded, 1, flow{7, 0}) })
-	eventually(t, "the old map is released", func() bool { return descriptors(old[0].Target) == 0 })
+	poll.Eventually(t, patience, "the new map is filled", func() error { return poll.Want(has(reloaded, 1, flow{7, 0}), "the element differs") })
+	poll.Eventually(t, patience, "the old map is released", func() error { return poll.Want(descriptors(old[0].Target) == 0, "it is open") })
 	check(t, reloaded.Put(uint32(2), flow{8, 100}))
-	eventually(t, "the new map is replicated", func() bool { return has(remote, 2, flow{8, 0}) })
+	poll.Eventually(t, patience, "the new map is replicated", func() error { return poll.Want(has(remote, 2, flow{8, 0}), "the element differs") })
 
 	shown, err := mapgossip.Client{At: []mapgossip.Endpoint{{Network: "unix", Address: socket}}}.Config(t.Context())
 	check(t, err)

@@ -1,7 +1,6 @@
 package embedding
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,7 +16,10 @@ import (
 
 	"github.com/mapgossip/mapgossip"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/poll"
 )
 
 // buildExample builds the page's program into dir. Its two paths become relative, so that members can share a host.
@@ -34,14 +36,14 @@ func buildExample(t *testing.T, dir string) string {
 	}
 	source, program := filepath.Join(t.TempDir(), "main.go"), filepath.Join(dir, "lb")
 	check(t, os.WriteFile(source, []byte(text), 0o600))
-	output(t, exec.Command("go", "build", "-o", program, source))
+	check(t, lab.Build(t.Context(), program, source))
 	check(t, os.Chmod(program, 0o755))
 	return program
 }
 
 // example is a running process of the page's program.
 type example struct {
-	process      *exec.Cmd
+	*agenttest.Agent
 	socket, addr string
 	flows        *ebpf.Map
 }
@@ -53,22 +55,18 @@ func startExample(t *testing.T, program, name, key, seed string) example {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	free.Close()
-	e := example{process: unprivileged(t, program), socket: filepath.Join(dir, "http.sock"), addr: free.Addr().String()}
+	e := example{socket: filepath.Join(dir, "http.sock"), addr: free.Addr().String()}
 	settings := fmt.Sprintf("node: %s\nbind: %s\njoin: [%s]\nkeyring: %s/keyring\nstate-dir: %[4]s/state\n", name, e.addr, seed, dir)
 	for file, text := range map[string]string{"mapgossip.yaml": settings, "keyring": key} {
 		check(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 		check(t, os.Chown(filepath.Join(dir, file), nobody, nobody))
 	}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	check(t, err)
-	defer log.Close()
-	e.process.Dir, e.process.Stderr = dir, log
-	check(t, need.Start(t, e.process))
-	t.Cleanup(func() { e.process.Process.Kill(); e.process.Wait() })
-	var logged []byte
-	eventually(t, name+" logs", func() bool { logged, _ = os.ReadFile(log.Name()); return len(logged) > 0 })
-	if !strings.HasSuffix(string(logged), " ready\n") {
-		t.Fatalf("%s: %s", name, logged)
+	command := unprivileged(t, program)
+	command.Dir = dir
+	e.Agent = agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: "unix:" + e.socket, Patience: patience})
+	e.WaitLog(t, "\n")
+	if !strings.HasSuffix(e.Log.String(), " ready\n") {
+		t.Fatalf("%s has not logged that it is ready", name)
 	}
 	client := mapgossip.Client{At: []mapgossip.Endpoint{{Network: "unix", Address: e.socket}}}
 	status, err := client.Status(t.Context())
@@ -102,20 +100,19 @@ func wantAgentsConfig(t *testing.T, client mapgossip.Client, dir, target string)
 func TestPageExample(t *testing.T) {
 	need.Long(t)
 	bin := nobodysDir(t)
-	program, commands := buildExample(t, bin), filepath.Join(t.TempDir(), "mapgossip")
-	output(t, exec.Command("go", "build", "-o", commands, "../../../cmd/mapgossip"))
+	program, commands := buildExample(t, bin), agenttest.Program(t)
 	key, err := exec.Command(commands, "keygen").Output()
 	check(t, err)
 
 	first := startExample(t, program, "lb-1", string(key), "")
 	second := startExample(t, program, "lb-2", string(key), first.addr)
 	check(t, first.flows.Put(uint32(0x07070707), uint64(443)))
-	eventually(t, "the element is replicated", func() bool { return has(second.flows, 0x07070707, uint64(443)) })
+	poll.Eventually(t, patience, "the element is replicated", func() error { return poll.Want(has(second.flows, 0x07070707, uint64(443)), "the element differs") })
 
 	command := func(line string) *exec.Cmd {
 		return exec.Command(commands, append(strings.Fields(line), "--http", "unix:"+second.socket)...)
 	}
-	eventually(t, "status says in sync", func() bool { return command("status").Run() == nil })
+	poll.Eventually(t, patience, "status says in sync", func() error { return command("status").Run() })
 	for line, want := range map[string]string{
 		"members": "lb-1", "maps": "flows", "dump flows": "07070707", "get flows 07070707": "lb-1", "keys list": "lb-1",
 	} {
@@ -127,17 +124,11 @@ func TestPageExample(t *testing.T) {
 	if got, _ := command("rehearse").CombinedOutput(); !strings.Contains(string(got), "If lb-1 died now") {
 		t.Errorf("mapgossip rehearse:\n%s", got)
 	}
-	browser := http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("unix", second.socket)
-	}}}
 	for _, path := range []string{"/", "/metrics", "/readyz", "/v1/config"} {
-		answer, err := browser.Get("http://localhost" + path)
-		check(t, err)
-		answer.Body.Close()
-		if answer.StatusCode != http.StatusOK {
-			t.Errorf("GET %s: %s", path, answer.Status)
+		if status, _, err := second.Request(path); status != http.StatusOK {
+			t.Errorf("GET %s: status %d, %v", path, status, err)
 		}
 	}
 	output(t, command("leave"))
-	check(t, second.process.Wait())
+	second.WantExit(t, 0)
 }

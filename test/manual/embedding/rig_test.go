@@ -60,15 +60,6 @@ func output(t *testing.T, c *exec.Cmd) string {
 	return string(out)
 }
 
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", patience, what)
-		}
-	}
-}
-
 func has[V comparable](m *ebpf.Map, key uint32, want V) bool {
 	var value V
 	return m.Lookup(key, &value) == nil && value == want

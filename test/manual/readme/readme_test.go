@@ -3,19 +3,25 @@
 package readme
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
+
+const root = "../../.."
 
 // blocks returns the README's code blocks of one language.
 func blocks(t *testing.T, language string, want int) (texts []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../README.md")
+	page, err := os.ReadFile(root + "/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,12 +41,41 @@ func run(t *testing.T, name string, args ...string) string {
 	need.Root(t)
 	need.BPF(t)
 	command := exec.CommandContext(t.Context(), name, args...)
-	command.Dir = "../../.."
+	command.Dir = root
 	out, err := command.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", name, err, out)
 	}
 	return string(out)
+}
+
+// runMake runs a target. The target test-readme has built the program as the user, and root must
+// not replace that file.
+func runMake(t *testing.T, args ...string) string {
+	t.Helper()
+	return run(t, "make", append([]string{"--old-file=build"}, args...)...)
+}
+
+// wantHooks demands that so many agents start with hooks until t ends, if this run asks for hooks.
+// The examples discard their agents' logs, so the guest's bin/mapgossip is a script that keeps a copy.
+func wantHooks(t *testing.T, agents int) {
+	t.Helper()
+	if !agenttest.Hooks() {
+		return
+	}
+	need.Guest(t)
+	log := filepath.Join(t.TempDir(), "log")
+	script := fmt.Sprintf("#!/usr/bin/env bash\n[ $1 != agent ] || exec 2> >(tee -a %s >&2)\nexec %s \"$@\"\n", log, agenttest.Program(t))
+	if err := errors.Join(os.MkdirAll(root+"/bin", 0o755), os.WriteFile(root+"/bin/mapgossip", []byte(script), 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		text, err := os.ReadFile(log)
+		agenttest.WantHooks(t, string(text))
+		if got := strings.Count(string(text), `msg="capture by fexit"`); got < agents {
+			t.Errorf("%d agents had hooks, want %d: %v\n%s", got, agents, err, text)
+		}
+	})
 }
 
 // stable removes what differs between runs: the columns from LAST SYNC on, and the widths of columns.
@@ -51,15 +86,30 @@ func stable(transcript string) string {
 
 func TestReadmeTranscript(t *testing.T) {
 	want := blocks(t, "console", 1)[0]
-	// The target test-readme has built the program as the user. Root must not replace that file.
-	if got := run(t, "make", "--old-file=build", "cluster"); !strings.Contains(stable(got), stable(want)) {
+	wantHooks(t, 4)
+	if got := runMake(t, "cluster"); !strings.Contains(stable(got), stable(want)) {
 		t.Errorf("make cluster printed\n%s\nbut README.md shows\n%s", got, want)
 	}
+}
+
+func TestReadmeExample(t *testing.T) {
+	wantHooks(t, 2)
+	if got := runMake(t, "example"); !strings.Contains(got, "sent 'are you still there?' and got it back") {
+		t.Errorf("make example printed\n%s", got)
+	}
+}
+
+func TestReadmeInstall(t *testing.T) {
+	wantHooks(t, 0)
+	dir := t.TempDir()
+	runMake(t, "install", "DESTDIR="+dir)
+	run(t, dir+"/usr/local/bin/mapgossip", "version")
 }
 
 func TestReadmeThreeHosts(t *testing.T) {
 	if _, err := exec.LookPath("xdp-filter"); err != nil {
 		need.Skip(t, "needs xdp-filter, of the package xdp-tools")
 	}
+	wantHooks(t, 3)
 	t.Log(run(t, "test/manual/readme/testdata/steps.sh", append([]string{"bin/mapgossip"}, blocks(t, "sh", 3)...)...))
 }

@@ -1,6 +1,6 @@
 // Package tutorial follows docs/tutorial.md command by command, in the lab that the page builds:
 //
-//	make test-tutorial
+//	make soak-tutorial
 //
 // A line of a console block is a command if it begins with a prompt, and else output that the command
 // must print, where … stands for any text. The YAML block stands for the reader's edits of agent.yaml.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -66,10 +67,7 @@ func newLab(t *testing.T) *lab {
 	need.Root(t)
 	need.BPF(t)
 	need.Kernel(t, 5, 15)
-	bin := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", bin, "../../../cmd/mapgossip").CombinedOutput(); err != nil {
-		t.Fatalf("build mapgossip: %v\n%s", err, out)
-	}
+	bin := filepath.Dir(agenttest.Program(t))
 	l := &lab{dir: filepath.Join(t.TempDir(), fmt.Sprint("tutorial-", os.Getpid()))}
 	l.env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "LAB="+l.dir, "PATIENCE=300")
 	t.Cleanup(func() {
