@@ -140,7 +140,7 @@ func versionOf(e node.Entry) string {
 // new kernel.
 func TestReleasedStates(t *testing.T) {
 	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 12 {
+	if err != nil || len(dirs) < 14 {
 		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
 	}
 	for _, dir := range dirs {
@@ -193,7 +193,8 @@ func differences(got, want map[string]string) (all []string) {
 // TestReleasedRolesAndPorts checks that a state directory of 7e80a18 or later, opened with its original options, also restores
 // each map's role, the ports in use and the missing member.
 func TestReleasedRolesAndPorts(t *testing.T) {
-	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3, "8827b2b-killed": 2, "8827b2b-stopped": 3} {
+	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3,
+		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
 			var ports *fake.Map
 			var want [][]byte
@@ -245,7 +246,8 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 
 // TestReleasedCounts checks that a counter continues from the sum that a release stored. The sum is neither lost nor added twice.
 func TestReleasedCounts(t *testing.T) {
-	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16, "8827b2b-killed": 11, "8827b2b-stopped": 16} {
+	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16,
+		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
 				const more = 4

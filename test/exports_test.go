@@ -1,57 +1,38 @@
 package test
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/upgrade"
 )
 
-// newExports are the names that node and api export besides those of testdata/api.txt. The next release
-// freezes each of them: what only our commands need belongs under internal/.
-var newExports = []string{
-	// These fields are members of the JSON.
-	"node.Entry.KeyAs", "node.MapStatus.Key", "node.MapStatus.LoadRefused", "node.MapStatus.OtherID", "node.MapStatus.ProfileKey",
-	"node.Member.Unproven", "node.Status.RolloutHold", "node.Status.Within", "node.WriteReport.Excepted", "node.WriteReport.Warnings",
-	// A program that embeds the agent writes lists as the commands do, and waits for its writes.
-	"node.LoadOptions.Column", "node.LoadOptions.Except", "node.LoadOptions.Strict", "node.MapOptions.Key",
-	"node.Node.StatusWithin", "api.Client.StatusWithin",
-}
+// newExports are the names that programs can reach besides those of testdata/api.txt. The next
+// release freezes each of them, even a method of an internal type that an offered signature leads to.
+var newExports = []string{}
 
-// TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
+// TestExports: programs can reach and import only the released names and newExports.
 func TestExports(t *testing.T) {
 	text, err := os.ReadFile("testdata/api.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	today := newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).api()
-	isOurs := func(name string) bool { return strings.HasPrefix(name, "node.") || strings.HasPrefix(name, "api.") }
-	aliasOf := make(map[string]string)
-	for alias, target := range newNames(today).aliases {
-		if isOurs(alias) && !isOurs(target) {
-			aliasOf[target] = max(aliasOf[target], alias) // of several aliases, always the same one
+	files := read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })
+	added := addedNames(slices.Collect(strings.Lines(string(text))), newChecker(t, files).api())
+
+	releases := upgrade.Releases()
+	released := packages(t, tree(t, releases[len(releases)-1]))
+	for _, name := range packages(t, files) {
+		if !slices.Contains(released, name) && !slices.Contains(added, name) {
+			added = append(added, name)
 		}
 	}
-	exportedAs := func(line string) string {
-		return goName.ReplaceAllStringFunc(declared(line), func(name string) string {
-			if alias, is := aliasOf[name]; is {
-				return alias
-			}
-			return name
-		})
-	}
-	released := make(map[string]bool)
-	for line := range strings.Lines(string(text)) {
-		released[exportedAs(line)] = true
-	}
-	var added []string
-	for _, line := range today {
-		name := exportedAs(line)
-		if isOurs(name) && !released[name] && !slices.Contains(added, name) {
-			added = append(added, name)
-			if !slices.Contains(newExports, name) {
-				t.Errorf("%s is exported: move it under internal/, or add it to newExports if users need it", name)
-			}
+	for _, name := range added {
+		if !slices.Contains(newExports, name) {
+			t.Errorf("the next release would freeze %q: put it out of programs' reach, or add it to newExports if users need it", name)
 		}
 	}
 	for _, name := range newExports {
@@ -59,6 +40,41 @@ func TestExports(t *testing.T) {
 			t.Errorf("newExports has %s, which is released or gone: remove it there", name)
 		}
 	}
+}
+
+// TestExportsGuardsReachableTypes: a name is guarded in any package that an offered type leads to.
+func TestExportsGuardsReachableTypes(t *testing.T) {
+	api := func(crdt string) []string {
+		return newChecker(t, map[string]string{
+			"gossip/a.go":   "package gossip",
+			"mapwatch/a.go": "package mapwatch",
+			"state/a.go":    `package state; import "` + module + `/crdt"; func Open() *crdt.Store`,
+			"crdt/a.go":     "package crdt; " + crdt,
+		}).api()
+	}
+	got := addedNames(api("type Store struct{}"),
+		api("type Store struct{ Size int }; type Spot int; func (*Store) Seek() Spot; func Unreachable()"))
+	if want := []string{"crdt.Spot", "crdt.Store.Seek", "crdt.Store.Size"}; !slices.Equal(got, want) {
+		t.Errorf("the new names are %q, want %q", got, want)
+	}
+}
+
+// addedNames returns the sorted names that today's lines of the API declare and the released lines
+// do not. A type that has moved and left an alias is not new.
+func addedNames(released, today []string) (added []string) {
+	aliases, known := newNames(today).aliases, make(map[string]bool)
+	for _, line := range released {
+		known[declared(line)] = true
+		known[goName.ReplaceAllStringFunc(declared(line), func(name string) string { return cmp.Or(aliases[name], name) })] = true
+	}
+	for _, line := range today {
+		// A line "package PATH has NAME" only repeats a type.
+		if !strings.HasPrefix(line, "package ") && !known[declared(line)] {
+			added = append(added, declared(line))
+		}
+	}
+	slices.Sort(added)
+	return slices.Compact(added)
 }
 
 // declared returns the name that a line of testdata/api.txt declares, such as node.Config.Bind.
