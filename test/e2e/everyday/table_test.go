@@ -1,0 +1,133 @@
+//go:build e2e
+
+package everyday
+
+import (
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/poll"
+)
+
+// table lists the programs that get right results through each operation, by scan and with hooks.
+// The programs of a row share one cluster, because agents are slow to start in a guest.
+var table = []struct {
+	name      string
+	operation operation
+	programs  []*program
+}{
+	{"join", join, []*program{tracker, counter, marker, allowlist}},
+	{"leave", leave, []*program{tracker, counter, marker, allowlist}},
+	{"drained-leave", drained(leave), []*program{tracker, counter, marker, allowlist}},
+	{"restart", restart, []*program{tracker, counter, marker, allowlist}},
+	{"reboot", reboot, []*program{tracker, counter, marker, allowlist}},
+	{"drained-reboot", drained(reboot), []*program{tracker, counter, marker, allowlist}},
+	{"reload", reload, []*program{tracker, counter, marker, allowlist}},
+	{"new-version-reuses-maps", newVersion(reusedMaps), []*program{tracker, counter, marker, allowlist}},
+	{"new-version-replaces-maps", drained(newVersion(emptyMaps)), []*program{tracker, counter, marker, allowlist}},
+	{"new-version-copies-maps", drained(newVersion(copiedMaps)), []*program{tracker, marker, allowlist}},
+}
+
+func TestMain(m *testing.M) { agenttest.Main(m) }
+
+// TestEveryday runs each row of the table, with traffic before, during and after the operation.
+func TestEveryday(t *testing.T) {
+	for _, row := range table {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, row.programs)
+			c.traffic()
+			row.operation(c, c.hosts[2])
+			c.waitEqual("after the operation")
+			c.waitInSync()
+			if agenttest.Hooks() {
+				c.wantPromptInserts()
+			}
+			c.traffic()
+			c.waitEqual("after further traffic")
+
+			// A sum that grows too high passes the right value on its way.
+			time.Sleep(oldAge)
+			for _, h := range c.hosts {
+				h.agent.Stop(t)
+			}
+			c.must(c.compare())
+		})
+	}
+}
+
+// operation is what an operator does to a host, immediately after packets have passed all hosts.
+type operation func(*cluster, *host)
+
+// drained begins an operation only when the other hosts have all of the host's changes.
+func drained(do operation) operation {
+	return func(c *cluster, h *host) {
+		c.waitEqual("before the operation")
+		c.traffic(h)
+		do(c, h)
+	}
+}
+
+func join(c *cluster, _ *host) {
+	c.add("d")
+	c.traffic(c.hosts[3])
+}
+
+func leave(c *cluster, h *host) {
+	h.run("leave")
+	c.hosts = slices.DeleteFunc(c.hosts, func(other *host) bool { return other == h })
+	c.traffic()
+	h.agent.WantStopped(c.t)
+}
+
+// restart restarts the agent, while the host's programs go on.
+func restart(c *cluster, h *host) {
+	h.agent.Stop(c.t)
+	c.traffic()
+	h.start()
+	c.traffic()
+}
+
+// reboot keeps only the host's disk.
+func reboot(c *cluster, h *host) {
+	h.agent.Stop(c.t)
+	c.traffic(h)
+	h.boot()
+	c.traffic(h)
+}
+
+// reload adds a map on one host after the other. That map's elements prove each reload.
+func reload(c *cluster, _ *host) {
+	added := make(map[*host]*ebpf.Map)
+	for _, h := range c.hosts {
+		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 16})
+		c.must(err)
+		defer m.Close()
+		pin := filepath.Join(h.pins, "added")
+		c.must(m.Pin(pin))
+		c.must(m.Put(c.newClient(), uint64(1)))
+		added[h] = m
+		h.configure(pin)
+		h.agent.Send(c.t, syscall.SIGHUP)
+		c.traffic()
+	}
+	for h, m := range added {
+		poll.Eventually(c.t, agenttest.Patience, "the added map is replicated to "+h.name, func() error {
+			return poll.Want(len(h.read(m)) == len(added), "it lacks an element")
+		})
+	}
+}
+
+// newVersion runs the host's loader again, beside the running agent.
+func newVersion(how migration) operation {
+	return func(c *cluster, h *host) {
+		h.load(how)
+		c.traffic(h)
+	}
+}
