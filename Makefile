@@ -8,10 +8,14 @@ SHELL := bash
 # In the gate and the soak, a test fails if the machine lacks what the test needs. NO_SKIP=0 skips such tests.
 NO_SKIP ?= 1
 
+# All targets compile with the flags of the program, so that they share Go's build cache.
+export CGO_ENABLED := 0
+export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null))) -trimpath
+
 # What needs root asks for it, so that nobody has to run all of make as root. Debian has no
 # sbin in the PATH of other users.
 export PATH := $(PATH):/usr/sbin:/sbin
-ROOT := $(if $(filter 0,$(shell id -u)),env,sudo -H env "PATH=$$PATH")
+ROOT := $(if $(filter 0,$(shell id -u)),env,sudo -H env "PATH=$$PATH" CGO_ENABLED=0 "GOFLAGS=$$GOFLAGS")
 
 INSTALL := test/tools/install.sh
 CLUSTER_TOOLS := bpftool ip curl jq nsenter unshare
@@ -22,10 +26,20 @@ TEST_TOOLS := ip nsenter keepalived systemd-analyze
 # machine needs many times that.
 TIMEOUT := 60m
 
-# No result comes from Go's cache. Vet is a part of lint.
-GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
+# HOOKS=1 runs a suite in a guest whose kernel allows hooks: go doc ./test/agenttest.
+KERNEL ?= 6.12
+WITH_HOOKS := $(filter 1,$(HOOKS))
+IN_GUEST = -p 1 -exec '$(GO) run "$(CURDIR)/test/cmd/labrun" -suite -kernel $(KERNEL) -memory 2048 -timeout $(TIMEOUT) --'
 
-.PHONY: help cluster cluster-tools check-tools test-readme build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+# No result comes from Go's cache. Vet is a part of lint. TESTFLAGS are further flags of go test.
+GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) $(if $(WITH_HOOKS),$(IN_GUEST)) $(TESTFLAGS)
+
+# sudo passes no variable on.
+STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-}
+ROOTTEST = $(STRICT) $(GOTEST)
+RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
+
+.PHONY: help cluster cluster-tools check-tools test-readme build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -46,7 +60,7 @@ help:
 	@echo 'kernels for emulated machines, or a compiler, once to ~/.cache/mapgossip.'
 
 build: ## bin/mapgossip, static
-	CGO_ENABLED=0 $(GO) build -trimpath -o bin/mapgossip ./cmd/mapgossip
+	$(GO) build -o bin/mapgossip ./cmd/mapgossip
 
 PREFIX ?= /usr/local
 install: build ## the program, into /usr/local/bin (PREFIX=/usr/local)
@@ -63,21 +77,34 @@ demo: ## three hosts with kernel hooks keep one map the same, before your eyes
 # Except for test/sim, the packages below test/ run emulators, earlier releases or thousands of stories, so they belong to the gate.
 # More packages run at a time than there are cores, because many tests wait for processes.
 test: ## the quick tests, which need only Go; as root, also those with real maps and agents
+ifdef WITH_HOOKS
+	$(GOTEST) -short $$(git grep -l 'need\.BPF' -- '*_test.go' ':!*_bench_test.go' ':!test' | xargs dirname | sort -u | sed 's,^,./,')
+else
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; status=0; \
 	packages=$$($(GO) list ./... | grep -vE '/test(/|$$)'); \
 	MAPGOSSIP_SKIPPED=$$skipped $(GOTEST) -p 4 -short $$packages ./test/sim || status=$$?; \
-	printf '\nSkipped tests, by reason:\n'; sort "$$skipped" | uniq -c | sort -rn; \
+	printf '\nSkipped tests, by reason:\n'; cut -f 2 "$$skipped" | sort | uniq -c | sort -rn; \
+	$(if $(SKIPPED_TESTS),cut -f 1 "$$skipped" >'$(SKIPPED_TESTS)';) \
 	echo "'make check' installs what they need, and also tests the packages below test/."; exit $$status
+endif
 
+# TARGET-fexit is TARGET with HOOKS=1, for the lists of the gate and the soak.
+%-fexit:
+	@$(MAKE) --no-print-directory $* HOOKS=1
+
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
-	@MAPGOSSIP_SEED= .ci/stages check-tools lint tidy generated test test-long test-hosts test-alerts test-chaos test-race test-hooks test-readme example
+	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
 
 check-tools:
 	@$(INSTALL) shellcheck $(sort $(TEST_TOOLS) $(CLUSTER_TOOLS) $(EXAMPLE_TOOLS))
 
-test-long: check-tools # all tests of all packages
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 ./...
+# In the gate, test-long does not repeat the stage test. It runs the tests that this stage has listed
+# in the file SKIPPED_TESTS, and those of the packages that the stage leaves out.
+REMAINING_TESTS = { cut -d / -f 1 '$(SKIPPED_TESTS)'; grep -rhoE '^func (Test|Fuzz|Example)\w*' --exclude-dir sim test | cut -c 6-; }
+test-long: check-tools
+	$(ROOTTEST) -p 4 $(if $(SKIPPED_TESTS),-run "^($$($(REMAINING_TESTS) | sort -u | paste -sd '|'))$$") ./...
 
 # The package is only unpacked: installing it would start a Prometheus server. Since Debian 13, promtool has its own.
 PROMTOOL_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/promtool
@@ -101,23 +128,18 @@ test-chaos:
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
 test-race:
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -short ./node ./node/internal/... ./node/profile ./test/sim ./gossip/... ./mapwatch ./mapwatch/internal/... ./api ./internal/...
+	$(RACETEST) -short ./node ./node/internal/... ./node/profile ./test/sim ./gossip/... ./mapwatch ./mapwatch/internal/... ./api ./internal/...
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
 
+# The rows mostly wait, so they all run at once.
+EVERYDAY = $(ROOTTEST) -parallel 16 -tags e2e ./test/e2e/everyday
+test-everyday: # a sample of soak-everyday
+	$(EVERYDAY) -run '^TestEveryday$$/^(restart$(if $(WITH_HOOKS),,|join|leave|reload))$$'
+
 explore: ## every interleaving that can befall a key, over the real code (20 to 30 minutes of two CPUs)
 	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./node/reconcile
-
-test-lab: # the emulated machines themselves
-	$(GOTEST) -tags lab ./test/lab/... ./test/cmd/labrun
-
-test-nat: # a NAT with real packets between namespaces of this machine
-	$(ROOT) $(GOTEST) -tags e2e ./test/e2e/nat
-
-test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR keeps what it shows
-	@$(INSTALL) chromium
-	$(GOTEST) -tags page -run '^TestPage' ./api
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
 	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test/e2e
@@ -128,9 +150,9 @@ cluster-tools:
 cluster: cluster-tools build ## three agents share a map, a fourth joins and one leaves, in namespaces of this machine
 	@$(ROOT) examples/cluster/run.sh bin/mapgossip
 
-test-readme: build cluster-tools # the commands of README.md, in namespaces of this machine
+test-readme: build cluster-tools example-tools # the commands of README.md, in namespaces of this machine
 	@$(INSTALL) xdp-filter
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/manual/readme
+	$(ROOTTEST) -tags e2e ./test/manual/readme
 
 example-tools:
 	@$(INSTALL) $(EXAMPLE_TOOLS)
@@ -139,23 +161,11 @@ example-tools:
 example: example-tools build ## a TCP connection outlives its firewall, in network namespaces of this machine
 	@$(ROOT) CLANG='$(CLANG)' WITHOUT=$${WITHOUT:-} examples/conntrack/run.sh bin/mapgossip
 
-test-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/manual/tutorial
-
 debian-tools:
 	@$(INSTALL) debootstrap cpio mke2fs qemu-system-x86_64
 
 test-host: debian-tools ## the systemd unit and the image on an emulated Debian, with systemd and Podman (fetches some 200 MB of Debian's packages, takes some 10 minutes)
 	$(ROOT) $(GOTEST) -v -tags host -run '^TestHost' ./test/deploy
-
-test-selinux: debian-tools # the unit and keepalived's files on an emulated Debian that enforces SELinux
-	$(ROOT) $(GOTEST) -v -tags host -run '^TestSELinux$$' ./test/deploy
-
-test-chart: # the Helm chart gives what Kubernetes knows, and the manifest beside it
-	$(GO) -C test/kubernetes test -timeout $(TIMEOUT) .
-
-reproducible: # a release is the same, byte for byte, from another place, cache and time zone, and without network; its program for arm64 has hooks there
-	$(GOTEST) -tags reproducible -run '^(TestReproducible|TestArm64Release)$$' ./test/deploy
 
 KERNELS ?= 5.10 6.1 6.12 6.18 newest 6.12-arm64 newest-arm64
 test-kernels: ## KERNELS="6.1 newest-arm64": every way to change every type of map, races, losses and mapwatch's tests on each, by each kind of preemption; writes the table in docs/contributing/kernel-matrix.md (about an hour a kernel)
@@ -178,20 +188,28 @@ churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the firs
 
 test-bench: # each benchmark once, and a small table of figures
 	$(GO) test -timeout $(TIMEOUT) -run '^$$' -bench . -benchtime 1x ./...
+	$(GOTEST) -tags guest -exec '$(GO) run $(CURDIR)/test/cmd/labrun -kernel 6.12 --' \
+		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch/internal/capture
+	$(GOTEST) -tags lab -run '^$$' -bench . -benchtime 1x ./test/lab
 	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|restart|churn|numbers|katran|differ|members)$$'
 
 # Pinned, so that a new check breaks nothing by itself.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-TAGS := guest,lab,e2e,page,reproducible,host,realtime
+# TestLintHasEveryTag keeps this list complete.
+TAGS := cluster,e2e,guest,host,lab,page,realtime,reproducible
+MODULES = $(dir $(shell git ls-files go.mod '*/go.mod'))
 
 lint:
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	$(GO) vet ./...
-	$(GO) vet -tags $(TAGS) ./...
+	for module in $(MODULES); do $(GO) vet -C $$module -tags $(TAGS) ./...; done
+	@# The go command sets the remaining tags, which only these packages test.
+	CGO_ENABLED=1 $(GO) test -race -vet=off -c -o /dev/null ./gossip
+	GOOS=darwin $(GO) build ./gossip/transport
+	GOARCH=arm64 $(GO) build ./test/lab
 	$(GO) run $(STATICCHECK) -tags $(TAGS) ./...
 	@$(INSTALL) shellcheck
 	shellcheck -S warning .ci/run .ci/stages $$(git ls-files '*.sh')
-	$(GO) vet -C deploy/release .
 	$(GO) test -C deploy/release .
 
 tidy: # go.mod names what is used, no more
@@ -200,10 +218,10 @@ tidy: # go.mod names what is used, no more
 
 generate: ## make the BPF objects and their Go loaders again, from bpf/, with the clang of Debian 12
 	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH \
-	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/e2e/nat
+	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/e2e/nat ./test/e2e/everyday
 
 generated: generate # what is committed is what the sources give
-	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* test/e2e/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* 'test/e2e/*_bpfel_test.*'); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
 
 PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)

@@ -1,7 +1,7 @@
 # Exact replay builds test/chaos with an edited Go runtime: go doc ./test/cmd/overlay.
 # Neither make test nor make check may depend on these rules, which work with one release of Go.
 
-.PHONY: overlay replay test-replay
+.PHONY: overlay replay
 
 # Each toolchain and each version of the edits has its own folder, so that checkouts do not disturb each other.
 OVERLAY_KEY = $(shell { $(GO) env GOROOT GOVERSION; cat test/cmd/overlay/edits.go; } | sha256sum | cut -c1-12)
@@ -16,6 +16,3 @@ overlay:
 replay: overlay ## SEED=7 [STORY=twins] or FILE=transcript, [SCHEDULE=0]: the log of one story, the same bytes each time
 	@$(GO) test -c -vet=off $(EXACT) -o bin/chaos.test ./test/chaos >&2
 	@bin/chaos.test replay SEED='$(SEED)' STORY='$(STORY)' FILE='$(FILE)' SCHEDULE='$(SCHEDULE)'
-
-test-replay: overlay # stories of each kind repeat; MAPGOSSIP_CHAOS says how many
-	$(GOTEST) $(EXACT) -run '^TestExactRepeats$$' ./test/chaos

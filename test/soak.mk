@@ -1,29 +1,35 @@
-# The soak: the long tests. Each part is the target soak-PART. docs/contributing/testing.md says how long the
-# default parts take, and which changes need the other parts.
+# The soak: the long tests. docs/contributing/testing.md says how long the default parts take, and
+# which changes need the other parts. .github/workflows/soak.yml runs all parts each week.
 
-PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest nat nat-fexit tutorial blocklist fresh-trixie
+PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest everyday everyday-fexit test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
+
+# A part is the target soak-PART, unless its suite already has a target with another name.
+target.bench := test-bench
+target.debian := test-host
+target.explore := explore
+target.fuzz := fuzz
+target.packages := test-long
+target.readme-fexit := test-readme-fexit
+target.test-fexit := test-fexit
 
 soak: ## PARTS="moves nat hooks-6.12": the long tests, by default those for a release; MAPGOSSIP_SEED=fresh draws new seeds
 	@$(ROOT) true
-	@.ci/stages -k $(addprefix soak-,$(PARTS))
-
-# sudo passes no variable on.
-ROOTTEST = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-} $(GOTEST)
-
-soak-packages: check-tools
-	$(ROOTTEST) ./...
+	@FUZZ=20s .ci/stages -k $(foreach part,$(PARTS),$(or $(target.$(part)),soak-$(part)))
 
 soak-race: check-tools # but for three packages that only read files and run programs built without the detector
-	$(ROOTTEST) -race $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
+	$(RACETEST) $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
 
 soak-sockets:
 	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')
 
 soak-simulation: # Row members of the benchmark runs TestSimulation with 100 members.
-	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/ports ./internal/hostmap ./internal/advisor/rehearsal ./test/sim
-	$(ROOT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -run '^TestDropsBesideRelease$$' ./test/upgrade
+	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/ports/... ./internal/hostmap/... ./internal/advisor/rehearsal/... ./test/sim
 
-soak-explore: explore
+soak-upgrade: # The gate runs TestReleasedDecoders, which needs a compiler and starts no agent.
+	$(STRICT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestReleasedDecoders$$' ./test/upgrade
+
+soak-everyday:
+	$(EVERYDAY)
 
 # With -v, go test would list thousands of stories. Run in the package's folder, it prints the counts of passing tests without that.
 STORIES = $(GO) test -C test/chaos -count=1 -vet=off -timeout $(TIMEOUT)
@@ -46,7 +52,8 @@ soak-twins: overlay
 soak-moves: overlay
 	MAPGOSSIP_CHAOS=1000 $(STORIES) $(EXACT) -run '^TestTwinMoves$$'
 
-soak-limits: test-replay
+soak-limits: overlay
+	$(GOTEST) $(EXACT) -run '^TestExactRepeats$$' ./test/chaos
 	$(STORIES) $(EXACT) -run '^Test(KnownLimits|ChaosTranscripts)$$'
 
 soak-ordinary: # Go's own runtime also preempts goroutines, and runs them in parallel.
@@ -54,9 +61,6 @@ soak-ordinary: # Go's own runtime also preempts goroutines, and runs them in par
 
 soak-planted:
 	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos
-
-soak-fuzz: FUZZ = 20s
-soak-fuzz: fuzz
 
 # Three emulated hosts. The part hosts has every test that no other part names. With the tag realtime,
 # an agent must stop in time (package overdue).
@@ -80,15 +84,15 @@ soak-five-thousand:
 soak-churn:
 	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test/e2e
 
-soak-lab: test-lab demo
+soak-lab: demo # the emulated machines themselves
+	$(GOTEST) -tags lab ./test/lab/... ./test/cmd/labrun
 	$(ROOTTEST) -tags e2e -run '^TestNative$$' ./test/e2e
 
-soak-nat: test-nat
+soak-nat: # a NAT with real packets between namespaces of this machine
+	$(ROOTTEST) -tags e2e ./test/e2e/nat
 
-soak-nat-fexit:
-	$(ROOTTEST) -v -tags lab ./test/e2e/nat
-
-soak-tutorial: test-tutorial
+soak-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
+	$(ROOTTEST) -tags e2e ./test/manual/tutorial
 
 # The package fail2ban enables a service that would ban this machine's own SSH clients, so a new installation is disabled.
 soak-blocklist:
@@ -102,13 +106,18 @@ soak-fresh-%:
 	tree=$$(mktemp -d -p /var/tmp); trap '$(ROOT) rm -rf --one-file-system "$$tree"' EXIT; chmod 755 "$$tree"; \
 	$(ROOT) test/manual/fresh/run.sh "$$tree" $* 'as_user "make test"; make test cluster example'
 
-soak-page: test-page
+soak-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR keeps what it shows
+	@$(INSTALL) chromium
+	$(GOTEST) -tags page -run '^TestPage' ./api
 
-soak-release: reproducible test-chart
+soak-release: # a release is the same, byte for byte, from another place, cache and time zone, and without network; its program for arm64 has hooks there
+	$(GOTEST) -tags reproducible -run '^(TestReproducible|TestArm64Release)$$' ./test/deploy
 
-soak-debian: test-host
+soak-chart: # the Helm chart gives what Kubernetes knows, and the manifest beside it
+	$(GO) -C test/kubernetes test -timeout $(TIMEOUT) .
 
-soak-selinux: test-selinux
+soak-selinux: debian-tools # the unit and keepalived's files on an emulated Debian that enforces SELinux
+	$(ROOT) $(GOTEST) -v -tags host -run '^TestSELinux$$' ./test/deploy
 
 # Newer kubelets need a newer containerd than that of Debian 12.
 KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/kubernetes-1.34
@@ -117,11 +126,6 @@ soak-kubernetes:
 	@test -x $(KUBERNETES)/bin/kubelet || { echo "installing Kubernetes from conda-forge into $(KUBERNETES), with micromamba"; \
 		micromamba create -y -q -p $(KUBERNETES) -c conda-forge kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns; }
 	$(ROOT) PATH="$(KUBERNETES)/bin:$$PATH" $(GO) -C test/kubernetes test -count=1 -timeout $(TIMEOUT) -v -tags cluster -run '^TestCluster$$'
-
-soak-bench: test-bench
-	CGO_ENABLED=0 $(GOTEST) -tags guest -exec '$(GO) run $(CURDIR)/test/cmd/labrun -kernel 6.12 --' \
-		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch/internal/capture
-	$(GOTEST) -tags lab -run '^$$' -bench . -benchtime 1x ./test/lab
 
 # One part for each suite of test/cmd/kernels and each kernel.
 soak-table-%:
