@@ -108,7 +108,8 @@ func (l logLines) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// TestCommandLog: the log names each caller. A client that closes at once is unknown, though the kernel may list its socket as root's.
+// TestCommandLog: the log names each caller. A client that closes at once is unknown, though the
+// kernel may list its socket as root's.
 func TestCommandLog(t *testing.T) {
 	need.Root(t)
 	port, socket := Endpoint{"tcp", "127.0.0.1:0"}, Endpoint{"unix", filepath.Join(t.TempDir(), "s")}
@@ -221,7 +222,8 @@ func TestClientRejectsEmptyAnswers(t *testing.T) {
 	}
 }
 
-// A command that reaches the agent by the host's own address looks like one from another host, so the refusal must help both.
+// A command that reaches the agent by the host's own address looks like one from another host, so
+// the refusal must help both.
 func TestCommandOverOtherAddressNamesRemedy(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 	r.RemoteAddr, r.Host = "192.0.2.1:99", clientHost

@@ -61,7 +61,8 @@ func isUpload(r *http.Request) bool {
 	return is
 }
 
-// loadEntries answers with one report. With the parameter progress, partial reports precede it, one a line.
+// loadEntries answers with one report. With the parameter progress, partial reports precede it, one
+// a line.
 func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	var o node.LoadOptions
 	var progress bool
@@ -101,8 +102,8 @@ func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readQuery stores the parameters of a write, or answers 400 and returns false. It refuses unknown and repeated
-// parameters, because a misspelled dry_run would otherwise change the map.
+// readQuery stores the parameters of a write, or answers 400 and returns false. It refuses unknown
+// and repeated parameters, because a misspelled dry_run would otherwise change the map.
 func readQuery(w http.ResponseWriter, r *http.Request, texts map[string]*string, switches map[string]*bool) bool {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	for name, values := range query {
@@ -138,7 +139,8 @@ func answerWrite(w http.ResponseWriter, report node.WriteReport, err error) {
 	}
 }
 
-// Put writes one entry through the agent: see node.Node.Put. Only root, the agent's user and operators may write.
+// Put writes one entry through the agent: see node.Node.Put. Only root, the agent's user and
+// operators may write.
 func (c Client) Put(ctx context.Context, mapName, key, value string) (Answer[node.WriteReport], error) {
 	return change[node.WriteReport](ctx, c, withQuery(mapPath(mapName, "put"), url.Values{"key": {key}, "value": {value}}), "")
 }
@@ -148,8 +150,8 @@ func (c Client) Delete(ctx context.Context, mapName, key string) (Answer[node.Wr
 	return change[node.WriteReport](ctx, c, withQuery(mapPath(mapName, "delete"), url.Values{"key": {key}}), "")
 }
 
-// Load sends a file to the agent, which writes its entries: see node.Node.Load. It takes up to 11 minutes. After an error,
-// one Read of file may still be in progress.
+// Load sends a file to the agent, which writes its entries: see node.Node.Load. It takes up to 11
+// minutes. After an error, one Read of file may still be in progress.
 func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node.LoadOptions) (a Answer[node.WriteReport], err error) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()

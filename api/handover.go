@@ -33,7 +33,8 @@ func (s *Server) handover(w http.ResponseWriter, r *http.Request) {
 }
 
 // Handover makes a member active in place of the agent, and returns when the address may move: see
-// node.Node.Handover. It takes up to 11 minutes. If ctx ends before the last step, the agent stays active.
+// node.Node.Handover. It takes up to 11 minutes. If ctx ends before the last step, the agent stays
+// active.
 func (c Client) Handover(ctx context.Context, member string) (Answer[node.HandoverReport], error) {
 	a, err := ask[node.HandoverReport](ctx, c, http.MethodPost, "/v1/members/"+url.PathEscape(member)+"/handover", "", workTimeout)
 	if err != nil && !errors.As(err, new(refusal)) {

@@ -11,9 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// preferSocket replaces a TCP connection by one to the agent's unix socket, unless root or the caller owns
-// the TCP listener: any user can listen on a free port. If the socket does not accept, the TCP connection stays,
-// because an agent may run as any user.
+// preferSocket replaces a TCP connection by one to the agent's unix socket, unless root or the
+// caller owns the TCP listener: any user can listen on a free port. If the socket does not accept,
+// the TCP connection stays, because an agent may run as any user.
 func preferSocket(ctx context.Context, conn net.Conn, at, socket Endpoint) (net.Conn, Endpoint) {
 	listener, isTCP := conn.RemoteAddr().(*net.TCPAddr)
 	if !isTCP {
@@ -31,8 +31,8 @@ func preferSocket(ctx context.Context, conn net.Conn, at, socket Endpoint) (net.
 	return trusted, socket
 }
 
-// isFromAgent reports whether a has the fields that every release sends in such an answer. It recognizes
-// an unrelated program, but not a program that imitates an agent.
+// isFromAgent reports whether a has the fields that every release sends in such an answer. It
+// recognizes an unrelated program, but not a program that imitates an agent.
 func (a *Answer[T]) isFromAgent() bool {
 	has := func(names ...string) bool {
 		var fields map[string]json.RawMessage

@@ -21,8 +21,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// flowsNode runs a real Node, lb-1, whose map flows has that many entries. Entry i has the address 10.0.0.0
-// plus i, the port 443 or, for every thousandth, 53, and the value i.
+// flowsNode runs a real Node, lb-1, whose map flows has that many entries. Entry i has the address
+// 10.0.0.0 plus i, the port 443 or, for every thousandth, 53, and the value i.
 func flowsNode(t *testing.T, entries int) *node.Node {
 	t.Helper()
 	host := kernel.NewKernel(nil)
@@ -71,7 +71,8 @@ func flowsNode(t *testing.T, entries int) *node.Node {
 	return nil
 }
 
-// TestPageOfMillionEntries: a person pages through and searches a million entries, and the browser gets only what it shows.
+// TestPageOfMillionEntries: a person pages through and searches a million entries, and the browser
+// gets only what it shows.
 func TestPageOfMillionEntries(t *testing.T) {
 	a := wellFake()
 	a.status.Maps[0].Entries, a.status.Maps[0].MaxEntries = 1_000_000, 2_000_000

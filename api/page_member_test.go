@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// TestPageOfMember: the address of a member's view shows its maps, its exchanges, and why it is not in sync.
+// TestPageOfMember: the address of a member's view shows its maps, its exchanges, and why it is not
+// in sync.
 func TestPageOfMember(t *testing.T) {
 	origin, _ := serveFake(t, sickFake(), "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2#member=lb-3")

@@ -14,7 +14,8 @@ type rolledOutNode struct{ fake.Node }
 
 func (rolledOutNode) ReadyForRollout(context.Context) (bool, []string) { return true, nil }
 
-// TestReadyForRollout: only the query changes the answer of /readyz, and only if the Node has the method.
+// TestReadyForRollout: only the query changes the answer of /readyz, and only if the Node has the
+// method.
 func TestReadyForRollout(t *testing.T) {
 	full := fake.Node{State: node.Status{NotReady: []string{"map flows: map is full"}}}
 	left := make(chan struct{})

@@ -19,7 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestSearch: a member pages through the entries that two members wrote, and another member understands its cursor.
+// TestSearch: a member pages through the entries that two members wrote, and another member
+// understands its cursor.
 func TestSearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -66,8 +67,8 @@ func TestSearchRefuses(t *testing.T) {
 	}
 }
 
-// TestSearchWithFields: a search matches and shows elements as this host's kernel map has them, and not in their shared form.
-// It also works through a wrapper of the Node, as the agent has one.
+// TestSearchWithFields: a search matches and shows elements as this host's kernel map has them, and
+// not in their shared form. It also works through a wrapper of the Node, as the agent has one.
 func TestSearchWithFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

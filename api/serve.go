@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Serve calls n.Run, and meanwhile serves the agent's HTTP endpoint at address: HOST:PORT, unix:PATH,
-// or "" for none. It returns as Run does, and also with nil after 'mapgossip leave'. Serve always closes n.
+// Serve calls n.Run, and meanwhile serves the agent's HTTP endpoint at address: HOST:PORT,
+// unix:PATH, or "" for none. It returns as Run does, and also with nil after 'mapgossip leave'.
+// Serve always closes n.
 //
 // Over TCP, only root, this process's user and the operators (USER or group:GROUP) may give commands
 // or read the content of maps. A unix socket has mode 0660, and whoever may open it is an operator.

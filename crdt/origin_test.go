@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// TestOrigin: a member that lost its state does not take the entries of its earlier run for deleted, until it has
-// had all entries of a store that is older than they are.
+// TestOrigin: a member that lost its state does not take the entries of its earlier run for
+// deleted, until it has had all entries of a store that is older than they are.
 func TestOrigin(t *testing.T) {
 	const hour = int64(time.Hour)
 	idle := func(crdt.Slot) bool { return false }
@@ -40,7 +40,8 @@ func TestOrigin(t *testing.T) {
 	want("after the exchange with an older store", true)
 }
 
-// TestOriginCoversOutbidElement: the version that outbids a found one reads as an earlier start. Its delete is remembered all the same.
+// TestOriginCoversOutbidElement: the version that outbids a found one reads as an earlier start.
+// Its delete is remembered all the same.
 func TestOriginCoversOutbidElement(t *testing.T) {
 	const start = int64(10 * time.Hour)
 	idle := func(crdt.Slot) bool { return false }

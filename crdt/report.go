@@ -6,24 +6,26 @@ import (
 	"time"
 )
 
-// The marks of past members must stay, because Mark.Has tells their deleted entries from new ones. But they
-// need not travel again and again: a report leaves out the marks that its receiver has.
+// The marks of past members must stay, because Mark.Has tells their deleted entries from new ones.
+// But they need not travel again and again: a report leaves out the marks that its receiver has.
 //
-// Mark.Has of the sender is the receipt. A store that has the sender's entries up to some time got that from
-// a complete report which the sender made later, directly or through others. So it also has the marks that
-// the sender had then.
+// Mark.Has of the sender is the receipt. A store that has the sender's entries up to some time got
+// that from a complete report which the sender made later, directly or through others. So it also
+// has the marks that the sender had then.
 //
-// The marks of living members change all the time, so each report of a large cluster would have thousands. There, such
-// a mark counts as changed only when one of its times enters another step. A lower time is always safe, and only delays
-// the collection of tombstones, by about two steps. Once a member is gone, its mark travels exactly.
+// The marks of living members change all the time, so each report of a large cluster would have
+// thousands. There, such a mark counts as changed only when one of its times enters another step. A
+// lower time is always safe, and only delays the collection of tombstones, by about two steps. Once
+// a member is gone, its mark travels exactly.
 
 // SetStep sets the length of a step from the next Update on. With 0, every change of a mark counts.
 //
-// The step must be well below the least age of a tombstone. HasAll sees only the marks of a report, and relies on the
-// omitted marks of living members being above the floor.
+// The step must be well below the least age of a tombstone. HasAll sees only the marks of a report,
+// and relies on the omitted marks of living members being above the floor.
 func (p *Progress) SetStep(d time.Duration) { p.step = d }
 
-// step divides time into equal parts. Each member has its own offset, so that the marks do not all change together.
+// step divides time into equal parts. Each member has its own offset, so that the marks do not all
+// change together.
 type step struct{ length, offset int64 }
 
 func (s step) same(a, b int64) bool {
@@ -47,11 +49,12 @@ func (r Report) Has(member string) int64 {
 	return 0
 }
 
-// Since returns the report for a member that has the entries of the sender up to a time: without the marks that
-// have not changed since. r must come from Progress.Report, and is not changed.
+// Since returns the report for a member that has the entries of the sender up to a time: without
+// the marks that have not changed since. r must come from Progress.Report, and is not changed.
 func (r Report) Since(has int64) Report { return r.For("", has) }
 
-// For works like Since, but includes each advance of the receiving member's own mark, which tells that member what has arrived.
+// For works like Since, but includes each advance of the receiving member's own mark, which tells
+// that member what has arrived.
 func (r Report) For(member string, has int64) Report {
 	since := Report{Floor: r.Floor, Origin: r.Origin}
 	for _, m := range r.Marks {
@@ -62,8 +65,8 @@ func (r Report) For(member string, has int64) Report {
 	return since
 }
 
-// UpToFloor returns a report of Since for a store that it was not made for. That store can follow the floor by it, but
-// gets no receipt for the marks that are left out. r is not changed.
+// UpToFloor returns a report of Since for a store that it was not made for. That store can follow
+// the floor by it, but gets no receipt for the marks that are left out. r is not changed.
 func (r Report) UpToFloor() Report {
 	r.Marks = slices.Clone(r.Marks)
 	for i := range r.Marks {
@@ -72,8 +75,9 @@ func (r Report) UpToFloor() Report {
 	return r
 }
 
-// dropMark is no node ID. Its Mark.Out is the time of the newest entry that any member has dropped. As a mark it is
-// saved and travels with the others, also through released versions: none waits for a member that was never seen.
+// dropMark is no node ID. Its Mark.Out is the time of the newest entry that any member has dropped.
+// As a mark it is saved and travels with the others, also through released versions: none waits for
+// a member that was never seen.
 const dropMark = "(dropped)"
 
 // NoteDrop notes that the tombstone of an entry of some time meant no delete.

@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// TestSinceLeavesOutNothingNew: members that send each other Report.Since always know what twins know that send whole
-// reports, while members come, go, return, and lose reports. In the end no report has the mark of a member that is gone.
+// TestSinceLeavesOutNothingNew: members that send each other Report.Since always know what twins
+// know that send whole reports, while members come, go, return, and lose reports. In the end no
+// report has the mark of a member that is gone.
 func TestSinceLeavesOutNothingNew(t *testing.T) {
 	type member struct {
 		name           string
@@ -82,8 +83,8 @@ func TestSinceLeavesOutNothingNew(t *testing.T) {
 	}
 }
 
-// With steps, a member knows at most what its twin knows from whole reports, and lags behind by at most a step. A
-// report has few of the marks, and the mark of a member that is gone ends up exact.
+// With steps, a member knows at most what its twin knows from whole reports, and lags behind by at
+// most a step. A report has few of the marks, and the mark of a member that is gone ends up exact.
 func TestStepsOnlyDelay(t *testing.T) {
 	const members, step, second = 24, 2 * time.Minute, int64(time.Second)
 	type member struct {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestStatelessRequest: the request claims no more than the member had, travels through other members, and stays
-// released when an old report arrives again.
+// TestStatelessRequest: the request claims no more than the member had, travels through other
+// members, and stays released when an old report arrives again.
 func TestStatelessRequest(t *testing.T) {
 	const now = int64(time.Hour)
 	for _, nanos := range []int64{0, statelessNanos - 1, statelessNanos, statelessNanos + 1} {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// UntilBeat rounds a delay to the nearest tick of memberlist's timers, and leaves delays below one tick unchanged.
+// UntilBeat rounds a delay to the nearest tick of memberlist's timers, and leaves delays below one
+// tick unchanged.
 func TestUntilBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Cluster{net: new(endpoint)}

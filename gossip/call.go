@@ -10,9 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A call is a join attempt at an address where any member may answer: a seed may be a virtual address, and the address of a
-// lost member may have passed to another host. memberlist's Join neither says who answered nor carries extra data. So
-// listEditor adds each side's seed information (wire.Card) to the push/pull, and records who answered.
+// A call is a join attempt at an address where any member may answer: a seed may be a virtual
+// address, and the address of a lost member may have passed to another host. memberlist's Join
+// neither says who answered nor carries extra data. So listEditor adds each side's seed information
+// (wire.Card) to the push/pull, and records who answered.
 
 // call records one outgoing join attempt. Only the joining goroutine uses it.
 type call struct {

@@ -2,16 +2,17 @@ package gossip
 
 import "github.com/mapgossip/mapgossip/gossip/wire"
 
-// Carriers says which member handles the traffic of each entry in one map. Usually that is the entry's last writer. But after a
-// takeover, an idle connection names the former active host as its writer until its next packet.
+// Carriers says which member handles the traffic of each entry in one map. Usually that is the
+// entry's last writer. But after a takeover, an idle connection names the former active host as its
+// writer until its next packet.
 type Carriers struct {
 	serving map[string]bool // serving has the living members that replicate the map and are not on standby.
 	active  string          // active is the member that has taken the traffic over, or empty.
 }
 
-// Carriers returns, by map name, who handles the traffic of the map's entries. A map is in the result only if exactly one member is
-// active for it, that member is not this one, and no handover is incomplete. For any other map, use the zero value: it
-// attributes each entry to its last writer.
+// Carriers returns, by map name, who handles the traffic of the map's entries. A map is in the result
+// only if exactly one member is active for it, that member is not this one, and no handover is
+// incomplete. For any other map, use the zero value: it attributes each entry to its last writer.
 func (c *Cluster) Carriers() map[string]Carriers {
 	c.mu.Lock()
 	defer c.mu.Unlock()

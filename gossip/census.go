@@ -7,7 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// Census counts, for each map, the living members that have it. A member is counted only after it has reported its maps.
+// Census counts, for each map, the living members that have it. A member is counted only after it
+// has reported its maps.
 type Census struct {
 	Members  int                 // Members counts the living members, including this member.
 	Should   map[string]int      // Should counts, by map name, the members that have the map configured.
@@ -18,23 +19,25 @@ type Census struct {
 	own        *localMaps // own has this member's maps.
 	living     []*member
 	configured map[*member]map[string]bool // configured caches the result of configure for each member.
-	// limits says which members are meant to have each map: the union of the node ID patterns that members have configured for
-	// it (Part.Members), by map name. A map that any member replicates without patterns is meant for all members, and has no
-	// entry.
+	// limits says which members are meant to have each map: the union of the node ID patterns that
+	// members have configured for it (Part.Members), by map name. A map that any member replicates
+	// without patterns is meant for all members, and has no entry.
 	limits  map[string][]string
 	holders map[string]holders
-	// without lists the maps that other members expect a member to have, but that it has not configured.
+	// without lists the maps that other members expect a member to have, but that it has not
+	// configured.
 	without map[*member][]string
-	// misnamed marks probable typos: maps that only one member has, while that member is missing another map.
+	// misnamed marks probable typos: maps that only one member has, while that member is missing
+	// another map.
 	misnamed map[string]bool
 }
 
-// holders counts the members that take part in a map: all of them, those on standby, those that claim its traffic, and those
-// whose kernel map accepts other members' entries, at once or at a takeover.
+// holders counts the members that take part in a map: all of them, those on standby, those that claim
+// its traffic, and those whose kernel map accepts other members' entries, at once or at a takeover.
 type holders struct{ all, standby, claiming, keeping int }
 
-// claimsTraffic reports whether a member has the active role for a map. A member that is active only because of an incomplete
-// handover does not count, because the traffic may not have moved to it yet.
+// claimsTraffic reports whether a member has the active role for a map. A member that is active only
+// because of an incomplete handover does not count, because the traffic may not have moved to it yet.
 func claimsTraffic(part Part) bool { return part.Role == wire.RoleActive && !part.Incoming }
 
 // Census counts this member and the other living ones.
@@ -66,8 +69,8 @@ func (h holders) with(part Part) holders {
 	return h
 }
 
-// limit returns, by map name, the node ID patterns of the members that are meant to have the map. If members disagree about who
-// should have a map, the result is the union of their lists.
+// limit returns, by map name, the node ID patterns of the members that are meant to have the map.
+// If members disagree about who should have a map, the result is the union of their lists.
 func (n *Census) limit() map[string][]string {
 	limits, all := make(map[string][]string), make(map[string]bool)
 	for _, r := range n.living {
@@ -89,13 +92,15 @@ func (n *Census) limit() map[string][]string {
 	return limits
 }
 
-// isFor reports whether member r is expected to have the named map, which at least one member has configured.
+// isFor reports whether member r is expected to have the named map, which at least one member has
+// configured.
 func (n *Census) isFor(name string, r *member) bool {
 	if _, has := n.configured[r][name]; has {
 		return true
 	}
 	part := n.parts(r)[name]
-	// A member that leaves the map out because its kernel map accepts no entries (Deaf) is still expected to have it.
+	// A member that leaves the map out because its kernel map accepts no entries (Deaf) is still
+	// expected to have it.
 	meant := part.LeftOut && !part.Deaf
 	limit, limited := n.limits[name]
 	return !meant && (!limited || slices.ContainsFunc(limit, func(pattern string) bool {
@@ -104,13 +109,14 @@ func (n *Census) isFor(name string, r *member) bool {
 	}))
 }
 
-// isAlone reports whether only one of several members has the map, although the configuration does not restrict the map to
-// that member.
+// isAlone reports whether only one of several members has the map, although the configuration does
+// not restrict the map to that member.
 func (n *Census) isAlone(name string) bool {
 	return n.Members > 1 && n.Should[name] == 1 && !slices.Equal(n.limits[name], n.Owners[name])
 }
 
-// unbacked returns why no other member could take over the named map from member r, or "" if a failover is possible.
+// unbacked returns why no other member could take over the named map from member r, or "" if a
+// failover is possible.
 func (n *Census) unbacked(name string, r *member) string {
 	if !n.configured[r][name] {
 		return ""
@@ -140,8 +146,8 @@ const (
 	UnbackedDeaf    = "deaf"           // No other member applies this host's writes to its kernel map.
 )
 
-// configure returns the names of the maps that a member has configured. The value is false if the member's host has no such
-// kernel map, or has one with another layout.
+// configure returns the names of the maps that a member has configured. The value is false if the
+// member's host has no such kernel map, or has one with another layout.
 func (n *Census) configure(r *member) map[string]bool {
 	names := make(map[string]bool)
 	lacking := r.report.lacking

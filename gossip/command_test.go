@@ -177,7 +177,8 @@ func TestCommandsRunOnce(t *testing.T) {
 	}
 }
 
-// A command that the network delays until its sender has reported a failure does not run when it finally arrives.
+// A command that the network delays until its sender has reported a failure does not run when it
+// finally arrives.
 func TestWithheldCommandExpires(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b, out := w.tapedPair()
@@ -193,8 +194,8 @@ func TestWithheldCommandExpires(t *testing.T) {
 	})
 }
 
-// releasedMember imitates an earlier release: it sends commands without first fetching a single-use nonce (a ticket), and
-// answers every query.
+// releasedMember imitates an earlier release: it sends commands without first fetching a single-use
+// nonce (a ticket), and answers every query.
 type releasedMember struct {
 	meta wire.Meta
 	list atomic.Pointer[memberlist.Memberlist]

@@ -9,7 +9,8 @@ import (
 
 // This file keeps names that release 54675af2 exported. The agent does not use them.
 
-// HandoverFunc answers a handover request from the member with the node ID from. It must return soon after ctx ends.
+// HandoverFunc answers a handover request from the member with the node ID from. It must return
+// soon after ctx ends.
 //
 // Deprecated: Use [Cluster.Handle].
 type HandoverFunc func(ctx context.Context, from string, ask wire.HandoverAsk) (wire.HandoverState, error)
@@ -43,7 +44,8 @@ func (c *Cluster) AskHandover(ctx context.Context, node string, ask wire.Handove
 	return wire.DecodeHandoverState(body)
 }
 
-// SurveyFunc answers a remote audit of this host's kernel maps. It may take long, but must return soon after ctx ends.
+// SurveyFunc answers a remote audit of this host's kernel maps. It may take long, but must return
+// soon after ctx ends.
 //
 // Deprecated: Use [Cluster.Handle].
 type SurveyFunc func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error)

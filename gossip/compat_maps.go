@@ -12,9 +12,10 @@ import (
 
 // This file compensates for the map information that members of earlier releases do not report.
 
-// Unheld selects the entries of an LRU map that can leave the store without harm to members of earlier releases, which would
-// mistake that for a delete. It filters entries in place, and keeps an entry only if every such living member has the entry in
-// its store but not in its kernel map. Values are ignored. Unheld fails if such a member does not answer.
+// Unheld selects the entries of an LRU map that can leave the store without harm to members of
+// earlier releases, which would mistake that for a delete. It filters entries in place, and keeps
+// an entry only if every such living member has the entry in its store but not in its kernel map.
+// Values are ignored. Unheld fails if such a member does not answer.
 func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
 	m := c.maps.find(mapName)
 	if m == nil {
@@ -71,7 +72,8 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 	return unheld, nil
 }
 
-// lacksElement queries a member, and reports whether a key is absent from its kernel map with no write pending.
+// lacksElement queries a member, and reports whether a key is absent from its kernel map with no
+// write pending.
 func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []byte) (bool, error) {
 	body, err := p.rpc.Call(ctx, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
 	if err != nil {
@@ -81,8 +83,9 @@ func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []
 	return theirs.Kernel.Read && !theirs.Kernel.Present && !theirs.Pending, err
 }
 
-// noteRooms records how many entries are missing from the kernel maps of a member of the first release. That release answers no
-// polls, so the numbers come from its last capacity report. asked is the Config.Boot time of the attempted poll.
+// noteRooms records how many entries are missing from the kernel maps of a member of the first
+// release. That release answers no polls, so the numbers come from its last capacity report. asked
+// is the Config.Boot time of the attempted poll.
 func (pr *proofs) noteRooms(p *peer, asked int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -95,8 +98,9 @@ func (pr *proofs) noteRooms(p *peer, asked int64) {
 	}
 }
 
-// isLeftToEarlier reports whether only members of earlier releases replicate a map that newer members exclude on purpose,
-// such as a program's global variables. A failover loses nothing through such a map.
+// isLeftToEarlier reports whether only members of earlier releases replicate a map that newer
+// members exclude on purpose, such as a program's global variables. A failover loses nothing
+// through such a map.
 func (n *Census) isLeftToEarlier(name string) bool {
 	leftOut := false
 	for _, r := range n.living {

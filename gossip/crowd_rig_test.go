@@ -23,8 +23,9 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// crowd surrounds one real agent with thousands of members on loopback. A Cluster for each member would need quadratic
-// memory. So only the agent's neighbours and rumor successors are Clusters, and all other members are stubs (type extra).
+// crowd surrounds one real agent with thousands of members on loopback. A Cluster for each member
+// would need quadratic memory. So only the agent's neighbours and rumor successors are Clusters,
+// and all other members are stubs (type extra).
 type crowd struct {
 	t            *testing.T
 	maps         []Map
@@ -34,7 +35,8 @@ type crowd struct {
 	predecessors []*extra // predecessors are the stubs before the agent on the rumor ring. They send it the changes of all stubs.
 }
 
-// extra is a stub member that only answers probes. The crowd generates its summaries, watermarks and changes.
+// extra is a stub member that only answers probes. The crowd generates its summaries, watermarks
+// and changes.
 type extra struct {
 	wire.Meta
 	conn *net.UDPConn
@@ -160,7 +162,8 @@ func (e *extra) answerProbes() {
 	}
 }
 
-// redirectStreams proxies all TCP connections for the stubs to a real member, which answers their push/pulls.
+// redirectStreams proxies all TCP connections for the stubs to a real member, which answers their
+// push/pulls.
 func (c *crowd) redirectStreams() {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{Port: extraPort}) // The test has a network namespace of its own.
 	for err == nil {
@@ -176,8 +179,9 @@ func (c *crowd) redirectStreams() {
 	c.t.Error(err)
 }
 
-// publish gives the agent's neighbours a new summary of the named member. The summary's digests never match, so that member can
-// be shown in sync only indirectly, by a chain of comparisons between neighbours.
+// publish gives the agent's neighbours a new summary of the named member. The summary's digests
+// never match, so that member can be shown in sync only indirectly, by a chain of comparisons
+// between neighbours.
 func (c *crowd) publish(name string) {
 	version := uint64(time.Now().UnixNano())
 	s := wire.Summary{State: wire.State{Ready: true, Order: version, Capabilities: wire.AllCapabilities}, Roster: wire.Roster{Clock: time.Now().UnixNano()}}
@@ -196,7 +200,8 @@ func (c *crowd) publish(name string) {
 	}
 }
 
-// updateMarks advances the watermarks of all stubs at the agent's neighbours, in the steps that a Node uses by default.
+// updateMarks advances the watermarks of all stubs at the agent's neighbours, in the steps that a
+// Node uses by default.
 func (c *crowd) updateMarks() {
 	now, heard := time.Now().UnixNano(), make(map[string]int64)
 	var report crdt.Report
@@ -224,8 +229,8 @@ func (c *crowd) every(interval time.Duration, fn func(round int)) {
 	}()
 }
 
-// live keeps the stubs active: it renews their summaries and watermarks, and makes each stub rewrite its own key in the
-// first map once per writeEvery.
+// live keeps the stubs active: it renews their summaries and watermarks, and makes each stub
+// rewrite its own key in the first map once per writeEvery.
 func (c *crowd) live(agent netip.AddrPort, writeEvery time.Duration) {
 	size := time.Duration(len(c.extras))
 	c.every(size/proofFanout*DefaultConfig().SyncInterval/renewalsPerProof/size, func(round int) { c.publish(c.extras[round%len(c.extras)].Name()) })

@@ -22,8 +22,8 @@ import (
 
 const crowdHTTP = "127.0.0.1:7947"
 
-// A real agent with a kernel map stays in sync among 5,000 members that all write. The test logs what that costs the
-// agent. MAPGOSSIP_SIMULATE=MEMBERS/MAPS sets other sizes.
+// A real agent with a kernel map stays in sync among 5,000 members that all write. The test logs
+// what that costs the agent. MAPGOSSIP_SIMULATE=MEMBERS/MAPS sets other sizes.
 func TestAgentAmongFiveThousand(t *testing.T) {
 	need.Root(t)
 	if !aloneWith(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}) {
@@ -86,8 +86,8 @@ func TestAgentAmongFiveThousand(t *testing.T) {
 	}
 }
 
-// startAgent creates a kernel map for each spec, and starts the agent program on them. It returns the agent and the
-// first map.
+// startAgent creates a kernel map for each spec, and starts the agent program on them. It returns
+// the agent and the first map.
 func startAgent(t *testing.T, program, node, seed string, specs []Map) (_ *agenttest.Agent, first *ebpf.Map) {
 	agent := exec.Command(program, "agent", "--node", node, "--bind", crowdAddr(0, realPort).String(), "--http", crowdHTTP, "--join", seed,
 		"--state-dir", t.TempDir(), "--log-level", "warn")

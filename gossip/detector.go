@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 )
 
-// detector decides when a member is suspect or gone, from what memberlist reports and from probes of its
-// own. It also finds node IDs that two members use.
+// detector decides when a member is suspect or gone, from what memberlist reports and from probes
+// of its own. It also finds node IDs that two members use.
 type detector struct {
 	*env
 	mu        *guard
@@ -20,7 +20,8 @@ type detector struct {
 	roster    *roster
 }
 
-// depart handles memberlist's notice that a member has failed or left. It runs with memberlist's lock held.
+// depart handles memberlist's notice that a member has failed or left. It runs with memberlist's
+// lock held.
 func (de *detector) depart(run *run, name string) {
 	de.mu.Lock()
 	defer de.mu.Unlock()
@@ -58,9 +59,10 @@ func (de *detector) suspect(name string) {
 	}
 }
 
-// probeSuspect probes a suspect member until the member answers or is gone. memberlist would probe it only once per round
-// over all members, and does not report a refuted suspicion. A busy host may never answer a ping within the half-second
-// limit, so probeSuspect also queries the member's digests. Any message from the member ends the suspicion.
+// probeSuspect probes a suspect member until the member answers or is gone. memberlist would probe
+// it only once per round over all members, and does not report a refuted suspicion. A busy host may
+// never answer a ping within the half-second limit, so probeSuspect also queries the member's
+// digests. Any message from the member ends the suspicion.
 func (de *detector) probeSuspect(name string) {
 	for {
 		de.mu.Lock()
@@ -90,8 +92,9 @@ func (de *detector) probeSuspect(name string) {
 	}
 }
 
-// departWhenSilent keeps replicating with a slow member that memberlist has declared dead, for as long as the member still
-// sends messages. It returns when memberlist readmits the member, or when the member falls silent or leaves.
+// departWhenSilent keeps replicating with a slow member that memberlist has declared dead, for as
+// long as the member still sends messages. It returns when memberlist readmits the member, or when
+// the member falls silent or leaves.
 func (de *detector) departWhenSilent(r *member) {
 	for worker.Pause(de.life.ctx, swim.ProbeInterval) {
 		de.mu.Lock()

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// digester builds the digest reports of this member and compares the reports of other members with the local maps. It
-// records each result as evidence for readiness and for being in sync.
+// digester builds the digest reports of this member and compares the reports of other members with
+// the local maps. It records each result as evidence for readiness and for being in sync.
 type digester struct {
 	*env
 	life      *lifecycle
@@ -21,8 +21,9 @@ type digester struct {
 	proofs    *proofs
 }
 
-// unseen appends to differ each shared map whose digest in the other member's reply (theirs) is not equal to the digest that
-// this member sent in its query (mine). For such a map, the other member has not seen the two sides agree.
+// unseen appends to differ each shared map whose digest in the other member's reply (theirs) is not
+// equal to the digest that this member sent in its query (mine). For such a map, the other member
+// has not seen the two sides agree.
 func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 	for _, t := range theirs.Maps {
 		saw := slices.ContainsFunc(mine.Maps, func(m wire.MapState) bool {
@@ -35,12 +36,13 @@ func (dg *digester) unseen(differ []string, mine, theirs wire.State) []string {
 	return differ
 }
 
-// compareDigests compares a member's report with the local maps, and records the result. differ names the shared maps whose
-// digests differ, or whose floors (the time up to which tombstones were collected) differ, which makes digests incomparable.
-// ours has the local states that were compared. The member's Progress is merged first, which may raise the local floor.
+// compareDigests compares a member's report with the local maps, and records the result. differ
+// names the shared maps whose digests differ, or whose floors (the time up to which tombstones were
+// collected) differ, which makes digests incomparable. ours has the local states that were
+// compared. The member's Progress is merged first, which may raise the local floor.
 //
-// asked is a Config.Boot time before the member computed its digests, or 0 if unknown. compareDigests fails if either side
-// has no digest, or if a map's field layouts have not been compared yet.
+// asked is a Config.Boot time before the member computed its digests, or 0 if unknown. compareDigests
+// fails if either side has no digest, or if a map's field layouts have not been compared yet.
 func (dg *digester) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
 	reported := make(map[*localMap]*wire.MapState, len(theirs.Maps))
 	var common []*localMap
@@ -102,8 +104,9 @@ func mapState(ctx context.Context, stores Stores, m *localMap) (wire.MapState, e
 	return state, err
 }
 
-// state returns this member's report of its maps, and the value of localMaps.changes at that moment. The report omits all
-// digests before Run, and any digest that the replica does not deliver before ctx ends.
+// state returns this member's report of its maps, and the value of localMaps.changes at that
+// moment. The report omits all digests before Run, and any digest that the replica does not deliver
+// before ctx ends.
 func (dg *digester) state(ctx context.Context) (s wire.State, changes uint64) {
 	s, all, changes := dg.reports.own()
 	if !dg.life.running.Load() {

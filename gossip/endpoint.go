@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// endpoint holds this member's network resources: the port, the keys and the current memberlist instance. It is safe for
-// concurrent use after Open has set it up.
+// endpoint holds this member's network resources: the port, the keys and the current memberlist
+// instance. It is safe for concurrent use after Open has set it up.
 type endpoint struct {
 	life *lifecycle
 
@@ -41,8 +41,8 @@ func (e *endpoint) nextPacket() (memberlist.Packet, bool) {
 	}
 }
 
-// writePacket sends a packet in memberlist's format. With encryption on, it adds the outer encryption layer if the receiver
-// supports that layer.
+// writePacket sends a packet in memberlist's format. With encryption on, it adds the outer
+// encryption layer if the receiver supports that layer.
 func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.Time, err error) {
 	if e.keys != nil && wire.KnowsGuests(to.Name) {
 		if packet, err = e.keys.SealPacket(packet); err != nil {
@@ -83,10 +83,12 @@ func (e *endpoint) ping(name, addr string) error {
 
 func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }
 
-// lateness returns memberlist's health score: 0 while this host's probes are answered in time, and up to 7.
+// lateness returns memberlist's health score: 0 while this host's probes are answered in time, and
+// up to 7.
 func (e *endpoint) lateness() int { return e.me().list.GetHealthScore() }
 
-// whyNoJoin checks the TCP path to addr, and explains to the operator why the join there failed with err.
+// whyNoJoin checks the TCP path to addr, and explains to the operator why the join there failed
+// with err.
 func (e *endpoint) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams
 	if e.transport != nil {

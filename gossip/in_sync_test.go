@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// An anti-entropy session starts while entries wait to be written to a kernel map. That backlog clears, and new entries
-// appear, before the session is recorded. Such a session must not count as evidence of being in sync, but the next session
-// must.
+// An anti-entropy session starts while entries wait to be written to a kernel map. That backlog
+// clears, and new entries appear, before the session is recorded. Such a session must not count as
+// evidence of being in sync, but the next session must.
 func TestProofBegunInDoubt(t *testing.T) {
 	slow := lan
 	slow.Delay = 30 * time.Millisecond
@@ -51,8 +51,8 @@ func TestProofBegunInDoubt(t *testing.T) {
 	}
 }
 
-// A short backlog of kernel writes does not void earlier evidence of being in sync. While a member writes, digests rarely
-// match, so new evidence would have to wait for the next session.
+// A short backlog of kernel writes does not void earlier evidence of being in sync. While a member
+// writes, digests rarely match, so new evidence would have to wait for the next session.
 func TestShortDoubtKeepsProofs(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, seeds()), w.start("b", addrB, seeds(addrA))

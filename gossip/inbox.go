@@ -8,12 +8,13 @@ import (
 )
 
 const (
-	// An inbox with maxInbox frames or maxInboxBytes is full, and drops further frames. A sender's flow-control window is
-	// smaller, so only a sender that ignores its window, or a flood of packets, reaches these limits.
+	// An inbox with maxInbox frames or maxInboxBytes is full, and drops further frames. A sender's
+	// flow-control window is smaller, so only a sender that ignores its window, or a flood of
+	// packets, reaches these limits.
 	maxInbox      = 4096
 	maxInboxBytes = 24 << 20
-	// maxWaitingBytes limits all inboxes together, because one host may use many member names. The first freeInboxBytes of
-	// each inbox do not count.
+	// maxWaitingBytes limits all inboxes together, because one host may use many member names. The
+	// first freeInboxBytes of each inbox do not count.
 	maxWaitingBytes = 256 << 20
 	freeInboxBytes  = 64 << 10
 	frameExtra      = 512 // frameExtra is the memory overhead of one queued frame, in bytes.
@@ -35,8 +36,8 @@ func newInbox(limit int, waiting *atomic.Int64) *inbox {
 	return &inbox{waiting: waiting, limit: limit}
 }
 
-// charge adds bytes, which may be negative, to the size of this inbox. It reports whether the growth takes all inboxes
-// together above maxWaitingBytes.
+// charge adds bytes, which may be negative, to the size of this inbox. It reports whether the
+// growth takes all inboxes together above maxWaitingBytes.
 func (i *inbox) charge(bytes int) (over bool) {
 	before := max(0, i.bytes-freeInboxBytes)
 	i.bytes += bytes
@@ -59,8 +60,8 @@ func (i *inbox) raise(limit int) {
 	i.limit = max(i.limit, limit)
 }
 
-// put queues a frame without blocking. It returns false if this inbox is closed or full, or if the limit for all inboxes is
-// reached.
+// put queues a frame without blocking. It returns false if this inbox is closed or full, or if the
+// limit for all inboxes is reached.
 func (i *inbox) put(f wire.Frame) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

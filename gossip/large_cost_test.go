@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// dialLog records between which members streams were opened. A real transport needs a connection for each such pair.
+// dialLog records between which members streams were opened. A real transport needs a connection
+// for each such pair.
 type dialLog struct {
 	mu    sync.Mutex
 	pairs map[[2]string]bool
@@ -44,7 +45,8 @@ func (d *dialLog) take() map[[2]string]bool {
 	return pairs
 }
 
-// sent returns the totals that all members have sent: the number of packets and streams, and the number of bytes.
+// sent returns the totals that all members have sent: the number of packets and streams, and the
+// number of bytes.
 func (w *world) sent() (messages, bytes float64) {
 	for _, m := range w.members {
 		traffic := w.net.Traffic(m.addr)
@@ -53,8 +55,8 @@ func (w *world) sent() (messages, bytes float64) {
 	return messages, bytes
 }
 
-// compareCosts grows a cluster from the size some to the size many. It checks that the traffic of an idle member at most
-// doubles, and that only a few members connect to a member that joins and dies.
+// compareCosts grows a cluster from the size some to the size many. It checks that the traffic of an
+// idle member at most doubles, and that only a few members connect to a member that joins and dies.
 func compareCosts(t *testing.T, some, many int) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const watch = 30 * time.Second
@@ -85,7 +87,8 @@ func compareCosts(t *testing.T, some, many int) {
 				callers++
 			}
 		}
-		// Besides the neighbours, memberlist dials after each failed probe: about once a second in the whole cluster.
+		// Besides the neighbours, memberlist dials after each failed probe: about once a second in
+		// the whole cluster.
 		if t.Logf("%d members dial a member that joins and dies", callers); callers > 2*overlay.Rings+int(watch.Seconds()) {
 			t.Error("too many")
 		}

@@ -10,8 +10,8 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// One of three racks loses power. Each survivor writes at once, long before failure detection notices the loss, and its
-// rumor must still reach all survivors.
+// One of three racks loses power. Each survivor writes at once, long before failure detection
+// notices the loss, and its rumor must still reach all survivors.
 func TestRumorsSurviveRack(t *testing.T) {
 	need.Long(t)
 	const size = 39

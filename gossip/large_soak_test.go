@@ -28,8 +28,8 @@ func simulatedSize(t *testing.T) int {
 
 func TestCostAmongThousandMembers(t *testing.T) { compareCosts(t, 100, simulatedSize(t)) }
 
-// writeWithoutRumors changes one key each second, and updates the map's progress as a Node does. No two digests are ever
-// equal, as under heavy writes, but nearly all traffic is protocol overhead.
+// writeWithoutRumors changes one key each second, and updates the map's progress as a Node does. No
+// two digests are ever equal, as under heavy writes, but nearly all traffic is protocol overhead.
 func writeWithoutRumors(m *agent) {
 	m.replica.mu.Lock()
 	defer m.replica.mu.Unlock()
@@ -53,8 +53,8 @@ func writeWithoutRumors(m *agent) {
 	})
 }
 
-// While all members write, a member's protocol overhead among 1,000 members is at most twice that among 100. All members
-// soon notice a member whose entries stay different.
+// While all members write, a member's protocol overhead among 1,000 members is at most twice that
+// among 100. All members soon notice a member whose entries stay different.
 func TestUpkeepAmongThousandWriters(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const settle, watch, notice = 90 * time.Second, 30 * time.Second, 2 * time.Minute

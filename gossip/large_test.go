@@ -30,7 +30,8 @@ func (w *world) openNumbered(i int, change func(i int, c *Config)) *agent {
 	return m
 }
 
-// growTo starts 50 members a second until the cluster has the given size, and waits until all members are in sync.
+// growTo starts 50 members a second until the cluster has the given size, and waits until all
+// members are in sync.
 func (w *world) growTo(size int, change func(i int, c *Config)) {
 	w.t.Helper()
 	for i := len(w.members); i < size; i++ {
@@ -40,7 +41,8 @@ func (w *world) growTo(size int, change func(i int, c *Config)) {
 	awaitSync(w.t, 3*time.Minute, w.members)
 }
 
-// objection returns "" if m sees exactly size living members and all are in sync. Otherwise it says what is wrong.
+// objection returns "" if m sees exactly size living members and all are in sync. Otherwise it says
+// what is wrong.
 func objection(m *agent, size int) string {
 	if ok, why := m.Filled("flows"); !ok {
 		return m.node + ": " + why
@@ -139,8 +141,8 @@ func TestLargeClusterReportsFaults(t *testing.T) {
 	})
 }
 
-// A large cluster converges after a partition. Each half counts as a small cluster meanwhile, so the size crosses the
-// threshold in both directions.
+// A large cluster converges after a partition. Each half counts as a small cluster meanwhile, so
+// the size crosses the threshold in both directions.
 func TestLargeClusterHeals(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -165,8 +167,8 @@ func TestLargeClusterHeals(t *testing.T) {
 	})
 }
 
-// After a restart of all members, no member can serve an initial sync, and each has an entry that no other member has. Every
-// member must get all entries before it is ready.
+// After a restart of all members, no member can serve an initial sync, and each has an entry that
+// no other member has. Every member must get all entries before it is ready.
 func TestLargeClusterFillsWithoutSource(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -197,8 +199,8 @@ func TestLargeClusterFillsWithoutSource(t *testing.T) {
 	})
 }
 
-// A large cluster stays in sync although only four members share a second map, and four other members run a release without
-// summaries.
+// A large cluster stays in sync although only four members share a second map, and four other
+// members run a release without summaries.
 func TestLargeClusterOfUnequalMembers(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -231,8 +233,8 @@ func TestLargeClusterOfUnequalMembers(t *testing.T) {
 	})
 }
 
-// awaitComplete waits until all members have finished the initial sync of a map. It fails if a member finishes without the
-// one entry that each member has contributed.
+// awaitComplete waits until all members have finished the initial sync of a map. It fails if a
+// member finishes without the one entry that each member has contributed.
 func awaitComplete(t *testing.T, mapName string, members []*agent) {
 	t.Helper()
 	t.Log("filled after", within(t, time.Minute, "filled", func() bool {
@@ -251,7 +253,8 @@ func TestLargeClusterKeepsTombstonesForAll(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		w.growTo(largeSize, nil)
-		// advance updates each member's progress as a Node does, and counts the members that could drop the tombstone.
+		// advance updates each member's progress as a Node does, and counts the members that could
+		// drop the tombstone.
 		advance := func(d time.Duration, deleted int64) (stable int) {
 			for end := time.Now().Add(d); time.Now().Before(end) && stable < largeSize; time.Sleep(time.Second) {
 				stable = 0

@@ -8,11 +8,12 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// maxListed limits the members in one push/pull, which lists both the living and the recently departed members.
+// maxListed limits the members in one push/pull, which lists both the living and the recently
+// departed members.
 const maxListed = 2 * (maxMembers + maxMembers)
 
-// listEditor is the swim.Editor of one stream. It translates member lists for earlier releases, and adds a description of this
-// member's seeds (wire.Card) to a join.
+// listEditor is the swim.Editor of one stream. It translates member lists for earlier releases, and
+// adds a description of this member's seeds (wire.Card) to a join.
 type listEditor struct {
 	*env
 	net        *endpoint
@@ -30,8 +31,8 @@ func (c *Cluster) newListEditor() listEditor {
 	return listEditor{env: c.env, net: c.net, identity: c.identity, resolver: c.resolver, unifier: c.unifier, introducer: c.introducer}
 }
 
-// intercept wraps conn so that its push/pulls pass through the editor. The stream gets a copy of t, because Inbound changes
-// the editor.
+// intercept wraps conn so that its push/pulls pass through the editor. The stream gets a copy of t,
+// because Inbound changes the editor.
 func (t listEditor) intercept(conn net.Conn, to hearing) net.Conn {
 	t.to = to
 	return &swim.Stream{Conn: conn, Cluster: t.cfg.Cluster, Keys: t.net.keys, MaxMembers: maxListed, Editor: &t}
@@ -59,8 +60,8 @@ func (t *listEditor) Outbound(m *swim.PushPull) (changed bool) {
 	return translateFor(t.to, m) || t.card != nil
 }
 
-// heard inspects an inbound push/pull before memberlist reads it. If a member of another cluster is joining, heard returns
-// the encoded wire.Card for the answer, and otherwise nil.
+// heard inspects an inbound push/pull before memberlist reads it. If a member of another cluster is
+// joining, heard returns the encoded wire.Card for the answer, and otherwise nil.
 func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	if !m.Join {
 		return nil // This is a periodic push/pull within the cluster.
@@ -69,8 +70,8 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
-		// A member of an earlier release sends no wire.Card to describe its seeds. If it reports the stage wire.Alone, assume that
-		// it has no seed other than itself.
+		// A member of an earlier release sends no wire.Card to describe its seeds. If it reports
+		// the stage wire.Alone, assume that it has no seed other than itself.
 		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone
 	}
 	switch {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The number of store reads during a join grows linearly with the number of maps, not quadratically. Each read waits for an
-// iteration of the event loop.
+// The number of store reads during a join grows linearly with the number of maps, not
+// quadratically. Each read waits for an iteration of the event loop.
 func TestJoinWithManyMaps(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		reads := func(n int, addr, other string) (each float64) {
@@ -37,7 +37,8 @@ func TestJoinWithManyMaps(t *testing.T) {
 	})
 }
 
-// The cost of Filled does not grow with the number of maps, because a Node calls it for each map every second.
+// The cost of Filled does not grow with the number of maps, because a Node calls it for each map
+// every second.
 func TestFilledCostsOneMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // This test is not parallel, because it counts the allocations of the whole process.
 		w := newWorld(t, lan)

@@ -19,8 +19,8 @@ var thin = simnet.Link{Delay: time.Millisecond, Rate: 100 << 10}
 
 const fillEntries = 2000
 
-// fillWholly waits until the members have finished their initial sync. It fails if a member reports that before it has want
-// entries.
+// fillWholly waits until the members have finished their initial sync. It fails if a member reports
+// that before it has want entries.
 func fillWholly(t *testing.T, limit time.Duration, want int, members ...*agent) {
 	t.Helper()
 	within(t, limit, "all are filled", func() bool {
@@ -36,8 +36,8 @@ func fillWholly(t *testing.T, limit time.Duration, want int, members ...*agent) 
 	})
 }
 
-// Three empty members meet each other before the member with the entries answers. They must not accept each other as the
-// source of their initial sync.
+// Three empty members meet each other before the member with the entries answers. They must not
+// accept each other as the source of their initial sync.
 func TestNewcomersDoNotFillEachOther(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		addrs := []string{addrA, "10.0.1.1:7946", "10.0.1.2:7946", "10.0.1.3:7946"}
@@ -54,8 +54,8 @@ func TestNewcomersDoNotFillEachOther(t *testing.T) {
 	})
 }
 
-// All members start together, each with entries that no other member has. The initial sync must collect the entries of every
-// member.
+// All members start together, each with entries that no other member has. The initial sync must
+// collect the entries of every member.
 func TestStartOfAllFillsFromEveryMember(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		const members, each = 5, fillEntries / 5
@@ -77,8 +77,8 @@ func TestStartOfAllFillsFromEveryMember(t *testing.T) {
 	})
 }
 
-// The only ready member is cut off during the initial sync of two newcomers. The newcomers reach each other, but must wait
-// for that member.
+// The only ready member is cut off during the initial sync of two newcomers. The newcomers reach
+// each other, but must wait for that member.
 func TestFillWaitsForLostSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const manyEntries = 40_000 // This is more than a session has in flight.
@@ -105,7 +105,8 @@ func TestFillWaitsForLostSource(t *testing.T) {
 	})
 }
 
-// The only ready member shuts down cleanly before it has sent all entries. The newcomers wait for it for RestartTime.
+// The only ready member shuts down cleanly before it has sent all entries. The newcomers wait for
+// it for RestartTime.
 func TestFillWaitsForRestartOfSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const manyEntries = 100_000 // This is more than Leave can send in time.
@@ -134,8 +135,8 @@ func TestFillWaitsForRestartOfSource(t *testing.T) {
 	})
 }
 
-// A pool was scaled to zero. New hosts start first and become ready. When the host with the entries returns, the new hosts
-// must repeat their initial sync.
+// A pool was scaled to zero. New hosts start first and become ready. When the host with the entries
+// returns, the new hosts must repeat their initial sync.
 func TestYoungerClusterFillsAgain(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		pool := seeds(addrA, addrB, addrC)
@@ -167,8 +168,8 @@ func TestYoungerClusterFillsAgain(t *testing.T) {
 	})
 }
 
-// A host with an older store joins a cluster, which keeps its ID. The members are not ready until they have that host's
-// entries.
+// A host with an older store joins a cluster, which keeps its ID. The members are not ready until
+// they have that host's entries.
 func TestOlderStoreIsWaitedFor(t *testing.T) {
 	for name, origin := range map[string]func() int64{
 		"an hour older":      func() int64 { return time.Now().Add(-time.Hour).UnixNano() },
@@ -197,7 +198,8 @@ func TestOlderStoreIsWaitedFor(t *testing.T) {
 	}
 }
 
-// The arrival of a restarted or new host makes no other member unready, not even a member whose only map was added later.
+// The arrival of a restarted or new host makes no other member unready, not even a member whose
+// only map was added later.
 func TestKnownAgeLeavesMapsFilled(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		later := flows
@@ -244,7 +246,8 @@ func (f firewalled) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	return f.Transport.DialTimeout(addr, timeout)
 }
 
-// openSince opens a member whose store was created at origin, and whose streams do not reach the blocked addresses.
+// openSince opens a member whose store was created at origin, and whose streams do not reach the
+// blocked addresses.
 func (w *world) openSince(origin time.Time, node, addr string, change func(*Config), blocked ...string) *agent {
 	m, err := w.open(node, addr, func(c *Config) {
 		change(c)
@@ -257,8 +260,8 @@ func (w *world) openSince(origin time.Time, node, addr string, change func(*Conf
 	return m
 }
 
-// unfilledFor watches the members for the duration while, and returns for how long at least one of them had an unfinished
-// initial sync.
+// unfilledFor watches the members for the duration while, and returns for how long at least one of
+// them had an unfinished initial sync.
 func unfilledFor(while time.Duration, members ...*agent) (unfilled time.Duration) {
 	const step = 50 * time.Millisecond
 	for range while / step {
@@ -269,7 +272,8 @@ func unfilledFor(while time.Duration, members ...*agent) (unfilled time.Duration
 	return unfilled
 }
 
-// A new host reaches only one of two members. That member has all entries, so it suffices for the initial sync.
+// A new host reaches only one of two members. That member has all entries, so it suffices for the
+// initial sync.
 func TestNewcomerNeedsOneSource(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.openSince(time.Now(), "a", addrA, seeds()), w.openSince(time.Now(), "b", addrB, seeds(addrA))
@@ -284,8 +288,9 @@ func TestNewcomerNeedsOneSource(t *testing.T) {
 	})
 }
 
-// A host's store looks oldest, because the host started first or its clock is behind. A firewall lets the host join, but
-// blocks anti-entropy. The members that carry the traffic must not wait for that host indefinitely.
+// A host's store looks oldest, because the host started first or its clock is behind. A firewall
+// lets the host join, but blocks anti-entropy. The members that carry the traffic must not wait for
+// that host indefinitely.
 func TestOlderHostBehindFirewall(t *testing.T) {
 	for name, c := range map[string]struct {
 		inbound, restarted bool
@@ -343,8 +348,8 @@ func TestEmptyOlderStoreIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// The only source is cut off during a newcomer's initial sync. An agent that starts afterwards has never met the source, and
-// must wait for it too.
+// The only source is cut off during a newcomer's initial sync. An agent that starts afterwards has
+// never met the source, and must wait for it too.
 func TestLateAgentWaitsForLostSource(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		start := func(node, addr string, seeds ...string) *agent {
@@ -377,8 +382,8 @@ func TestLateAgentWaitsForLostSource(t *testing.T) {
 	})
 }
 
-// An agent started before its maps were loaded, so its boot ID is older than all stores. All hosts go down, and that agent
-// stays down. The other members had all its entries, so they must not wait for it.
+// An agent started before its maps were loaded, so its boot ID is older than all stores. All hosts go
+// down, and that agent stays down. The other members had all its entries, so they must not wait for it.
 func TestRestartOfAllDoesNotWaitForEarlyAgent(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		pool, loaded := seeds(addrA, addrB, addrC), time.Now()
@@ -399,8 +404,8 @@ func TestRestartOfAllDoesNotWaitForEarlyAgent(t *testing.T) {
 	})
 }
 
-// The first host restarts with its state, while another member is alive and has written more. No seed leads to that member,
-// so the host must sync from the address that it remembers.
+// The first host restarts with its state, while another member is alive and has written more. No
+// seed leads to that member, so the host must sync from the address that it remembers.
 func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	for name, own := range map[string][]string{"its own seed": {addrA}, "no seed": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -420,7 +425,8 @@ func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	}
 }
 
-// The first host was down for longer than ForgetAfter. It must still sync from the member that it remembers, which is alive.
+// The first host was down for longer than ForgetAfter. It must still sync from the member that it
+// remembers, which is alive.
 func TestFirstHostFillsAfterLongAbsence(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, patient()), w.start("b", addrB, patient(addrA))
@@ -434,8 +440,8 @@ func TestFirstHostFillsAfterLongAbsence(t *testing.T) {
 	})
 }
 
-// An older host without the map returns and merges with a younger cluster. The repeated initial sync must not wait for a
-// member that was already dead before the merge.
+// An older host without the map returns and merges with a younger cluster. The repeated initial
+// sync must not wait for a member that was already dead before the merge.
 func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		pool := patient(addrA, addrB, addrC, addrD)

@@ -8,17 +8,18 @@ import (
 	"github.com/mapgossip/mapgossip/internal/outline"
 )
 
-// An outline is the field layout of a map's key and value (package outline). Maps of equal type and sizes can still have
-// their fields at different offsets, so reports and batches carry the ID of the sender's outline. Equal IDs mean equal
-// layouts. Different IDs can also result from a renamed field, so a report to a member with another ID includes the outline,
-// and the receiver compares the offsets.
+// An outline is the field layout of a map's key and value (package outline). Maps of equal type and
+// sizes can still have their fields at different offsets, so reports and batches carry the ID of the
+// sender's outline. Equal IDs mean equal layouts. Different IDs can also result from a renamed field,
+// so a report to a member with another ID includes the outline, and the receiver compares the offsets.
 //
-// Until that comparison, the receiver accepts neither entries nor digests. But it still counts the sender as replicating the
-// map, because a member that stops replicating loses its connections, and tombstones do not wait for it.
+// Until that comparison, the receiver accepts neither entries nor digests. But it still counts the
+// sender as replicating the map, because a member that stops replicating loses its connections, and
+// tombstones do not wait for it.
 
 const (
-	// unreportedOutline is the placeholder ID for a map that is known only from a push/pull, which carries no layout IDs.
-	// Real IDs are odd, so none collides with it.
+	// unreportedOutline is the placeholder ID for a map that is known only from a push/pull, which
+	// carries no layout IDs. Real IDs are odd, so none collides with it.
 	unreportedOutline = 2
 	// maxComparisons limits the cached layout comparisons of one map.
 	maxComparisons = 256
@@ -34,8 +35,8 @@ func outlineID(text string) uint64 {
 	return sum.Sum64() | 1
 }
 
-// localOutline holds the field layout of a local map, and caches its comparisons with the layouts of other members. Safe for
-// concurrent use.
+// localOutline holds the field layout of a local map, and caches its comparisons with the layouts
+// of other members. Safe for concurrent use.
 type localOutline struct {
 	spec Map // spec includes Outline and OutlineID, and never changes.
 
@@ -49,11 +50,13 @@ func (m *localMap) setOutline(text string) {
 	m.outline.Store(o)
 }
 
-// Spec returns the map's description, including its current field layout. The caller must not change the result.
+// Spec returns the map's description, including its current field layout. The caller must not
+// change the result.
 func (m *localMap) Spec() *Map { return &m.outline.Load().spec }
 
-// compareOutline compares the field layouts of the local map and theirs. moved describes a field whose offset differs, or is
-// empty. pending means that no member has sent the other layout yet. Maps of different types or sizes are not compared.
+// compareOutline compares the field layouts of the local map and theirs. moved describes a field
+// whose offset differs, or is empty. pending means that no member has sent the other layout yet.
+// Maps of different types or sizes are not compared.
 func (m *localMap) compareOutline(theirs Map) (moved string, pending bool) {
 	o, id := m.outline.Load(), theirs.OutlineID
 	if id == 0 || o.spec.OutlineID == 0 || id == o.spec.OutlineID || !m.SameShape(theirs) {
@@ -74,15 +77,15 @@ func (m *localMap) compareOutline(theirs Map) (moved string, pending bool) {
 	return o.moved[id], false
 }
 
-// awaitsOutline reports whether the field layout of theirs must still arrive before it can be compared with the local
-// layout.
+// awaitsOutline reports whether the field layout of theirs must still arrive before it can be
+// compared with the local layout.
 func (m *localMap) awaitsOutline(theirs Map) bool {
 	_, pending := m.compareOutline(theirs)
 	return pending
 }
 
-// SetOutline replaces the field layout of a map whose entries stay valid, as after a field was renamed. It ignores a map
-// that this member does not have, and does not block.
+// SetOutline replaces the field layout of a map whose entries stay valid, as after a field was
+// renamed. It ignores a map that this member does not have, and does not block.
 func (c *Cluster) SetOutline(mapName, text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,8 +17,8 @@ func outlined(text string, seeds ...string) func(*Config) {
 	return func(c *Config) { c.Maps[0].Outline, c.Seeds = text, seeds }
 }
 
-// Two members exchange entries unless a field has different offsets in their layouts. Both write while they meet, so that
-// rumors arrive before the first report of the layout.
+// Two members exchange entries unless a field has different offsets in their layouts. Both write
+// while they meet, so that rumors arrive before the first report of the layout.
 func TestOutlinesAtFirstContact(t *testing.T) {
 	for name, text := range map[string]string{"equal": denyFirst, "renamed": dropFirst, "unknown": "", "moved": portFirst} {
 		t.Run(name, func(t *testing.T) {

@@ -10,8 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A member that is gone stays relevant for as long as it is awaited, that is, expected back. Until then it is reported as
-// missing, named in this member's answers to polls (rosters), and redialled. members.awaits implements the rule:
+// A member that is gone stays relevant for as long as it is awaited, that is, expected back. Until
+// then it is reported as missing, named in this member's answers to polls (rosters), and redialled.
+// members.awaits implements the rule:
 //
 //	state  removed  what happened                                      awaited
 //	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
@@ -19,18 +20,19 @@ import (
 //	left   no       it stopped in order                                no
 //	left   yes      it left for good, or Remove was called             no
 //
-// One exception: a member that is alone still reports the last departed member as missing, unless that member matches the
-// last row.
+// One exception: a member that is alone still reports the last departed member as missing, unless
+// that member matches the last row.
 //
-// Any other departed member is forgotten, except for a small wire.PastMember record, and no roster names it. If another
-// member's roster still does, the next roster for that member corrects it (roster.go). So the decision reaches all members
-// that need it, and costs nothing afterwards.
+// Any other departed member is forgotten, except for a small wire.PastMember record, and no roster
+// names it. If another member's roster still does, the next roster for that member corrects it
+// (roster.go). So the decision reaches all members that need it, and costs nothing afterwards.
 //
-// Only a member that left stops delaying the removal of tombstones (Cluster.Taking). A dead member that was dropped from DNS
-// may be rebooting, and would resurrect its last writes if their tombstones were gone.
+// Only a member that left stops delaying the removal of tombstones (Cluster.Taking). A dead member
+// that was dropped from DNS may be rebooting, and would resurrect its last writes if their
+// tombstones were gone.
 
-// showLeft is how long a member that left is still listed and redialled, so that the operator who stopped it sees the
-// outcome.
+// showLeft is how long a member that left is still listed and redialled, so that the operator who
+// stopped it sees the outcome.
 const showLeft = 20 * time.Second
 
 // awaits reports whether a member is dead and expected back.
@@ -48,8 +50,8 @@ func (m *members) awaited() (gone []Gone, sum uint64) {
 	return gone, sum
 }
 
-// missed returns, by node ID, the departed members that are reported as missing: those expected back, and the result of
-// lastPartner.
+// missed returns, by node ID, the departed members that are reported as missing: those expected
+// back, and the result of lastPartner.
 func (m *members) missed() map[string]*member {
 	missed := m.latestGone()
 	last := m.lastPartner(missed)
@@ -57,8 +59,9 @@ func (m *members) missed() map[string]*member {
 	return missed
 }
 
-// lastPartner returns the member whose departure left this member alone. It returns nil if this member has a peer, or if the
-// last departure was meant to be permanent. gone is the result of members.latestGone.
+// lastPartner returns the member whose departure left this member alone. It returns nil if this
+// member has a peer, or if the last departure was meant to be permanent. gone is the result of
+// members.latestGone.
 func (m *members) lastPartner(gone map[string]*member) (last *member) {
 	for _, r := range m.byName {
 		switch {
@@ -75,7 +78,8 @@ func (m *members) lastPartner(gone map[string]*member) (last *member) {
 	return last
 }
 
-// shown returns, by node ID, the departed members that the status lists: the missing members, and those that have just left.
+// shown returns, by node ID, the departed members that the status lists: the missing members, and
+// those that have just left.
 func (m *members) shown() map[string]*member {
 	shown, now := m.missed(), m.cfg.Now()
 	for node, r := range m.latestGone() {
@@ -86,9 +90,10 @@ func (m *members) shown() map[string]*member {
 	return shown
 }
 
-// forgetGone drops the record of each departed member that is not reported as missing. A record stays for at least reapTime,
-// because roomFor counts recent departures to limit new members. If there are more records than goneLimit, forgetGone also drops
-// the oldest ones, and those of missing members last.
+// forgetGone drops the record of each departed member that is not reported as missing. A record
+// stays for at least reapTime, because roomFor counts recent departures to limit new members. If
+// there are more records than goneLimit, forgetGone also drops the oldest ones, and those of
+// missing members last.
 func (m *members) forgetGone() {
 	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
 	var gone []*member
@@ -115,7 +120,8 @@ func (m *members) forgetGone() {
 	}
 }
 
-// Knew reports whether the node ID belongs to a living member, a departed member, or one of the last 1024 forgotten members.
+// Knew reports whether the node ID belongs to a living member, a departed member, or one of the
+// last 1024 forgotten members.
 func (c *Cluster) Knew(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,8 +129,8 @@ func (c *Cluster) Knew(node string) bool {
 	return past || c.members.living()[node] || c.members.latestGone()[node] != nil
 }
 
-// Dismissed reports whether the node ID belongs to a member that is gone and not expected back. It is false for an unknown
-// ID.
+// Dismissed reports whether the node ID belongs to a member that is gone and not expected back. It
+// is false for an unknown ID.
 func (c *Cluster) Dismissed(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,8 +148,8 @@ func pastOf(g Gone) wire.PastMember {
 	return wire.PastMember{ID: wire.PastID(g.Node), Start: g.Start, Since: g.Since.Unix(), Left: g.State == StateLeft, Removed: g.Removed}
 }
 
-// add records forgotten members. It keeps only the latest instance of each member, and merges the Left and Removed flags of
-// records about the same instance.
+// add records forgotten members. It keeps only the latest instance of each member, and merges the
+// Left and Removed flags of records about the same instance.
 func (p *pastMembers) add(members ...wire.PastMember) {
 	if *p == nil {
 		*p = make(pastMembers)
@@ -173,7 +179,8 @@ func (past pastMembers) list() wire.Past {
 	})
 }
 
-// amend adds to g that the member has left or was removed, if that is recorded for the same instance or a later one.
+// amend adds to g that the member has left or was removed, if that is recorded for the same
+// instance or a later one.
 func (past pastMembers) amend(g Gone) Gone {
 	if m, is := past[wire.PastID(g.Node)]; is && m.Start >= g.Start {
 		if g.Removed = g.Removed || m.Removed; m.Left {

@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// An earlier release answers polls with a list (its roster) that names every member that ever departed, and expects a dead
-// member back until it is corrected. Such a roster must not revive a forgotten member here, unless it names a later instance or
-// a member that is still expected back.
+// An earlier release answers polls with a list (its roster) that names every member that ever
+// departed, and expects a dead member back until it is corrected. Such a roster must not revive a
+// forgotten member here, unless it names a later instance or a member that is still expected back.
 func TestReleasedRosterRevivesNone(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
@@ -55,8 +55,8 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 	})
 }
 
-// Release 7e80a18 is notified only of members that left. It could not remove a member that was reported as dead and not
-// expected back.
+// Release 7e80a18 is notified only of members that left. It could not remove a member that was
+// reported as dead and not expected back.
 func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 	disputed := []Gone{{State: StateDead, Removed: true}, {State: StateLeft}}
 	for bootID, want := range map[string]int{"m0123456789abcde": 1, wire.NewBootID(make([]byte, 4), 0): 2} {
@@ -67,8 +67,8 @@ func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 	}
 }
 
-// ExpectsEarlier is true for a dead member of an earlier release that is expected back, and for a short time after such a
-// member has stopped.
+// ExpectsEarlier is true for a dead member of an earlier release that is expected back, and for a
+// short time after such a member has stopped.
 func TestExpectsEarlier(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)

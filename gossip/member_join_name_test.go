@@ -20,8 +20,8 @@ func (w *world) startListed(name *service, i int) *agent {
 	return w.start(fmt.Sprint("n", i), numberedAddr(i), name.as("all.example"))
 }
 
-// During a rollout behind one DNS name, each host needs only a few join attempts. As with a headless Kubernetes Service, the
-// name lists each host a moment before its agent starts.
+// During a rollout behind one DNS name, each host needs only a few join attempts. As with a
+// headless Kubernetes Service, the name lists each host a moment before its agent starts.
 func TestRolloutBehindOneName(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -61,8 +61,8 @@ func TestClustersBehindLongNameMeet(t *testing.T) {
 	})
 }
 
-// After a power failure, two of many hosts come back first. Any silent host might have entries, so the two must try every
-// address of the DNS name before they are ready.
+// After a power failure, two of many hosts come back first. Any silent host might have entries, so
+// the two must try every address of the DNS name before they are ready.
 func TestFirstHostsTryAllOfLongName(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := new(service)

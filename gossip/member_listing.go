@@ -6,12 +6,14 @@ import (
 	"time"
 )
 
-// A dead member is not expected back if a seed's DNS name once listed its address and has since dropped it. That is valid
-// only for a name that lists all hosts, and some name servers answer with a sample. So the last answer that listed the dead
-// member must also have listed all long-standing members. A member is long-standing if an earlier answer listed it, if it
-// had run for listingLag, or if it started no later than one round of lookups after the dead member.
+// A dead member is not expected back if a seed's DNS name once listed its address and has since
+// dropped it. That is valid only for a name that lists all hosts, and some name servers answer with
+// a sample. So the last answer that listed the dead member must also have listed all long-standing
+// members. A member is long-standing if an earlier answer listed it, if it had run for listingLag,
+// or if it started no later than one round of lookups after the dead member.
 //
-// Members that are both gone and unlisted by now are ignored, because a shrinking pool drops its hosts one by one.
+// Members that are both gone and unlisted by now are ignored, because a shrinking pool drops its
+// hosts one by one.
 
 // listingLag is how long DNS may take to list a new host. The value is a common TTL.
 const listingLag = 5 * time.Minute
@@ -31,8 +33,8 @@ func newListing(seed string, addrs []netip.AddrPort, at time.Time) *listing {
 	return l
 }
 
-// listings indexes the latest DNS answers of all seeds, to compare them with the members. It is valid only while the
-// membership lock is held.
+// listings indexes the latest DNS answers of all seeds, to compare them with the members. It is
+// valid only while the membership lock is held.
 type listings struct {
 	members  *members
 	byAddr   map[string]*listing // byAddr has the longest answer that contains each address.
@@ -56,8 +58,9 @@ func (ro *roster) listingsLocked() listings {
 	return ls
 }
 
-// authority returns the seed whose DNS name can be trusted to list all hosts, because its answer listed r together with all
-// long-standing members. If that name stops listing r, a dead r is not expected back. The result is "" if there is no such seed.
+// authority returns the seed whose DNS name can be trusted to list all hosts, because its answer
+// listed r together with all long-standing members. If that name stops listing r, a dead r is not
+// expected back. The result is "" if there is no such seed.
 func (ls listings) authority(r *member) string {
 	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start+int64(retryMax) {
 		return ""
@@ -65,8 +68,8 @@ func (ls listings) authority(r *member) string {
 	return r.listing.seed
 }
 
-// oldestOmitted returns the earliest start time of the members that a DNS answer omitted. A member counts as infinitely old
-// if an earlier answer listed it, or if it had run for listingLag.
+// oldestOmitted returns the earliest start time of the members that a DNS answer omitted. A member
+// counts as infinitely old if an earlier answer listed it, or if it had run for listingLag.
 func (ls listings) oldestOmitted(l *listing) int64 {
 	if start, cached := ls.omitted[l]; cached {
 		return start
@@ -85,14 +88,15 @@ func (ls listings) oldestOmitted(l *listing) int64 {
 	return start
 }
 
-// followNamesLocked records which DNS answer lists each member, and marks dead members as removed once DNS has dropped them.
-// A name that has not resolved since this process started proves nothing.
+// followNamesLocked records which DNS answer lists each member, and marks dead members as removed once
+// DNS has dropped them. A name that has not resolved since this process started proves nothing.
 func (ro *roster) followNamesLocked() {
 	ls := ro.listingsLocked()
 	if len(ls.byAddr) == 0 {
 		return
 	}
-	// taken marks the addresses of living members. DNS entries for these addresses say nothing about a dead member.
+	// taken marks the addresses of living members. DNS entries for these addresses say nothing
+	// about a dead member.
 	taken := make(map[string]bool)
 	for _, r := range ro.members.byName {
 		taken[r.addr] = taken[r.addr] || !r.gone()

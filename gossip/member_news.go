@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	// memberlist sends each membership update swim.RetransmitLimit times. To speed that up, this member pings newsPings
-	// members every newsPause until the limit is reached.
+	// memberlist sends each membership update swim.RetransmitLimit times. To speed that up, this
+	// member pings newsPings members every newsPause until the limit is reached.
 	newsPings = 3
 	newsPause = 100 * time.Millisecond
-	// largeNewsPause replaces newsPause in a large cluster, where updates are frequent and one ping can carry several.
+	// largeNewsPause replaces newsPause in a large cluster, where updates are frequent and one ping
+	// can carry several.
 	largeNewsPause = time.Second
 
-	// After meeting a new member, this member does a push/pull with newsRounds members: the first within newsFirst, and the
-	// others newsMin to newsMax apart. In a larger cluster, only about newsMembers members do so.
+	// After meeting a new member, this member does a push/pull with newsRounds members: the first
+	// within newsFirst, and the others newsMin to newsMax apart. In a larger cluster, only about
+	// newsMembers members do so.
 	newsRounds  = 3
 	newsFirst   = 200 * time.Millisecond
 	newsMin     = 500 * time.Millisecond
@@ -36,8 +38,9 @@ type broadcaster struct {
 	roster  *roster
 }
 
-// tellNews sends extra pings while membership updates are pending, because each ping carries updates. memberlist's own
-// gossip timer fires only every 5 seconds, since a fast timer would cause most wake-ups of an idle host.
+// tellNews sends extra pings while membership updates are pending, because each ping carries
+// updates. memberlist's own gossip timer fires only every 5 seconds, since a fast timer would cause
+// most wake-ups of an idle host.
 func (b *broadcaster) tellNews() {
 	unanswered := make(chan struct{}, 2*newsPings)
 	for left := 0; ; left -= b.pingSome(unanswered) {
@@ -62,9 +65,9 @@ func (b *broadcaster) tellNews() {
 	}
 }
 
-// pingSuccessor sends a new membership update to the next member in node ID order, before answers to pings use up the
-// update's retransmits. With random pings alone, about one update in a hundred misses a member. pingSuccessor returns the
-// retransmit limit.
+// pingSuccessor sends a new membership update to the next member in node ID order, before answers
+// to pings use up the update's retransmits. With random pings alone, about one update in a hundred
+// misses a member. pingSuccessor returns the retransmit limit.
 func (b *broadcaster) pingSuccessor(unanswered chan struct{}) int {
 	self, peers := b.cfg.Node, b.roster.peers()
 	if len(peers) > newsPings { // With fewer peers, pingSome reaches them all.
@@ -87,8 +90,8 @@ func (b *broadcaster) pingSome(unanswered chan struct{}) int {
 	return max(1, len(peers))
 }
 
-// ping pings a member in the background. It blocks while the semaphore unanswered is full, so that members that are too busy
-// to answer get fewer pings.
+// ping pings a member in the background. It blocks while the semaphore unanswered is full, so that
+// members that are too busy to answer get fewer pings.
 func (b *broadcaster) ping(p *peer, unanswered chan struct{}) {
 	select {
 	case unanswered <- struct{}{}:
@@ -100,8 +103,9 @@ func (b *broadcaster) ping(p *peer, unanswered chan struct{}) {
 	}
 }
 
-// compareNews runs a few extra push/pulls after this member has met a new member. memberlist sends each membership update to
-// a few random members and sometimes misses one, which would otherwise wait tens of seconds for the next periodic push/pull.
+// compareNews runs a few extra push/pulls after this member has met a new member. memberlist sends
+// each membership update to a few random members and sometimes misses one, which would otherwise
+// wait tens of seconds for the next periodic push/pull.
 func (b *broadcaster) compareNews() {
 	for b.life.await(b.members.arrivals) {
 		wait := random.Duration(b.random, newsFirst)

@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// When one member detects a failure, all members learn of it before the first round of random pings, which can miss a
-// member.
+// When one member detects a failure, all members learn of it before the first round of random
+// pings, which can miss a member.
 func TestNewsTravelsAtOnce(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {

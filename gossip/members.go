@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// members holds the state of all known members, including this member. Callers of its methods must hold the membership lock
-// (guard).
+// members holds the state of all known members, including this member. Callers of its methods must
+// hold the membership lock (guard).
 type members struct {
 	*env
 
@@ -21,8 +21,8 @@ type members struct {
 	arrivals chan struct{} // A new member has arrived, and the other members must learn of it.
 	grown    chan struct{} // The cluster has become large.
 
-	// large means that the cluster has so many members that each polls only a few neighbours (neighbours.go). Reading it needs
-	// no lock.
+	// large means that the cluster has so many members that each polls only a few neighbours
+	// (neighbours.go). Reading it needs no lock.
 	large atomic.Bool
 
 	self       string             // self is this member's name in memberlist.
@@ -81,7 +81,8 @@ func (m *members) latestGone() map[string]*member {
 // peers returns the other living members, in no order.
 func (m *members) peers() []*peer { return m.peersWhere(func(*member) bool { return true }) }
 
-// peersWhere returns the other living members that match, in no order. match sees only members with a peer.
+// peersWhere returns the other living members that match, in no order. match sees only members with
+// a peer.
 func (m *members) peersWhere(match func(*member) bool) []*peer {
 	peers := make([]*peer, 0, len(m.byName))
 	for _, r := range m.byName {
@@ -108,12 +109,12 @@ func (m *members) ownAddr() string {
 	return ""
 }
 
-// goneLimit returns how many records of departed members are kept. The limit grows with the cluster, because a partition can
-// cut off nearly all members at once.
+// goneLimit returns how many records of departed members are kept. The limit grows with the
+// cluster, because a partition can cut off nearly all members at once.
 func (m *members) goneLimit() int { return max(maxGone, m.peak) }
 
-// roomFor returns an error if admitting the named member would exceed a limit. The limits exist because anyone with the key
-// can invent any number of names.
+// roomFor returns an error if admitting the named member would exceed a limit. The limits exist
+// because anyone with the key can invent any number of names.
 func (m *members) roomFor(name string, now time.Time) error {
 	known := m.byName[name]
 	if known != nil && !known.gone() || name == m.self || len(m.byName) < maxGone {
@@ -136,8 +137,8 @@ func (m *members) roomFor(name string, now time.Time) error {
 	return nil
 }
 
-// proofAge returns how long a successful comparison counts as evidence that a member is in sync. The time grows by one
-// proofPeriod for every proofFanout members.
+// proofAge returns how long a successful comparison counts as evidence that a member is in sync.
+// The time grows by one proofPeriod for every proofFanout members.
 func (m *members) proofAge() time.Duration {
 	living := 0
 	for _, r := range m.byName {
@@ -149,8 +150,8 @@ func (m *members) proofAge() time.Duration {
 	return time.Duration(rounds) * m.cfg.proofPeriod()
 }
 
-// announceMaps sends this member's list of maps to the members that it polls directly. The other members learn the list from
-// this member's next summary.
+// announceMaps sends this member's list of maps to the members that it polls directly. The other
+// members learn the list from this member's next summary.
 func (m *members) announceMaps() {
 	for _, p := range m.peersWhere(m.direct) {
 		p.sync.Announce()
@@ -170,8 +171,8 @@ func (m *members) learnPast(past wire.Past) {
 	}
 }
 
-// saved returns the member records to persist, so that after a restart this member reports those that it does not meet again
-// as missing. Living members are saved as dead.
+// saved returns the member records to persist, so that after a restart this member reports those
+// that it does not meet again as missing. Living members are saved as dead.
 func (m *members) saved(ls listings) (saved []savedMember) {
 	add := func(r *member, state string, since time.Time) {
 		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, ls.authority(r)})

@@ -9,12 +9,14 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A cluster of more than rumor.FullMesh living members is large. There, a member polls, checks and repairs only its
-// neighbours and the members of releases without summaries. These members are direct. All others are distant, and known
-// by their summaries (summary.go). In a small cluster, all members are direct.
+// A cluster of more than rumor.FullMesh living members is large. There, a member polls, checks and
+// repairs only its neighbours and the members of releases without summaries. These members are
+// direct. All others are distant, and known by their summaries (summary.go). In a small cluster,
+// all members are direct.
 
-// founders is the number of members that collect a map's entries from all members, when no member of a large cluster has
-// finished the map's initial sync. The other members then sync from a founder, or from each other.
+// founders is the number of members that collect a map's entries from all members, when no member
+// of a large cluster has finished the map's initial sync. The other members then sync from a
+// founder, or from each other.
 const founders = 2
 
 // place identifies a member in summaries, and locates it on the rings from which neighbours are chosen.
@@ -24,9 +26,9 @@ type place struct {
 	neighbour bool // neighbour stays set when the member is lost, so that only its last neighbours check the path to it.
 }
 
-// relays reports whether the named member publishes and relays summaries. Every release with optional wire fields does. A
-// member's name shows whether it runs such a release. An announced capability would not do, because learning it takes an
-// exchange with every member.
+// relays reports whether the named member publishes and relays summaries. Every release with
+// optional wire fields does. A member's name shows whether it runs such a release. An announced
+// capability would not do, because learning it takes an exchange with every member.
 func relays(name string) bool {
 	return wire.ImpliedCapabilities(wire.Protocol, name).Has(wire.CapOptionalFields)
 }
@@ -44,8 +46,8 @@ func (m *members) preferDirect(match func(*member) bool) []*peer {
 	return m.peersWhere(match)
 }
 
-// expect records the current or expected number of living members, and marks the cluster as large if that number exceeds
-// rumor.FullMesh.
+// expect records the current or expected number of living members, and marks the cluster as large
+// if that number exceeds rumor.FullMesh.
 func (m *members) expect(living int) {
 	m.peak = max(m.peak, min(living, maxMembers))
 	if living > rumor.FullMesh && relays(m.self) && !m.large.Swap(true) {
@@ -53,8 +55,9 @@ func (m *members) expect(living int) {
 	}
 }
 
-// pollRounds returns the number of rounds over which this member spreads the polls of its neighbours. A larger cluster can
-// poll more slowly, because its evidence of being in sync stays valid for longer.
+// pollRounds returns the number of rounds over which this member spreads the polls of its
+// neighbours. A larger cluster can poll more slowly, because its evidence of being in sync stays
+// valid for longer.
 func (m *members) pollRounds() int {
 	if m.proofAge() > 5*m.cfg.proofPeriod() {
 		return 2
@@ -62,9 +65,10 @@ func (m *members) pollRounds() int {
 	return 1
 }
 
-// isFounder reports whether this member must collect the map's entries from all members (see founders). Of the members that
-// may have the map, the founders have the lowest positions on the first ring. Members that have been silent for proofAge do
-// not count, so that the cluster does not wait for a founder that hangs.
+// isFounder reports whether this member must collect the map's entries from all members (see
+// founders). Of the members that may have the map, the founders have the lowest positions on the
+// first ring. Members that have been silent for proofAge do not count, so that the cluster does not
+// wait for a founder that hangs.
 func (m *members) isFounder(ours *localMap) bool {
 	self, silentSince := overlay.PositionOf(m.cfg.Node), m.cfg.Boot()-int64(m.proofAge())
 	return len(m.peersWhere(func(r *member) bool {
@@ -72,8 +76,8 @@ func (m *members) isFounder(ours *localMap) bool {
 	})) < founders
 }
 
-// directPeers returns the living members that this member polls itself, in no order. In a small cluster, these are all
-// peers.
+// directPeers returns the living members that this member polls itself, in no order. In a small
+// cluster, these are all peers.
 func (ro *roster) directPeers() []*peer {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
@@ -94,8 +98,8 @@ func (ro *roster) isDirect(p *peer) bool {
 	return r != nil && ro.members.direct(r)
 }
 
-// topology is a snapshot of this member's neighbours and polling intervals in a large cluster. It is zero in a small
-// cluster.
+// topology is a snapshot of this member's neighbours and polling intervals in a large cluster. It
+// is zero in a small cluster.
 type topology struct {
 	large      bool
 	neighbours []*peer
@@ -104,9 +108,9 @@ type topology struct {
 	changes    uint64 // changes is localMaps.routeChanges as of the snapshot.
 }
 
-// reviewTopology chooses the neighbours again if members or maps have changed since the last snapshot. It also notices
-// that the cluster has become small. unlisted reports that a new neighbour's address has not yet appeared among the
-// resolved addresses of the seeds.
+// reviewTopology chooses the neighbours again if members or maps have changed since the last
+// snapshot. It also notices that the cluster has become small. unlisted reports that a new
+// neighbour's address has not yet appeared among the resolved addresses of the seeds.
 func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
@@ -138,8 +142,9 @@ func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 	return next, unlisted
 }
 
-// chooseNeighboursLocked returns this member's neighbours. If a neighbour does not have one of this member's maps, it
-// cannot compare that map, so further neighbours are chosen among the members that have the map.
+// chooseNeighboursLocked returns this member's neighbours. If a neighbour does not have one of this
+// member's maps, it cannot compare that map, so further neighbours are chosen among the members
+// that have the map.
 func (ro *roster) chooseNeighboursLocked() map[*member]bool {
 	var candidates []*member
 	for _, r := range ro.members.byName {

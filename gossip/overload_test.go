@@ -51,8 +51,8 @@ func overloadedWorld(t *testing.T, w *world, o overload) (a, b, slow *agent, end
 	return a, b, slow, end
 }
 
-// A member that stays overloaded receives the entries that it missed, and the other members receive the entries that only it
-// has.
+// A member that stays overloaded receives the entries that it missed, and the other members receive
+// the entries that only it has.
 func TestOverloadedMemberCatchesUp(t *testing.T) {
 	need.Long(t)
 	for _, o := range []overload{
@@ -77,8 +77,8 @@ func TestOverloadedMemberCatchesUp(t *testing.T) {
 	}
 }
 
-// A slow member's extra timeout delays the detection of its death by at most MaxSlack. A member that has recovered has no
-// extra timeout left.
+// A slow member's extra timeout delays the detection of its death by at most MaxSlack. A member
+// that has recovered has no extra timeout left.
 func TestOverloadedMemberDies(t *testing.T) {
 	need.Long(t)
 	const prompt = 15 * time.Second // memberlist alone detects a death within this time.
@@ -98,7 +98,8 @@ func TestOverloadedMemberDies(t *testing.T) {
 	}
 }
 
-// amongOverloaded returns two healthy members of a cluster that has one overloaded member for each anti-entropy worker.
+// amongOverloaded returns two healthy members of a cluster that has one overloaded member for each
+// anti-entropy worker.
 func amongOverloaded(t *testing.T, w *world) (a, b *agent) {
 	a, b = w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
 	for i := range antientropy.Workers {
@@ -147,7 +148,8 @@ func TestOverloadedRelayDies(t *testing.T) {
 	})
 }
 
-// A member that stalled once is not classed as slow, so its repair does not queue behind the overloaded members.
+// A member that stalled once is not classed as slow, so its repair does not queue behind the
+// overloaded members.
 func TestOverloadedMembersDelayNoHealing(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -163,8 +165,8 @@ func TestOverloadedMembersDelayNoHealing(t *testing.T) {
 	})
 }
 
-// A single stall makes several queries time out, and each late answer raises the member's extra timeout. The member must
-// still not be classed as slow.
+// A single stall makes several queries time out, and each late answer raises the member's extra
+// timeout. The member must still not be classed as slow.
 func TestOneStallMakesNoSlowMember(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -194,8 +196,8 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 	})
 }
 
-// Overloaded members that return after being declared dead keep their long timeouts. They must not occupy all anti-entropy
-// workers for that long.
+// Overloaded members that return after being declared dead keep their long timeouts. They must not
+// occupy all anti-entropy workers for that long.
 func TestOverloadedMembersReturnSlow(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {

@@ -8,16 +8,16 @@ import (
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
-// memberlist passes each packet through two goroutines and a queue before it delivers the payload. To avoid that cost, this
-// member encodes and decodes the packets that carry frames itself, in memberlist's format. All other packets go to
-// memberlist, which also logs the invalid ones.
+// memberlist passes each packet through two goroutines and a queue before it delivers the payload.
+// To avoid that cost, this member encodes and decodes the packets that carry frames itself, in
+// memberlist's format. All other packets go to memberlist, which also logs the invalid ones.
 
-// readPackets receives UDP packets, dispatches their frames, and passes all other packets to memberlist. It merges a batch
-// inline if no other merge is in progress, so that a single change wakes no other goroutine. It returns after Close, or
-// after relieveReader has started a replacement.
+// readPackets receives UDP packets, dispatches their frames, and passes all other packets to
+// memberlist. It merges a batch inline if no other merge is in progress, so that a single change wakes
+// no other goroutine. It returns after Close, or after relieveReader has started a replacement.
 func (rc *receiver) readPackets() {
-	// After an inline merge, the reader hands merges off for as long as that merge took, so no packet waits behind a burst
-	// of merges.
+	// After an inline merge, the reader hands merges off for as long as that merge took, so no
+	// packet waits behind a burst of merges.
 	merges := throttle.Throttle{Factor: 2}
 	for {
 		packet, open := rc.net.nextPacket()
@@ -52,9 +52,10 @@ func (rc *receiver) readPackets() {
 	}
 }
 
-// relieveReader starts a new readPackets goroutine if the current one is busy with a merge. A merge can block on a disk or a
-// stream, and must not delay probes. So relieveReader is called when memberlist sends a packet or opens a stream, and when a
-// stream arrives, because other members repeat an unanswered probe by TCP.
+// relieveReader starts a new readPackets goroutine if the current one is busy with a merge. A merge
+// can block on a disk or a stream, and must not delay probes. So relieveReader is called when
+// memberlist sends a packet or opens a stream, and when a stream arrives, because other members
+// repeat an unanswered probe by TCP.
 func (rc *receiver) relieveReader() {
 	if rc.readerAway.Swap(false) {
 		rc.life.launch(rc.readPackets)

@@ -22,8 +22,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// The goroutine that reads packets merges a single change itself. If the merge blocks, a second goroutine takes over the
-// reading, so no probe fails. After the merge, only one reader remains.
+// The goroutine that reads packets merges a single change itself. If the merge blocks, a second
+// goroutine takes over the reading, so no probe fails. After the merge, only one reader remains.
 func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	for phase := time.Duration(0); phase < 2*swim.ProbeInterval; phase += swim.ProbeInterval / 4 {
 		t.Run(phase.String(), func(t *testing.T) { slowMerge(t, phase, false) })
@@ -31,7 +31,8 @@ func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	t.Run("its own probe", func(t *testing.T) { slowMerge(t, 0, true) })
 }
 
-// calling returns how many goroutines are blocked in the named method with pointer as the receiver or first argument.
+// calling returns how many goroutines are blocked in the named method with pointer as the receiver
+// or first argument.
 func calling(method string, pointer any) int {
 	synctest.Wait()
 	var stacks bytes.Buffer
@@ -79,7 +80,8 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 	})
 }
 
-// The goroutine that reads packets hands a burst of merges to another goroutine, so a probe waits for at most one merge.
+// The goroutine that reads packets hands a burst of merges to another goroutine, so a probe waits
+// for at most one merge.
 func TestProbeOvertakesMerges(t *testing.T) {
 	const merge = 10 * time.Millisecond
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -114,8 +116,8 @@ func (h hangingDials) DialTimeout(addr string, timeout time.Duration) (net.Conn,
 	return h.Transport.DialTimeout(addr, timeout)
 }
 
-// A merge may have to send its acknowledgement by TCP. If that dial hangs, the changes of other members must not wait for
-// it.
+// A merge may have to send its acknowledgement by TCP. If that dial hangs, the changes of other
+// members must not wait for it.
 func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var hang atomic.Bool

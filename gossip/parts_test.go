@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 )
 
-// TestParts enforces the layering of a Cluster's components that doc.go describes. Each component uses only earlier
-// components, and embeds none. The replication components hold no membership state except the local maps.
+// TestParts enforces the layering of a Cluster's components that doc.go describes. Each component
+// uses only earlier components, and embeds none. The replication components hold no membership
+// state except the local maps.
 func TestParts(t *testing.T) {
 	types := func(parts ...any) (list []reflect.Type) {
 		for _, p := range parts {

@@ -51,8 +51,8 @@ const (
 	Both   = reachability.Both
 )
 
-// Ways returns a diagnosis of each broken network path between this member and another member, sorted by node ID. The result
-// is empty if all paths work or none has been checked yet. Ways does not block.
+// Ways returns a diagnosis of each broken network path between this member and another member, sorted
+// by node ID. The result is empty if all paths work or none has been checked yet. Ways does not block.
 func (c *Cluster) Ways() []Way {
 	if c.net.transport == nil {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// peerLink sends frames to one instance of another member. It implements the Link interfaces of the packages in
-// gossip/internal. Safe for concurrent use.
+// peerLink sends frames to one instance of another member. It implements the Link interfaces of the
+// packages in gossip/internal. Safe for concurrent use.
 type peerLink struct {
 	*env
 	net *endpoint
@@ -24,8 +24,8 @@ type peerLink struct {
 	announced atomic.Uint64 // announced has the wire.Capabilities that the member has announced.
 }
 
-// Capabilities returns what the member is known to understand. The set grows with the first exchange of digests,
-// in which the member announces it. Safe for concurrent use.
+// Capabilities returns what the member is known to understand. The set grows with the first
+// exchange of digests, in which the member announces it. Safe for concurrent use.
 func (p *peerLink) Capabilities() wire.Capabilities {
 	return wire.ImpliedCapabilities(p.Protocol, p.name) | wire.Capabilities(p.announced.Load())
 }
@@ -52,7 +52,8 @@ func (p *peerLink) PacketCapacity() int {
 	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
 }
 
-// SendStream sends a frame by TCP, and blocks until it is written: up to 10 s for the connection and 10 s for each write.
+// SendStream sends a frame by TCP, and blocks until it is written: up to 10 s for the connection
+// and 10 s for each write.
 func (p *peerLink) SendStream(frame []byte) error {
 	err := p.net.me().list.SendReliable(p.node, frame)
 	if err != nil {

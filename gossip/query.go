@@ -19,8 +19,8 @@ var (
 	ErrEarlierRelease = rpc.ErrUnknownKind
 )
 
-// Remote is a handle for querying one instance of another member. Its queries fail once that instance has ended, even if the
-// member has restarted. Safe for concurrent use.
+// Remote is a handle for querying one instance of another member. Its queries fail once that
+// instance has ended, even if the member has restarted. Safe for concurrent use.
 type Remote struct {
 	peer *peer
 	life *lifecycle
@@ -45,16 +45,16 @@ func (r Remote) Query(ctx context.Context, kind wire.AskKind, body []byte) ([]by
 // NewID returns a number from Config.Random, to identify work that spans several queries.
 func (r Remote) NewID() uint64 { return r.peer.random.Uint64() }
 
-// Go starts work for the member that may outlast one query. The work's context ends with cancel, or when the
-// member is gone. Cluster.Close waits for the work.
+// Go starts work for the member that may outlast one query. The work's context ends with cancel, or
+// when the member is gone. Cluster.Close waits for the work.
 func (r Remote) Go(work func(context.Context)) (cancel func()) {
 	ctx, cancel := context.WithCancel(r.peer.ctx)
 	r.life.launch(func() { work(ctx) })
 	return cancel
 }
 
-// Handle registers the handler for one kind of query. Without a handler, callers get ErrEarlierRelease. The handler
-// must return soon after ctx ends.
+// Handle registers the handler for one kind of query. Without a handler, callers get
+// ErrEarlierRelease. The handler must return soon after ctx ends.
 func (c *Cluster) Handle(kind wire.AskKind, handler func(ctx context.Context, from Remote, body []byte) ([]byte, error)) {
 	c.rpc.Register(kind, func(ctx context.Context, p *peer, body []byte) ([]byte, error) {
 		return handler(ctx, Remote{p, c.life}, body)
@@ -89,8 +89,8 @@ func (q *queries) register(s *rpc.Service[*peer]) {
 	}
 }
 
-// isLossy reports whether a query may travel by UDP (rpc.Config.Lossy). Only the periodic polls may, unless they request
-// TCP.
+// isLossy reports whether a query may travel by UDP (rpc.Config.Lossy). Only the periodic polls
+// may, unless they request TCP.
 func isLossy(kind wire.AskKind, body []byte) bool {
 	if kind != wire.AskHoldings && kind != wire.AskRoster && kind != wire.AskSummaries {
 		return false

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// chunkBytes limits the size of the entries in one answer. A single larger entry is sent in an answer of its own.
+// chunkBytes limits the size of the entries in one answer. A single larger entry is sent in an
+// answer of its own.
 const chunkBytes = 1 << 20
 
 // Copies asks the other living members for their copies of a key, all at the same time.
@@ -62,9 +63,11 @@ func (q *queries) replyView(ctx context.Context, p *peer, _ []byte) ([]byte, err
 	return v.Encode(p.Capabilities()), nil
 }
 
-// Comparison reads the entries of another member's map without changing either side. It is not safe for concurrent use.
+// Comparison reads the entries of another member's map without changing either side. It is not safe
+// for concurrent use.
 type Comparison struct {
-	// Digests has the member's bucket digests (crdt.Store.BucketDigests) from the start of the comparison.
+	// Digests has the member's bucket digests (crdt.Store.BucketDigests) from the start of the
+	// comparison.
 	Digests []uint64
 	// Missing counts the entries that the member's kernel map lacks.
 	Missing Missing
@@ -73,8 +76,8 @@ type Comparison struct {
 	local *localMap
 }
 
-// Compare starts a comparison of a local map with the same map on a living member. found is false if the member is not
-// alive, or if this member has no such map.
+// Compare starts a comparison of a local map with the same map on a living member. found is false
+// if the member is not alive, or if this member has no such map.
 func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
 	p, m := c.latestPeer(node), c.maps.find(mapName)
 	if p == nil || m == nil {
@@ -100,8 +103,9 @@ func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Compari
 	return &Comparison{digests, lost, p, m}, true, nil
 }
 
-// Bucket returns one page of a bucket's entries: at most 1 MiB, or one larger entry. from is 0 for the first page, and then
-// the previous page's Next. An entry that exists throughout the paging is returned exactly once.
+// Bucket returns one page of a bucket's entries: at most 1 MiB, or one larger entry. from is 0 for
+// the first page, and then the previous page's Next. An entry that exists throughout the paging is
+// returned exactly once.
 func (x *Comparison) Bucket(ctx context.Context, bucket int, from crdt.Slot) (BucketChunk, error) {
 	body, err := x.peer.rpc.Call(ctx, wire.AskBucket, wire.EncodeBucketAsk(x.local.Name, bucket, from))
 	if err != nil {

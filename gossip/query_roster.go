@@ -28,8 +28,9 @@ type pollState struct {
 	pullFailed bool // The member may get no packets, so the next query for summaries goes by TCP.
 }
 
-// askHoldings queries a member for its digests and missing entries, compares the digests with the local ones, and records
-// the result. A member that has been silent may not receive UDP, so its query and answer use TCP.
+// askHoldings queries a member for its digests and missing entries, compares the digests with the
+// local ones, and records the result. A member that has been silent may not receive UDP, so its
+// query and answer use TCP.
 func (q *queries) askHoldings(p *peer) error {
 	asked := q.cfg.Boot()
 	theirs, err := q.askRoster(p)
@@ -65,9 +66,9 @@ func (q *queries) askHoldings(p *peer) error {
 	return nil
 }
 
-// holdings returns the digest of each local map, and the number of entries that its kernel map is missing. The digests are read
-// first. In the other order, an entry that arrives between the two reads could be in the digest without being counted as
-// missing.
+// holdings returns the digest of each local map, and the number of entries that its kernel map is
+// missing. The digests are read first. In the other order, an entry that arrives between the two
+// reads could be in the digest without being counted as missing.
 func (q *queries) holdings(ctx context.Context) (wire.Holdings, error) {
 	digests, err := q.digests(ctx)
 	if err != nil {
@@ -86,8 +87,9 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 	return all, err
 }
 
-// askRoster queries a member for the state of its maps and the departed members that it knows. A release without wire.AskRoster
-// returns only the state of its maps, and the first release fails with rpc.ErrUnknownKind.
+// askRoster queries a member for the state of its maps and the departed members that it knows. A
+// release without wire.AskRoster returns only the state of its maps, and the first release fails
+// with rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	stream := q.proofs.isOverdue(p)
 	if !p.poll.legacy.Load() {
@@ -130,8 +132,8 @@ func (q *queries) replyRoster(ctx context.Context, p *peer, body []byte) ([]byte
 	return s.Encode(p.Capabilities()), nil
 }
 
-// askPast fetches the list of forgotten members from the first member that has one. Without that list, a member that returns
-// after all others were replaced would make them wait for its long-gone peers.
+// askPast fetches the list of forgotten members from the first member that has one. Without that list,
+// a member that returns after all others were replaced would make them wait for its long-gone peers.
 func (q *queries) askPast(p *peer) {
 	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.poll.queriedPast.Swap(true) {
 		return
@@ -146,16 +148,17 @@ func (q *queries) askPast(p *peer) {
 	}
 }
 
-// RefreshMember polls a member at once, to update what Members shows about it, such as its role. It returns within 3 s. If
-// the member does not answer, a later periodic poll brings the update.
+// RefreshMember polls a member at once, to update what Members shows about it, such as its role. It
+// returns within 3 s. If the member does not answer, a later periodic poll brings the update.
 func (c *Cluster) RefreshMember(node string) {
 	if p := c.latestPeer(node); p != nil {
 		_ = c.queries.askHoldings(p)
 	}
 }
 
-// proofLoop periodically polls the other members for the state of their maps. Each round polls up to proofFanout members,
-// least recently polled first. In a large cluster, the relay handles the members that publish summaries.
+// proofLoop periodically polls the other members for the state of their maps. Each round polls up
+// to proofFanout members, least recently polled first. In a large cluster, the relay handles the
+// members that publish summaries.
 func (q *queries) proofLoop() {
 	interval := q.cfg.proofPeriod() / asksPerProof
 	for worker.Pause(q.life.ctx, q.net.untilBeat(interval-interval/10+random.Duration(q.random, interval/10))) {
@@ -169,8 +172,8 @@ func (q *queries) proofLoop() {
 	}
 }
 
-// poll queries the state of a member's maps, and requests an exchange if the evidence of being in sync is stale. It reports
-// whether the member answered.
+// poll queries the state of a member's maps, and requests an exchange if the evidence of being in
+// sync is stale. It reports whether the member answered.
 func (q *queries) poll(p *peer) bool {
 	if err := q.askHoldings(p); err != nil {
 		q.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)

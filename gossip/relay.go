@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// ticksPerRound is the number of relay ticks in one round of polls. Polling all neighbours can take several rounds; see
-	// members.pollRounds.
+	// ticksPerRound is the number of relay ticks in one round of polls. Polling all neighbours can
+	// take several rounds; see members.pollRounds.
 	ticksPerRound = 3
-	// repairsPerTick is how many repairs a healthy host may start in a tick. Each point of memberlist's health score
-	// halves the number, up to maxHalvings times.
+	// repairsPerTick is how many repairs a healthy host may start in a tick. Each point of
+	// memberlist's health score halves the number, up to maxHalvings times.
 	repairsPerTick = 8
 	maxHalvings    = 4
-	// Evidence that a member is in sync stays valid for proofAge. In that time, a member renews its summary renewalsPerProof
-	// times, and evaluates the chains of comparisons inferencesPerProof times. proofAge grows with the cluster, so the work
-	// per second does not.
+	// Evidence that a member is in sync stays valid for proofAge. In that time, a member renews its
+	// summary renewalsPerProof times, and evaluates the chains of comparisons inferencesPerProof
+	// times. proofAge grows with the cluster, so the work per second does not.
 	renewalsPerProof   = 4
 	inferencesPerProof = 20
 	// distantIdle is how long an unused connection to a member that is not a neighbour stays open.
 	distantIdle = 5 * time.Second
 )
 
-// relay polls this member's neighbours in a large cluster, and exchanges summaries with them. It sleeps while the cluster is
-// small.
+// relay polls this member's neighbours in a large cluster, and exchanges summaries with them. It
+// sleeps while the cluster is small.
 type relay struct {
 	*env
 	life      *lifecycle
@@ -47,13 +47,14 @@ type relay struct {
 	grown     <-chan struct{} // grown signals that the cluster has become large.
 
 	topology atomic.Pointer[topology]
-	// wanted is the latest Config.Boot time after which a caller of Cluster.Outdated needed evidence of being in sync, and found
-	// only older evidence about a member that is not a neighbour.
+	// wanted is the latest Config.Boot time after which a caller of Cluster.Outdated needed evidence of
+	// being in sync, and found only older evidence about a member that is not a neighbour.
 	wanted atomic.Int64
-	// hurryUntil is the Config.Boot time until which polls run faster, to collect the answers to a renewal request.
+	// hurryUntil is the Config.Boot time until which polls run faster, to collect the answers to a
+	// renewal request.
 	hurryUntil atomic.Int64
-	// asked and renewing are when this member last requested a renewal of evidence, and began to serve one. Only summarize
-	// uses them.
+	// asked and renewing are when this member last requested a renewal of evidence, and began to
+	// serve one. Only summarize uses them.
 	asked, renewing int64
 	published       publication // Only summarize uses published, inferred and news.
 	inferred        int64
@@ -76,8 +77,8 @@ func (re *relay) run() {
 	repairer := worker.Worker{Launch: re.life.launch, Work: re.repairMembership}
 	re.topology.Store(new(topology))
 	for re.life.await(re.grown) {
-		// The rate limit on repairs stays in force for reapTime after the cluster has become small, because a large cluster
-		// looks small to an overloaded member that has lost most other members.
+		// The rate limit on repairs stays in force for reapTime after the cluster has become small,
+		// because a large cluster looks small to an overloaded member that has lost most other members.
 		for n, lastLarge := 0, time.Now(); time.Since(lastLarge) < reapTime; n++ {
 			if !worker.Pause(re.life.ctx, re.net.untilBeat(tick)) {
 				return
@@ -104,8 +105,8 @@ func (re *relay) run() {
 	}
 }
 
-// pollSome polls the neighbours that have waited longest. It starts enough polls to reach every neighbour within the
-// given number of ticks.
+// pollSome polls the neighbours that have waited longest. It starts enough polls to reach every
+// neighbour within the given number of ticks.
 func (re *relay) pollSome(neighbours []*peer, ticks int) {
 	slices.SortFunc(neighbours, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
 	for _, p := range neighbours[:(len(neighbours)+ticks-1)/ticks] {
@@ -115,7 +116,8 @@ func (re *relay) pollSome(neighbours []*peer, ticks int) {
 		}
 		re.life.launch(func() {
 			defer p.poll.relaying.Store(false)
-			// The poll comes first, so that the names of dead members travel at least as fast as summaries.
+			// The poll comes first, so that the names of dead members travel at least as fast as
+			// summaries.
 			if re.budget.Wait(p.ctx) && re.queries.poll(p) {
 				re.pull(p)
 			}
@@ -146,8 +148,9 @@ func (re *relay) replySummaries(_ context.Context, _ *peer, body []byte) ([]byte
 	return re.summaries.table.Answer(ask, re.cfg.Boot()).Encode(), nil
 }
 
-// summarize evaluates the summaries of other members, and publishes this member's summary if one is due. A member whose event
-// loop stalls publishes nothing, so the evidence that it is in sync expires everywhere.
+// summarize evaluates the summaries of other members, and publishes this member's summary if one is
+// due. A member whose event loop stalls publishes nothing, so the evidence that it is in sync
+// expires everywhere.
 func (re *relay) summarize() {
 	now, t, self := re.cfg.Boot(), re.topology.Load(), overlay.ID(re.net.me().name)
 	held, err := re.queries.holdings(re.life.ctx)
@@ -163,25 +166,28 @@ func (re *relay) summarize() {
 	}
 	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
 	urgent, served := re.summaries.urgentPart(s), re.serveRenewal(now)
-	// Anybody can query the status, so this member requests a cluster-wide renewal at most once per proofPeriod.
+	// Anybody can query the status, so this member requests a cluster-wide renewal at most once per
+	// proofPeriod.
 	if re.wanted.Load() > re.asked && time.Duration(now-re.asked) >= re.cfg.proofPeriod() {
 		re.asked, served = now, true
 		re.hurry(now)
 	}
-	// The request for renewal is repeated for a while, because this summary may overtake the first one that carried it.
+	// The request for renewal is repeated for a while, because this summary may overtake the first
+	// one that carried it.
 	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod()
 	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
-		// Every chain of comparisons to a distant member begins with this member's own comparisons. If those may have changed,
-		// the chains must be evaluated again.
+		// Every chain of comparisons to a distant member begins with this member's own comparisons.
+		// If those may have changed, the chains must be evaluated again.
 		re.news = re.news || urgent != last.urgent
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())
 	}
 }
 
-// repairMembership does a push/pull with a neighbour if summaries show that this member has missed a membership update.
-// It examines the summaries of the previous round, because an update may be slower than a summary. An overloaded host
-// skips the repair, because its push/pull would make the neighbour suspect every member that the host has lost.
+// repairMembership does a push/pull with a neighbour if summaries show that this member has missed
+// a membership update. It examines the summaries of the previous round, because an update may be
+// slower than a summary. An overloaded host skips the repair, because its push/pull would make the
+// neighbour suspect every member that the host has lost.
 func (re *relay) repairMembership() {
 	if re.net.lateness() > 0 {
 		return
@@ -193,8 +199,8 @@ func (re *relay) repairMembership() {
 	}
 }
 
-// closeDistant closes idle connections, except to direct members and to the receivers of rumors. Otherwise a seed
-// would keep a connection from every member that has joined within minutes.
+// closeDistant closes idle connections, except to direct members and to the receivers of rumors.
+// Otherwise a seed would keep a connection from every member that has joined within minutes.
 func (re *relay) closeDistant() {
 	if re.net.transport == nil {
 		return

@@ -7,14 +7,16 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 )
 
-// A comparison of two members' maps is evidence that they are in sync, and normally counts for proofAge. A command that has
-// just written needs evidence from after its write, and requests a renewal through this file. The members that this member
-// polls directly are compared at once. In a large cluster, the request also travels in this member's summary. Each member
-// then compares its own neighbours, and publishes the results in a new summary. So no member contacts more than its
+// A comparison of two members' maps is evidence that they are in sync, and normally counts for
+// proofAge. A command that has just written needs evidence from after its write, and requests a
+// renewal through this file. The members that this member polls directly are compared at once. In a
+// large cluster, the request also travels in this member's summary. Each member then compares its
+// own neighbours, and publishes the results in a new summary. So no member contacts more than its
 // neighbours.
 
-// Outdated returns, by Member.Name, the maps that have not been proven in sync with a living member since the given
-// Config.Boot time. It starts new comparisons for these members, and does not wait for them.
+// Outdated returns, by Member.Name, the maps that have not been proven in sync with a living member
+// since the given Config.Boot time. It starts new comparisons for these members, and does not wait
+// for them.
 func (c *Cluster) Outdated(since int64) map[string][]string {
 	outdated, direct, distant := c.proofs.olderThan(since)
 	for _, p := range direct {
@@ -26,8 +28,8 @@ func (c *Cluster) Outdated(since int64) map[string][]string {
 	return outdated
 }
 
-// olderThan computes the result of Cluster.Outdated. direct lists the outdated members that this member polls itself, and
-// distant reports whether any other member is outdated.
+// olderThan computes the result of Cluster.Outdated. direct lists the outdated members that this
+// member polls itself, and distant reports whether any other member is outdated.
 func (pr *proofs) olderThan(since int64) (outdated map[string][]string, direct []*peer, distant bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -51,8 +53,8 @@ func (pr *proofs) olderThan(since int64) (outdated map[string][]string, direct [
 	return outdated, direct, distant
 }
 
-// renew runs anti-entropy with a member and then polls it, in the background. It does nothing if a renewal with that member
-// is already running.
+// renew runs anti-entropy with a member and then polls it, in the background. It does nothing if a
+// renewal with that member is already running.
 func (q *queries) renew(p *peer) {
 	if p.poll.renewing.Swap(true) {
 		return
@@ -69,9 +71,9 @@ func (q *queries) renew(p *peer) {
 	})
 }
 
-// serveRenewal serves a request for fresh evidence by comparing maps with each neighbour once. It reports whether a new
-// summary is due: when all neighbours were compared, or after proofPeriod, so that a hung neighbour does not delay the other
-// results.
+// serveRenewal serves a request for fresh evidence by comparing maps with each neighbour once. It
+// reports whether a new summary is due: when all neighbours were compared, or after proofPeriod, so
+// that a hung neighbour does not delay the other results.
 func (re *relay) serveRenewal(now int64) (due bool) {
 	if re.renewing == 0 {
 		if !re.summaries.requested.Swap(false) {
@@ -91,8 +93,9 @@ func (re *relay) serveRenewal(now int64) (due bool) {
 	return false
 }
 
-// hurry makes this member poll all its neighbours in every tick, for one proofPeriod. Summaries travel with polls, so at the
-// usual pace the answers to a renewal request would wait a whole round at each hop.
+// hurry makes this member poll all its neighbours in every tick, for one proofPeriod. Summaries
+// travel with polls, so at the usual pace the answers to a renewal request would wait a whole round
+// at each hop.
 func (re *relay) hurry(now int64) { re.hurryUntil.Store(now + int64(re.cfg.proofPeriod())) }
 
 // ticksPerPoll returns the number of ticks within which this member polls each neighbour.

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// After a write, Outdated renews the evidence of being in sync long before it would expire. A member that refuses the write
-// stays outdated.
+// After a write, Outdated renews the evidence of being in sync long before it would expire. A
+// member that refuses the write stays outdated.
 func TestEvidenceIsRenewedOnRequest(t *testing.T) {
 	need.Long(t)
 	for _, size := range []int{3, largeSize} {

@@ -11,12 +11,14 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// memberReport is what one member has last reported about its maps. The membership lock (guard) protects it.
+// memberReport is what one member has last reported about its maps. The membership lock (guard)
+// protects it.
 type memberReport struct {
 	received bool                     // At least one report has arrived.
 	order    uint64                   // order is the sequence number of the latest report.
 	maps     map[string]wire.MapState // maps has the reported maps by name, without their Progress.
-	// room has the capacities by map name. Each report replaces the Go map, because Cluster.Members hands it out.
+	// room has the capacities by map name. Each report replaces the Go map, because Cluster.Members
+	// hands it out.
 	room     map[string]Room
 	receipts map[string]int64 // receipts says, by map name, up to when the member has our entries.
 	foreign  int              // foreign counts the reported maps that this member did not have.
@@ -33,8 +35,8 @@ type reports struct {
 	readiness *readiness
 }
 
-// own returns this member's report without digests, the maps that the report covers, and the value of localMaps.changes at
-// that moment.
+// own returns this member's report without digests, the maps that the report covers, and the value
+// of localMaps.changes at that moment.
 func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -47,7 +49,8 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	return s, all, changes
 }
 
-// noteKnows records that member p has answered a report that was built when localMaps.changes had the value changes.
+// noteKnows records that member p has answered a report that was built when localMaps.changes had
+// the value changes.
 func (re *reports) noteKnows(p *peer, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -55,15 +58,16 @@ func (re *reports) noteKnows(p *peer, changes uint64) {
 	re.readiness.fillAloneLocked()
 }
 
-// knowsAll reports whether member p has answered a report that was built after the last change of the local maps.
+// knowsAll reports whether member p has answered a report that was built after the last change of
+// the local maps.
 func (re *reports) knowsAll(p *peer) bool {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	return p.knows == re.maps.changes
 }
 
-// receive records the capabilities, field layouts and maps in a member's report. It returns the report with the layout IDs
-// that learnOutlines has filled in.
+// receive records the capabilities, field layouts and maps in a member's report. It returns the
+// report with the layout IDs that learnOutlines has filled in.
 func (re *reports) receive(p *peer, s wire.State) wire.State {
 	p.announced.Or(uint64(s.Capabilities)) // A report in a push/pull announces no capabilities.
 	s.Maps = re.learnOutlines(p, s)
@@ -103,12 +107,12 @@ func (re *reports) learn(p *peer, s wire.State) {
 	}
 }
 
-// maxForeign limits how many reported maps this member remembers without having them itself. A map counts once for each
-// member that reported it.
+// maxForeign limits how many reported maps this member remembers without having them itself. A map
+// counts once for each member that reported it.
 const maxForeign = 64 << 10
 
-// keepMapsLocked stores the maps that a member reported. Beyond maxForeign, it skips the maps that this member does not
-// have. That is safe, because this member queries all members when it adds a map.
+// keepMapsLocked stores the maps that a member reported. Beyond maxForeign, it skips the maps that this
+// member does not have. That is safe, because this member queries all members when it adds a map.
 func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 	room := maxForeign
 	if slices.ContainsFunc(reported, func(m wire.MapState) bool { return re.maps.find(m.Name) == nil }) {
@@ -147,7 +151,8 @@ func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.Ma
 	}
 }
 
-// trimOutlines removes from this member's report the field layouts that member p does not need for a comparison.
+// trimOutlines removes from this member's report the field layouts that member p does not need for
+// a comparison.
 func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -163,8 +168,9 @@ func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 	}
 }
 
-// learnOutlines compares the new field layouts in a member's report with the local ones, and returns the report's maps. A
-// push/pull carries no layout IDs, so its maps get the IDs from the member's previous report.
+// learnOutlines compares the new field layouts in a member's report with the local ones, and
+// returns the report's maps. A push/pull carries no layout IDs, so its maps get the IDs from the
+// member's previous report.
 func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	if !p.Capabilities().Has(wire.CapOptionalFields) {
 		return s.Maps
@@ -202,8 +208,8 @@ func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	return all
 }
 
-// withOutlineID returns theirs with the layout ID from the member's latest report. It serves messages that carry no layout
-// ID.
+// withOutlineID returns theirs with the layout ID from the member's latest report. It serves
+// messages that carry no layout ID.
 func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -213,8 +219,8 @@ func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 	return theirs
 }
 
-// routeOf returns the members to which changes of the map are sent. The route is cached until the members or their maps
-// change.
+// routeOf returns the members to which changes of the map are sent. The route is cached until the
+// members or their maps change.
 func (re *reports) routeOf(m *localMap) *rumor.Route {
 	if to := m.route.Load(); to != nil {
 		return to
@@ -236,11 +242,13 @@ func (re *reports) routeOf(m *localMap) *rumor.Route {
 	return to
 }
 
-// A crdt.Progress has a watermark (crdt.Mark) for each member that ever replicated the map. Reports omit the marks that the
-// receiver already has (crdt.Report.Since), so that past members cost no traffic.
+// A crdt.Progress has a watermark (crdt.Mark) for each member that ever replicated the map. Reports
+// omit the marks that the receiver already has (crdt.Report.Since), so that past members cost no
+// traffic.
 
-// MarkStep returns the granularity at which members' watermarks advance in progress reports (crdt.Progress.SetStep). The step
-// grows with the cluster, so that watermarks cost the same traffic at any size. It is 0 in a small cluster.
+// MarkStep returns the granularity at which members' watermarks advance in progress reports
+// (crdt.Progress.SetStep). The step grows with the cluster, so that watermarks cost the same
+// traffic at any size. It is 0 in a small cluster.
 func (c *Cluster) MarkStep() time.Duration {
 	if t := c.relay.topology.Load(); t != nil {
 		return t.proofAge
@@ -258,9 +266,10 @@ func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Rep
 	return report
 }
 
-// abridgeForAll prepares s for a push/pull, whose receiver memberlist does not reveal. It omits only the watermarks that all
-// living members have. The receiver of a join is a stranger that may be missing the omitted marks, so a join's report claims
-// nothing beyond the time up to which tombstones are collected (crdt.Report.UpToFloor). A full exchange follows the join.
+// abridgeForAll prepares s for a push/pull, whose receiver memberlist does not reveal. It omits
+// only the watermarks that all living members have. The receiver of a join is a stranger that may
+// be missing the omitted marks, so a join's report claims nothing beyond the time up to which
+// tombstones are collected (crdt.Report.UpToFloor). A full exchange follows the join.
 func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -282,8 +291,8 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	return s
 }
 
-// noteReceipts records, for each reported map whose initial sync is done, up to which time the reporting member has this
-// member's entries. self is this member's node ID.
+// noteReceipts records, for each reported map whose initial sync is done, up to which time the
+// reporting member has this member's entries. self is this member's node ID.
 func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 	receipts := make(map[string]int64, len(mr.receipts))
 	for _, m := range reported {
@@ -294,12 +303,13 @@ func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 	mr.receipts = receipts
 }
 
-// maxStateMarks limits the watermarks in one report, over all maps. This many fit in a frame, even with the longest node
-// IDs.
+// maxStateMarks limits the watermarks in one report, over all maps. This many fit in a frame, even
+// with the longest node IDs.
 const maxStateMarks = 32 << 10
 
-// limitMarks empties the progress report of each map whose watermarks exceed the remainder of maxStateMarks. Such a map
-// sends its marks in a later report, once the other maps need fewer, or in an anti-entropy session.
+// limitMarks empties the progress report of each map whose watermarks exceed the remainder of
+// maxStateMarks. Such a map sends its marks in a later report, once the other maps need fewer, or
+// in an anti-entropy session.
 func limitMarks(all []wire.MapState) {
 	room := maxStateMarks
 	for i := range all {

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// The watermarks of 5,000 members with long host names in 50 maps exceed one frame, and must still arrive.
+// The watermarks of 5,000 members with long host names in 50 maps exceed one frame, and must still
+// arrive.
 func TestMarksOfLargestClusterArrive(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {

@@ -13,7 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// resolver resolves the names of the seeds, and finds out which of the known join addresses belong to this member.
+// resolver resolves the names of the seeds, and finds out which of the known join addresses belong
+// to this member.
 type resolver struct {
 	*env
 	mu        *guard
@@ -27,7 +28,8 @@ type resolver struct {
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// ownAddrs returns the known join addresses, of seeds and other contacts, that lead to this member itself.
+// ownAddrs returns the known join addresses, of seeds and other contacts, that lead to this member
+// itself.
 func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 	own := make(map[netip.AddrPort]bool)
 	if rs.net.transport == nil {
@@ -60,8 +62,8 @@ func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 	return own
 }
 
-// resolveSeeds resolves the names of all seeds again. A name keeps its old addresses while its lookup is slow or fails.
-// resolveSeeds returns after lookupWait at the latest.
+// resolveSeeds resolves the names of all seeds again. A name keeps its old addresses while its
+// lookup is slow or fails. resolveSeeds returns after lookupWait at the latest.
 func (rs *resolver) resolveSeeds() {
 	var lookups sync.WaitGroup
 	rs.mu.Lock()
@@ -113,7 +115,8 @@ func (rs *resolver) resolve(d *seed) {
 	}
 }
 
-// setProblem records why a seed does not work, or "" if it works. It logs the first reason and each change.
+// setProblem records why a seed does not work, or "" if it works. It logs the first reason and each
+// change.
 func (rs *resolver) setProblem(d *seed, why string) {
 	rs.mu.Lock()
 	before := d.problem

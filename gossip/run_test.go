@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A member that memberlist reports while its instance shuts down is ignored. The next instance becomes ready once it has met
-// a member, however early that happens.
+// A member that memberlist reports while its instance shuts down is ignored. The next instance
+// becomes ready once it has met a member, however early that happens.
 func TestLateNewsOfEarlierRun(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, _ := w.pair("a", addrA, "b", addrB)

@@ -31,7 +31,8 @@ func (s *service) list(addrs ...string) {
 	s.addrs = addrs
 }
 
-// as returns an option that gives a member these seeds, and routes its lookups and dials through the service.
+// as returns an option that gives a member these seeds, and routes its lookups and dials through
+// the service.
 func (s *service) as(seeds ...string) func(*Config) {
 	return func(c *Config) {
 		patient(seeds...)(c)
@@ -70,8 +71,8 @@ func (t servedTransport) DialAddressTimeout(to memberlist.Address, timeout time.
 	return t.NodeAwareTransport.DialAddressTimeout(to, timeout)
 }
 
-// whole returns a condition: the members form one cluster, each has the given number of entries, and none reports a problem
-// with a seed.
+// whole returns a condition: the members form one cluster, each has the given number of entries,
+// and none reports a problem with a seed.
 func whole(entries int, members ...*agent) func() bool {
 	return func() bool {
 		for _, m := range members {
@@ -83,8 +84,8 @@ func whole(entries int, members ...*agent) func() bool {
 	}
 }
 
-// New hosts with new names and empty disks take the addresses of all seeds, and form a cluster before the old member reaches
-// them. The two clusters must merge under the older ID.
+// New hosts with new names and empty disks take the addresses of all seeds, and form a cluster
+// before the old member reaches them. The two clusters must merge under the older ID.
 func TestSeedsRebuiltTogether(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		config := patient(addrA, addrB)
@@ -106,8 +107,8 @@ func TestSeedsRebuiltTogether(t *testing.T) {
 	})
 }
 
-// A pool's DNS name lists no host at first. Later, new hosts start before the host with the data returns, and all must end
-// in the older cluster.
+// A pool's DNS name lists no host at first. Later, new hosts start before the host with the data
+// returns, and all must end in the older cluster.
 func TestPoolScaledToZero(t *testing.T) {
 	for _, company := range []bool{true, false} {
 		t.Run(fmt.Sprint("company ", company), func(t *testing.T) {
@@ -144,8 +145,9 @@ func TestPoolScaledToZero(t *testing.T) {
 	}
 }
 
-// Two clusters use the same DNS name as their seed, but resolve it differently. One cluster shrinks until its name lists no
-// host, and the other inherits one of its addresses. The clusters must not merge.
+// Two clusters use the same DNS name as their seed, but resolve it differently. One cluster shrinks
+// until its name lists no host, and the other inherits one of its addresses. The clusters must not
+// merge.
 func TestEqualTextIsNotEnough(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var ours, theirs service
@@ -166,7 +168,8 @@ func TestEqualTextIsNotEnough(t *testing.T) {
 	})
 }
 
-// Both ends report a seed that leads into another cluster for as long as it does, even if another address of the seed works.
+// Both ends report a seed that leads into another cluster for as long as it does, even if another
+// address of the seed works.
 func TestSeedIntoAnotherCluster(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var name service
@@ -190,8 +193,8 @@ func TestSeedIntoAnotherCluster(t *testing.T) {
 	})
 }
 
-// Both ends report a split even if the joining member has only just met its first peer, and has not announced its new stage
-// yet.
+// Both ends report a split even if the joining member has only just met its first peer, and has not
+// announced its new stage yet.
 func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	need.Long(t)
 	for jitter := range uint64(60) { // With some jitter values, the next join comes early enough.
@@ -216,8 +219,8 @@ func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	}
 }
 
-// Two hosts start from an image with the state of an agent that ran alone. One host joins a cluster, and the other founds a
-// second cluster with the image's ID. The two clusters must not merge.
+// Two hosts start from an image with the state of an agent that ran alone. One host joins a cluster,
+// and the other founds a second cluster with the image's ID. The two clusters must not merge.
 func TestClonedIdentity(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const addrClone = "10.0.0.99:7946"
@@ -243,7 +246,8 @@ func TestClonedIdentity(t *testing.T) {
 	})
 }
 
-// The DNS lookup takes longer than any round of joining waits. Two clusters that the name lists must still merge.
+// The DNS lookup takes longer than any round of joining waits. Two clusters that the name lists
+// must still merge.
 func TestSlowLookups(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := service{slow: map[string]time.Duration{"peers": 5 * time.Second}}
@@ -259,8 +263,8 @@ func TestSlowLookups(t *testing.T) {
 	})
 }
 
-// Three DNS names list a member of another cluster, and a slow lookup is nearly always in progress. The split must be
-// reported without interruption.
+// Three DNS names list a member of another cluster, and a slow lookup is nearly always in progress.
+// The split must be reported without interruption.
 func TestSlowLookupsHideNoSplit(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -296,7 +300,8 @@ func TestSeedsLeadToEachOther(t *testing.T) {
 	})
 }
 
-// Members form one cluster although their only seed is a load balancer, which may lead back to the caller.
+// Members form one cluster although their only seed is a load balancer, which may lead back to the
+// caller.
 func TestVirtualAddress(t *testing.T) {
 	all := []string{addrA, addrB, addrC, addrD}
 	for name, c := range map[string]struct {
@@ -326,8 +331,8 @@ func TestVirtualAddress(t *testing.T) {
 	}
 }
 
-// Behind a load balancer, the first host becomes ready alone. The second host must not become ready without the first host's
-// entries, although most of its joins lead back to itself.
+// Behind a load balancer, the first host becomes ready alone. The second host must not become ready
+// without the first host's entries, although most of its joins lead back to itself.
 func TestFirstBehindVirtualAddress(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		balancer := service{addrs: []string{addrA}}
@@ -343,8 +348,8 @@ func TestFirstBehindVirtualAddress(t *testing.T) {
 	})
 }
 
-// A DNS name that lists only the member itself and a dead host counts as a working seed, so it does not delay the removal of
-// tombstones.
+// A DNS name that lists only the member itself and a dead host counts as a working seed, so it does
+// not delay the removal of tombstones.
 func TestNameOfItselfAndADeadHost(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		name := service{addrs: []string{addrA, addrC}}

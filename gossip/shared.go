@@ -10,7 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/budget"
 )
 
-// env holds the configuration and the helpers that every component of a Cluster may use without a lock. It has no methods.
+// env holds the configuration and the helpers that every component of a Cluster may use without a
+// lock. It has no methods.
 type env struct {
 	cfg      Config
 	log      *slog.Logger
@@ -20,8 +21,8 @@ type env struct {
 	writers  sync.Pool // writers recycles *wire.BatchWriter.
 }
 
-// guard is the membership lock. It protects members, localMaps, contacts and identity together, because an update of one
-// changes the others. Its holder must not block, log or call memberlist.
+// guard is the membership lock. It protects members, localMaps, contacts and identity together,
+// because an update of one changes the others. Its holder must not block, log or call memberlist.
 type guard struct {
 	sync.Mutex
 	deferred []func()
@@ -30,7 +31,8 @@ type guard struct {
 // afterUnlock schedules fn to run right after the current holder releases the lock.
 func (g *guard) afterUnlock(fn func()) { g.deferred = append(g.deferred, fn) }
 
-// logLater defers a log line until the lock is released, because a log handler may be slow or may call the Cluster.
+// logLater defers a log line until the lock is released, because a log handler may be slow or may
+// call the Cluster.
 func (g *guard) logLater(write func(string, ...any), message string, args ...any) {
 	g.afterUnlock(func() { write(message, args...) })
 }
@@ -58,8 +60,8 @@ type lifecycle struct {
 	launching sync.Mutex     // launching keeps launch from starting a goroutine while stop cancels ctx.
 }
 
-// launch runs fn on a goroutine that Close waits for, so fn must return when ctx ends. After Close, launch starts nothing
-// and returns false. It may be called with the membership lock held.
+// launch runs fn on a goroutine that Close waits for, so fn must return when ctx ends. After Close,
+// launch starts nothing and returns false. It may be called with the membership lock held.
 func (l *lifecycle) launch(fn func()) bool {
 	l.launching.Lock()
 	defer l.launching.Unlock()

@@ -2,8 +2,9 @@ package gossip
 
 import "fmt"
 
-// Split describes a seed that connects two separate clusters: one of our seeds leads to another cluster, or one of its seeds
-// leads here. While a split lasts, no member at either end counts as in sync.
+// Split describes a seed that connects two separate clusters: one of our seeds leads to another
+// cluster, or one of its seeds leads here. While a split lasts, no member at either end counts as
+// in sync.
 type Split struct {
 	Seed    string // Seed is our seed as configured, or empty if the other member's seed leads here.
 	Node    string // Node is a member of the other cluster.

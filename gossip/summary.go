@@ -12,29 +12,32 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A summary contains everything that a member would answer to a poll, and counts as such an answer from the time at which it
-// was made. It can show in two ways that the member's entries equal ours:
+// A summary contains everything that a member would answer to a poll, and counts as such an answer
+// from the time at which it was made. It can show in two ways that the member's entries equal ours:
 //
 //   - Its digest equals ours.
-//   - Under continuous writes, digests rarely match. So a summary also lists when its member last found each neighbour equal,
-//     and a chain of these comparisons from here to the member is evidence, as old as its oldest comparison.
+//   - Under continuous writes, digests rarely match. So a summary also lists when its member last
+//     found each neighbour equal, and a chain of these comparisons from here to the member is
+//     evidence, as old as its oldest comparison.
 //
-// Summaries are renewed less often in a larger cluster, so this evidence lasts for minutes there. Bad news does not wait
-// for that. A member publishes at once when its comparison with a neighbour is overdue, and every member then voids its
-// proofs about the members that it reaches only through overdue comparisons.
+// Summaries are renewed less often in a larger cluster, so this evidence lasts for minutes there.
+// Bad news does not wait for that. A member publishes at once when its comparison with a neighbour
+// is overdue, and every member then voids its proofs about the members that it reaches only through
+// overdue comparisons.
 //
-// HAZARD: the comparisons of a chain happen in any order, so a chain does not show that an entry has travelled along
-// it. If only anti-entropy spreads an entry, a distant member that is missing the entry can count as in sync for
-// proofAge plus the time that the entry takes to reach that member's neighbours.
+// HAZARD: the comparisons of a chain happen in any order, so a chain does not show that an entry
+// has travelled along it. If only anti-entropy spreads an entry, a distant member that is missing
+// the entry can count as in sync for proofAge plus the time that the entry takes to reach that
+// member's neighbours.
 
-// linkPeriods is the age, in proof periods, at which a comparison between neighbours is overdue. Neighbours renew a
-// comparison within two periods.
+// linkPeriods is the age, in proof periods, at which a comparison between neighbours is overdue.
+// Neighbours renew a comparison within two periods.
 const linkPeriods = 4
 
 func (c *Config) isOverdue(age time.Duration) bool { return age > linkPeriods*c.proofPeriod() }
 
-// summaries builds this member's summary, and turns the summaries of other members into map reports and evidence of being in
-// sync.
+// summaries builds this member's summary, and turns the summaries of other members into map reports
+// and evidence of being in sync.
 type summaries struct {
 	*env
 	mu        *guard
@@ -47,7 +50,8 @@ type summaries struct {
 	requested atomic.Bool // Another member has requested fresh comparisons; see renewal.go.
 }
 
-// appliedSummary keeps the parts of a member's latest summary that are still needed after the summary was applied.
+// appliedSummary keeps the parts of a member's latest summary that are still needed after the
+// summary was applied.
 type appliedSummary struct {
 	version uint64
 	made    int64 // made is a Config.Boot time.
@@ -59,8 +63,8 @@ type summarizedMap struct {
 	links  []wire.Link
 }
 
-// own returns this member's summary. The caller reads now from Config.Boot before it reads held, so that the summary
-// never looks newer than its digests.
+// own returns this member's summary. The caller reads now from Config.Boot before it reads held, so
+// that the summary never looks newer than its digests.
 func (su *summaries) own(held wire.Holdings, neighbours []*peer, now int64) wire.Summary {
 	state, _, _ := su.reports.own()
 	state.Capabilities = wire.AllCapabilities
@@ -86,7 +90,8 @@ func (su *summaries) own(held wire.Holdings, neighbours []*peer, now int64) wire
 	return s
 }
 
-// needsOutlineLocked reports whether a living member has another field layout for the map, and needs ours to compare them.
+// needsOutlineLocked reports whether a living member has another field layout for the map, and
+// needs ours to compare them.
 func (su *summaries) needsOutlineLocked(ours Map) bool {
 	for _, r := range su.members.byName {
 		theirs := r.report.maps[ours.Name].Map
@@ -97,11 +102,11 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 	return false
 }
 
-// urgentPart encodes the fields of a summary whose changes must be published at once. It omits the fields that change
-// with every write.
+// urgentPart encodes the fields of a summary whose changes must be published at once. It omits the
+// fields that change with every write.
 func (su *summaries) urgentPart(s wire.Summary) string {
-	// A map's first comparison with a neighbour is published at once, because other members need it to find a new member in
-	// sync.
+	// A map's first comparison with a neighbour is published at once, because other members need it
+	// to find a new member in sync.
 	var linked []byte
 	for _, links := range s.Links {
 		linked = append(linked, byte(min(len(links), 1)))
@@ -118,8 +123,8 @@ func (su *summaries) urgentPart(s wire.Summary) string {
 	return string(append(s.Encode(), linked...))
 }
 
-// overdueLinks returns, for each map, the comparisons with neighbours that were not repeated in time, sorted and without
-// their ages. It returns nil if there are none.
+// overdueLinks returns, for each map, the comparisons with neighbours that were not repeated in
+// time, sorted and without their ages. It returns nil if there are none.
 func (su *summaries) overdueLinks(s wire.Summary) (overdue [][]wire.Link) {
 	for i, links := range s.Links {
 		for _, l := range links {
@@ -138,8 +143,9 @@ func (su *summaries) overdueLinks(s wire.Summary) (overdue [][]wire.Link) {
 	return overdue
 }
 
-// applyNew applies the new summaries of living members. It reports whether one of them may change who counts as in sync: the
-// summary has an overdue link, or its member is not yet proven equal. held has this member's digests.
+// applyNew applies the new summaries of living members. It reports whether one of them may change
+// who counts as in sync: the summary has an overdue link, or its member is not yet proven equal.
+// held has this member's digests.
 func (su *summaries) applyNew(held wire.Holdings) (news bool) {
 	su.mu.Lock()
 	due := su.members.peersWhere(func(r *member) bool { return su.table.Get(r.place.id).Version > r.evidence.summary.version })
@@ -210,8 +216,8 @@ func (su *summaries) wallTime(boot int64) time.Time {
 	return su.cfg.Now().Add(time.Duration(boot - su.cfg.Boot()))
 }
 
-// compareLocked records which digests in the member's summary equal ours. It returns the shared maps that the summary does
-// not prove equal.
+// compareLocked records which digests in the member's summary equal ours. It returns the shared
+// maps that the summary does not prove equal.
 func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*localMap) {
 	for _, ours := range held.Maps {
 		m := su.maps.find(ours.Name)
@@ -232,8 +238,8 @@ func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*loc
 	return differ
 }
 
-// inferAll compares all summaries with this member's digests again. Where digests differ, it looks for a chain of pairwise
-// comparisons that shows the member to be in sync.
+// inferAll compares all summaries with this member's digests again. Where digests differ, it looks
+// for a chain of pairwise comparisons that shows the member to be in sync.
 func (su *summaries) inferAll(self uint64, held wire.Holdings) {
 	differ := make(map[*localMap][]*member)
 	su.mu.Lock()
@@ -282,8 +288,8 @@ func (su *summaries) edges(self uint64, m *localMap) (edges []overlay.Edge) {
 	return edges
 }
 
-// showMissedMember reports whether the records reveal a missed membership update: a summary of an unknown member, or a
-// summary that a member made after it was declared dead here.
+// showMissedMember reports whether the records reveal a missed membership update: a summary of an
+// unknown member, or a summary that a member made after it was declared dead here.
 func (su *summaries) showMissedMember(records []overlay.Record) bool {
 	unexplained := make(map[uint64]int64, len(records))
 	for _, record := range records {

@@ -14,13 +14,15 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// This file connects package antientropy to the membership, the maps and the network. digest.go supplies the digests.
+// This file connects package antientropy to the membership, the maps and the network. digest.go
+// supplies the digests.
 
 // syncFanout is the number of members with which Sync runs in a large cluster.
 const syncFanout = 6
 
-// Sync runs anti-entropy now: with all living members in a cluster of up to 32, and with 6 random members in a larger
-// cluster. It blocks until all exchanges are done or ctx ends. The error names the members with which the exchange failed.
+// Sync runs anti-entropy now: with all living members in a cluster of up to 32, and with 6 random
+// members in a larger cluster. It blocks until all exchanges are done or ctx ends. The error names
+// the members with which the exchange failed.
 func (c *Cluster) Sync(ctx context.Context) error {
 	peers := c.roster.peers()
 	if len(peers)+1 > rumor.FullMesh {

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// translator wraps the transport that memberlist uses. It edits push/pulls for earlier releases and for joins, and adds and
-// removes the outer encryption layer of package swim.
+// translator wraps the transport that memberlist uses. It edits push/pulls for earlier releases and
+// for joins, and adds and removes the outer encryption layer of package swim.
 type translator struct {
 	memberlist.Transport
 	net      *endpoint
@@ -22,8 +22,8 @@ type translator struct {
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
 
-// translated wraps c.net.under in a translator. It starts the goroutines that read packets and accept streams, which end
-// with Close.
+// translated wraps c.net.under in a translator. It starts the goroutines that read packets and
+// accept streams, which end with Close.
 func (c *Cluster) translated() *translator {
 	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
 		editor: c.newListEditor(), streams: make(chan net.Conn)}

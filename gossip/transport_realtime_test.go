@@ -41,7 +41,8 @@ func TestRealSockets(t *testing.T) {
 			t.Errorf("%d frames by stream used %d sessions out, %d in", s.StreamFramesOut, s.SessionsOut, s.SessionsIn)
 		}
 		began := time.Now()
-		// On a starved machine, Leave may run out of time to send its entries. Any other failure is a bug.
+		// On a starved machine, Leave may run out of time to send its entries. Any other failure is
+		// a bug.
 		if err := c.Leave(context.Background()); err != nil && time.Since(began) < leaveLimit-leaveEnd {
 			t.Error(err)
 		}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pinnedThread moves the calling goroutine's thread between the CPUs that the thread is allowed to use. It never
-// leaves them: an operator who sets an affinity keeps the agent off the other CPUs on purpose.
+// pinnedThread moves the calling goroutine's thread between the CPUs that the thread is allowed to use.
+// It never leaves them: an operator who sets an affinity keeps the agent off the other CPUs on purpose.
 //
 // The Go runtime starts no thread from a locked one, so no other thread inherits the affinity.
 type pinnedThread struct {
@@ -63,8 +63,8 @@ func (p *pinnedThread) release() {
 	if p.cpu < 0 {
 		return
 	}
-	// Since Linux 6.2 the kernel remembers the mask that a thread asked for. A thread that had no affinity of
-	// its own must get none, or it would miss the CPUs that its cpuset gains later.
+	// Since Linux 6.2 the kernel remembers the mask that a thread asked for. A thread that had no
+	// affinity of its own must get none, or it would miss the CPUs that its cpuset gains later.
 	var all, got unix.CPUSet
 	all.Fill()
 	if unix.SchedSetaffinity(0, &all) != nil || unix.SchedGetaffinity(0, &got) != nil || got != p.allowed {
@@ -72,7 +72,8 @@ func (p *pinnedThread) release() {
 	}
 }
 
-// CPUs returns how many CPUs this host has, and on how many of them Map.Apply can insert. Both can change at any time.
+// CPUs returns how many CPUs this host has, and on how many of them Map.Apply can insert. Both can
+// change at any time.
 func (h *Host) CPUs() CPUs {
 	possible, _ := ebpf.PossibleCPU() // Open refuses LRU maps if that fails
 	c := CPUs{Possible: possible, Online: possible, Reachable: 1}

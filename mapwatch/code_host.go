@@ -141,8 +141,8 @@ type codeReader struct {
 	loaded map[ebpf.ProgramID]readCode
 }
 
-// read reads a program if it uses one of these maps. alike has those that were read before, by their code and maps: many are
-// loaded once for each interface.
+// read reads a program if it uses one of these maps. alike has those that were read before, by
+// their code and maps: many are loaded once for each interface.
 func (r *codeReader) read(ctx context.Context, id ebpf.ProgramID, of []uint32, alike map[string]*code.Reader) (readCode, error) {
 	p, err := readProgram(id, of)
 	if err != nil || p == nil {
@@ -204,7 +204,8 @@ func readCodeFacts() (*codeFacts, error) {
 	return f, nil
 }
 
-// findInterfaces finds out how programs get the index of an interface, and a packet's metadata. Without the kernel's types, it finds nothing.
+// findInterfaces finds out how programs get the index of an interface, and a packet's metadata.
+// Without the kernel's types, it finds nothing.
 func (f *codeFacts) findInterfaces() {
 	f.pointers, f.interfaces = make(map[code.Pointer]string), make(map[code.Pointer]bool)
 	kernel, err := sys.BTFCache().Kernel()

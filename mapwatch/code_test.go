@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestUses: what the kernel shows of a loaded program says the same as what the compiler wrote, and has the
-// timeout that the loader put into the constants.
+// TestUses: what the kernel shows of a loaded program says the same as what the compiler wrote, and
+// has the timeout that the loader put into the constants.
 func TestUses(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)

@@ -11,7 +11,8 @@ import (
 )
 
 // TargetOf returns the id: target of the map that fd refers to. While this process holds a writable
-// descriptor of the map, a Host opens that target without CAP_SYS_ADMIN. Errors wrap ErrNotMap or ErrPermission.
+// descriptor of the map, a Host opens that target without CAP_SYS_ADMIN. Errors wrap ErrNotMap or
+// ErrPermission.
 func TargetOf(fd int) (Target, error) {
 	what, err := pinnedObject(fd)
 	if err != nil {
@@ -30,7 +31,8 @@ func TargetOf(fd int) (Target, error) {
 	return Target{ID: info.id}, nil
 }
 
-// dupOwnMap duplicates a descriptor that this process holds of the map with that ID. The caller closes fd.
+// dupOwnMap duplicates a descriptor that this process holds of the map with that ID. The caller
+// closes fd.
 func dupOwnMap(id uint32) (fd int, found bool) {
 	dir, err := os.Open("/proc/self/fd")
 	if err != nil {
@@ -38,7 +40,8 @@ func dupOwnMap(id uint32) (fd int, found bool) {
 	}
 	defer dir.Close()
 	for {
-		// A server opens its maps before its many sockets, so the search seldom needs the whole directory.
+		// A server opens its maps before its many sockets, so the search seldom needs the whole
+		// directory.
 		names, err := dir.Readdirnames(256)
 		if err != nil {
 			return -1, false

@@ -1,8 +1,8 @@
 package mapwatch
 
-// FreeList is a queue or a stack (BPF_MAP_TYPE_QUEUE, BPF_MAP_TYPE_STACK) in which programs keep what they may use: ports, addresses,
-// indexes. A program pops one for each new connection, and pushes it back when that has ended. It is safe
-// for concurrent use.
+// FreeList is a queue or a stack (BPF_MAP_TYPE_QUEUE, BPF_MAP_TYPE_STACK) in which programs keep
+// what they may use: ports, addresses, indexes. A program pops one for each new connection, and
+// pushes it back when that has ended. It is safe for concurrent use.
 //
 // Errors wrap ErrGone after Close, and ErrPermission if this process may not write the list.
 type FreeList interface {

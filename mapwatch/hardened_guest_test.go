@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestKptrRestrictHidesCode: if the sysctl hides addresses from everyone, root is not told to get CAP_SYSLOG.
+// TestKptrRestrictHidesCode: if the sysctl hides addresses from everyone, root is not told to get
+// CAP_SYSLOG.
 func TestKptrRestrictHidesCode(t *testing.T) {
 	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/kptr_restrict"

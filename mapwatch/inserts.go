@@ -10,17 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file searches a preallocated hash map for new keys. A search reads all of the map's elements, used or free, in the order of
-// their memory, and looks up the keys of those that have changed since the last search.
+// This file searches a preallocated hash map for new keys. A search reads all of the map's
+// elements, used or free, in the order of their memory, and looks up the keys of those that have
+// changed since the last search.
 
-// A Scan takes about ten times as long for an element as a search does, and also walks the empty buckets. So a search is worthwhile
-// if at least one in searchFill elements is in use.
+// A Scan takes about ten times as long for an element as a search does, and also walks the empty
+// buckets. So a search is worthwhile if at least one in searchFill elements is in use.
 const searchFill = 16
 
 // A search copies free elements, too, so it is not worthwhile for elements of more than searchBytes.
 const searchBytes = 512
 
-// A lookup takes about as long as a Scan of lookupWorth elements. If more keys may be new, a Scan is faster than their lookups.
+// A lookup takes about as long as a Scan of lookupWorth elements. If more keys may be new, a Scan
+// is faster than their lookups.
 const lookupWorth = 4
 
 // SearchesInserts implements InsertSearcher.
@@ -68,8 +70,8 @@ func (r *inserts) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	return r.lookUp(keys, fn)
 }
 
-// search updates all marks, and returns the keys of the elements whose marks have changed. If those are more than limit, complete
-// is false, and keys is useless.
+// search updates all marks, and returns the keys of the elements whose marks have changed. If those
+// are more than limit, complete is false, and keys is useless.
 func (r *inserts) search(ctx context.Context, limit int) (keys []byte, complete bool, err error) {
 	complete = true
 	for first, n := 0, 0; first < len(r.marks) && ctx.Err() == nil; first += n {

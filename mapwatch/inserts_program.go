@@ -24,7 +24,8 @@ const (
 
 var errElementsUnreadable = errors.New("the kernel's hash maps are not as expected")
 
-// sliceReader runs the program of bpf/inserts.bpf.c for all maps of a Host. It loads the program when a map first needs it.
+// sliceReader runs the program of bpf/inserts.bpf.c for all maps of a Host. It loads the program
+// when a map first needs it.
 type sliceReader struct {
 	refused atomic.Bool // The program could not be loaded, or the Host is closed.
 
@@ -40,24 +41,25 @@ type kernelTable struct {
 	id           uint32
 }
 
-// A mark is a hash of an element's key, and of the pointer that links the element into its bucket. That pointer shows that a key
-// was deleted and inserted again in the same element.
+// A mark is a hash of an element's key, and of the pointer that links the element into its bucket.
+// That pointer shows that a key was deleted and inserted again in the same element.
 type mark uint32
 
 // markOf returns the mark of an element whose link and key are at the given offsets.
 func markOf(element []byte, linkAt, keyAt, keyBytes int) mark {
 	const mixer = 0x9e3779b97f4a7c15
 	hash := binary.NativeEndian.Uint64(element[linkAt:]) * mixer
-	// The key is read in words from its end. The last word may include bytes before the key, which change only with the key or the
-	// link.
+	// The key is read in words from its end. The last word may include bytes before the key, which
+	// change only with the key or the link.
 	for end := keyAt + keyBytes; end > keyAt; end -= 8 {
 		hash = (hash ^ hash>>32 ^ binary.NativeEndian.Uint64(element[end-8:])) * mixer
 	}
 	return mark(hash >> 32)
 }
 
-// read updates the marks of some elements, from the index first on, and returns how many those were. It appends the keys of the
-// elements whose marks have changed to keys. After an error, refused is set.
+// read updates the marks of some elements, from the index first on, and returns how many those
+// were. It appends the keys of the elements whose marks have changed to keys. After an error,
+// refused is set.
 func (r *sliceReader) read(t kernelTable, marks []mark, first int, keys *[]byte) (n int, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,8 +126,8 @@ func (r *sliceReader) loadLocked() error {
 	return nil
 }
 
-// selfTestLocked checks that the program finds a new key in a map of its own. On a kernel that arranges its elements in another
-// way, the program would otherwise find nothing, and nobody would know.
+// selfTestLocked checks that the program finds a new key in a map of its own. On a kernel that arranges
+// its elements in another way, the program would otherwise find nothing, and nobody would know.
 func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 	const elements = 8
 	key := []byte("new key.")
@@ -156,8 +158,8 @@ func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 	return err
 }
 
-// allocatedElements returns the length of the array of elements of a preallocated hash map. A plain one has a spare element for
-// each CPU, which lets an overwrite succeed in a full map.
+// allocatedElements returns the length of the array of elements of a preallocated hash map. A plain
+// one has a spare element for each CPU, which lets an overwrite succeed in a full map.
 func allocatedElements(mapType ebpf.MapType, maxEntries int) int {
 	if mapType != ebpf.Hash {
 		return maxEntries

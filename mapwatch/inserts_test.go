@@ -78,7 +78,8 @@ func (m numbered) read(s mapwatch.Scanner) map[int]int {
 	return found
 }
 
-// TestInsertsAreFound checks that a search passes all new keys and few others, in each kind of preallocated map.
+// TestInsertsAreFound checks that a search passes all new keys and few others, in each kind of
+// preallocated map.
 func TestInsertsAreFound(t *testing.T) {
 	const old, most = 5000, 8000
 	for _, mapType := range []ebpf.MapType{ebpf.Hash, ebpf.LRUHash, ebpf.PerCPUHash, ebpf.LRUCPUHash} {
@@ -116,7 +117,8 @@ func TestInsertsAreFound(t *testing.T) {
 	}
 }
 
-// TestInsertsFillAMap checks that the search reaches every element of the kernel's array, the spare ones included.
+// TestInsertsFillAMap checks that the search reaches every element of the kernel's array, the spare
+// ones included.
 func TestInsertsFillAMap(t *testing.T) {
 	const old, most = 4500, 4700
 	m := newNumbered(t, ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: most}, old)
@@ -131,7 +133,8 @@ func TestInsertsFillAMap(t *testing.T) {
 	}
 }
 
-// TestInsertsOfOtherMaps checks that all elements are passed where a search is impossible or would be slower.
+// TestInsertsOfOtherMaps checks that all elements are passed where a search is impossible or would
+// be slower.
 func TestInsertsOfOtherMaps(t *testing.T) {
 	for name, c := range map[string]struct {
 		spec     ebpf.MapSpec

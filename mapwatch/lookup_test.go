@@ -15,7 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestLookupAll: it finds what Lookup does, for each remainder of a value's size and in more than one run.
+// TestLookupAll: it finds what Lookup does, for each remainder of a value's size and in more than
+// one run.
 func TestLookupAll(t *testing.T) {
 	const keys = 700
 	random := rand.NewChaCha8([32]byte{})

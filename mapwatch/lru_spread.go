@@ -2,22 +2,27 @@
 
 package mapwatch
 
-// In an LRU map with BPF_F_NO_COMMON_LRU, each possible CPU has a list with an equal share of the elements. An update takes
-// an element from the list of the CPU that it runs on, and evicts from that list if none is free, whatever the other
-// lists hold (bpf_percpu_lru_pop_free in kernel/bpf/bpf_lru_list.c). So Apply chooses the CPU of its updates:
+// In an LRU map with BPF_F_NO_COMMON_LRU, each possible CPU has a list with an equal share of the
+// elements. An update takes an element from the list of the CPU that it runs on, and evicts from
+// that list if none is free, whatever the other lists hold (bpf_percpu_lru_pop_free in
+// kernel/bpf/bpf_lru_list.c). So Apply chooses the CPU of its updates:
 //
-//   - While a list has free elements, updates go to a list with about the most. They evict nothing, and leave the
-//     free elements of busy CPUs to the programs.
-//   - If all lists are full, or cannot be counted, the CPUs take turns. Each list then evicts its oldest elements.
+//   - While a list has free elements, updates go to a list with about the most. They evict nothing,
+//     and leave the free elements of busy CPUs to the programs.
+//   - If all lists are full, or cannot be counted, the CPUs take turns. Each list then evicts its
+//     oldest elements.
 //
-// HAZARD: programs fill a list between the count and the updates. The updates then evict from that list.
+// HAZARD: programs fill a list between the count and the updates. The updates then evict from that
+// list.
 //
-// HAZARD: a real-time task occupies an allowed CPU. Apply then waits until the kernel throttles that task.
+// HAZARD: a real-time task occupies an allowed CPU. Apply then waits until the kernel throttles
+// that task.
 
 const (
 	// An eviction frees so many elements (PERCPU_FREE_TARGET), so a list with fewer is full.
 	evictedAtOnce = 4
-	// A list with at most so many free elements is filled in one step. A longer step takes a quarter of them.
+	// A list with at most so many free elements is filled in one step. A longer step takes a
+	// quarter of them.
 	shortStep = 32
 	// A turn has so many updates at most, and a list is filled in so many turns at least.
 	longestTurn, turnsPerList = 256, 64
@@ -44,8 +49,8 @@ func newSpreader(m *hostMap) *spreader {
 	return &spreader{m: m, free: make([]int, min(cpus, listsLimit))}
 }
 
-// step moves the thread to the CPU for the next updates, and returns how many of n go there: at least 1. If the thread
-// cannot move, it stays where it is; Host.CPUs reports that.
+// step moves the thread to the CPU for the next updates, and returns how many of n go there: at
+// least 1. If the thread cannot move, it stays where it is; Host.CPUs reports that.
 func (s *spreader) step(n int) int {
 	cpu, most, found := s.emptiest()
 	if !found {
@@ -55,7 +60,8 @@ func (s *spreader) step(n int) int {
 	return min(n, most)
 }
 
-// emptiest returns a CPU whose list has about the most free elements, and how many updates to make there.
+// emptiest returns a CPU whose list has about the most free elements, and how many updates to make
+// there.
 func (s *spreader) emptiest() (cpu, updates int, found bool) {
 	cpu, counted := s.count()
 	if !counted {
@@ -110,8 +116,8 @@ func (s *spreader) takeTurn(n int) (cpu, updates int) {
 	return s.turn, updates
 }
 
-// openListCounter loads the program that counts lists, unless the Host has it, and tries it on m. That takes
-// CAP_PERFMON, which the process may give up after it has opened its maps.
+// openListCounter loads the program that counts lists, unless the Host has it, and tries it on m.
+// That takes CAP_PERFMON, which the process may give up after it has opened its maps.
 func (h *Host) openListCounter(m *hostMap, cpus int) {
 	h.listsOnce.Do(func() {
 		counter, err := openListCounter(cpus)

@@ -89,8 +89,8 @@ func (l lists) wantAll(t *testing.T, from, to int) {
 	}
 }
 
-// TestApplyFillsAllLists: Apply evicts nothing while a list has free elements, also if programs have filled the list of
-// the CPU that Apply begins on. The thread gets its affinity back.
+// TestApplyFillsAllLists: Apply evicts nothing while a list has free elements, also if programs
+// have filled the list of the CPU that Apply begins on. The thread gets its affinity back.
 func TestApplyFillsAllLists(t *testing.T) {
 	need.Root(t)
 	for _, mapType := range []ebpf.MapType{ebpf.LRUHash, ebpf.LRUCPUHash} {
@@ -119,7 +119,8 @@ func TestApplyFillsAllLists(t *testing.T) {
 	}
 }
 
-// TestFullListsKeepTheLatest: a map with full lists keeps the latest elements, as one with a common list does.
+// TestFullListsKeepTheLatest: a map with full lists keeps the latest elements, as one with a common
+// list does.
 func TestFullListsKeepTheLatest(t *testing.T) {
 	need.Root(t)
 	for _, counted := range []bool{true, false} {

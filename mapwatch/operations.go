@@ -96,8 +96,8 @@ func counterPlaces(counters []Counter) (at, bytes [CountersLimit]uint32) {
 	return at, bytes
 }
 
-// countInRuns locks o and passes ops to run, at most operationsAtOnce in each call. It stops at the first
-// error, and returns the operations of that call and all later ones.
+// countInRuns locks o and passes ops to run, at most operationsAtOnce in each call. It stops at the
+// first error, and returns the operations of that call and all later ones.
 func countInRuns[Op TallyOp | WindowOp](o *operations, ops []Op, run func([]Op) error) (failed []Op, err error) {
 	o.m.mu.RLock()
 	defer o.m.mu.RUnlock()

@@ -19,10 +19,10 @@ import (
 // pinRoot is where systems mount the BPF file system.
 const pinRoot = "/sys/fs/bpf"
 
-// MapsOf returns the maps that a loaded program uses, as targets: a pin below /sys/fs/bpf, or name:NAME if
-// no other map has that name, else id:NUMBER, which means nothing after a boot. program is the kernel's number or name. If
-// several programs have the name, it returns the maps of all of them. That takes CAP_SYS_ADMIN. Errors:
-// ErrNotFound, ErrPermission.
+// MapsOf returns the maps that a loaded program uses, as targets: a pin below /sys/fs/bpf, or
+// name:NAME if no other map has that name, else id:NUMBER, which means nothing after a boot.
+// program is the kernel's number or name. If several programs have the name, it returns the maps of
+// all of them. That takes CAP_SYS_ADMIN. Errors: ErrNotFound, ErrPermission.
 func (h *Host) MapsOf(program string) (targets []string, err error) {
 	fail := func(err error) ([]string, error) {
 		if errors.Is(err, fs.ErrPermission) {
@@ -86,7 +86,8 @@ func (h *Host) MapsOf(program string) (targets []string, err error) {
 	return targets, nil
 }
 
-// isNamed reports whether a program has the name that was asked for. Either may be cut to what the kernel keeps.
+// isNamed reports whether a program has the name that was asked for. Either may be cut to what the
+// kernel keeps.
 func isNamed(name, asked string) bool {
 	return name == asked || name == asked[:min(len(asked), NameBytes)] || asked == name[:min(len(name), NameBytes)]
 }

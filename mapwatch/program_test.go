@@ -4,7 +4,8 @@ package mapwatch
 
 import "testing"
 
-// TestIsNamed: the kernel keeps 15 bytes of a name. With types, the whole one is known, and bpftool prints that.
+// TestIsNamed: the kernel keeps 15 bytes of a name. With types, the whole one is known, and bpftool
+// prints that.
 func TestIsNamed(t *testing.T) {
 	const whole, cut = "upf_ip_entrypoint_func", "upf_ip_entrypoi"
 	for _, c := range []struct {

@@ -57,8 +57,8 @@ func (h *Host) Programs() ([]Program, error) {
 	return programs, nil
 }
 
-// useLister keeps the iterator of bpf/programs.bpf.c loaded. Loading parses the kernel's types and needs
-// CAP_PERFMON, while a further read is cheap and needs neither.
+// useLister keeps the iterator of bpf/programs.bpf.c loaded. Loading parses the kernel's types and
+// needs CAP_PERFMON, while a further read is cheap and needs neither.
 type useLister struct {
 	mu       sync.Mutex
 	iterator *link.Iter

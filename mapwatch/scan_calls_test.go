@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestCallsCoverFewBuckets plays the kernel's part in scans of large maps: a call ends at the first element that it has no
-// capacity for. Calls must be short on average, rarely long, and not needlessly many.
+// TestCallsCoverFewBuckets plays the kernel's part in scans of large maps: a call ends at the first
+// element that it has no capacity for. Calls must be short on average, rarely long, and not
+// needlessly many.
 func TestCallsCoverFewBuckets(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, c := range []struct{ buckets, elements int }{{1 << 23, 2000}, {1 << 23, 100_000}, {1 << 20, 1000}, {1 << 20, 500_000}, {1 << 27, 40_000}} {

@@ -27,8 +27,9 @@ const firstSweepPause, longestSweepPause = time.Second, 10 * time.Minute
 // notesSweeper removes the pinned notes about maps that no longer exist. That a map was replaced is not
 // enough: a loader can pin it again, and without the notes its sums would count as this host's own.
 //
-// The kernel announces no end of a map, and programs hold one for some time after its pin is gone. So the sweeper
-// polls, but only while there are notes that no Tally of this Host has open. It is safe for concurrent use.
+// The kernel announces no end of a map, and programs hold one for some time after its pin is gone.
+// So the sweeper polls, but only while there are notes that no Tally of this Host has open. It is
+// safe for concurrent use.
 type notesSweeper struct {
 	host *Host
 
@@ -40,7 +41,8 @@ type notesSweeper struct {
 	closed   bool
 }
 
-// hold notes that a Tally of a map has its notes in dir, and sweeps. Call release once, when the Tally is closed.
+// hold notes that a Tally of a map has its notes in dir, and sweeps. Call release once, when the
+// Tally is closed.
 func (s *notesSweeper) hold(dir string, id uint32) (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -115,8 +115,8 @@ func (t *hostTimers) Running(keys [][]byte) (running []int, err error) {
 	return running, err
 }
 
-// command gives it to the timer of each key, and returns the last error. ran may be nil; it gets the index of
-// each key whose timer was running.
+// command gives it to the timer of each key, and returns the last error. ran may be nil; it gets
+// the index of each key whose timer was running.
 func (t *hostTimers) command(c timerCommand, keys [][]byte, ran func(i int)) error {
 	t.m.mu.RLock()
 	defer t.m.mu.RUnlock()

@@ -17,7 +17,8 @@ import (
 // ABI with bpf/armed.bpf.c.
 const armedKeyBytes = 512 // KEY_LIMIT
 
-// armedList runs the program of bpf/armed.bpf.c. It has a mutex of its own, so that a run delays no command of the timers.
+// armedList runs the program of bpf/armed.bpf.c. It has a mutex of its own, so that a run delays no
+// command of the timers.
 type armedList struct {
 	mu      sync.Mutex
 	closed  bool
@@ -55,11 +56,12 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	return l, nil
 }
 
-// Armed reads the whole map, and returns a function that is false for the keys whose timers were stopped.
-// Running marks each element that it is asked about as used in an LRU map, and Armed marks none. Armed returns
-// nil if this kernel does not allow the program.
+// Armed reads the whole map, and returns a function that is false for the keys whose timers were
+// stopped. Running marks each element that it is asked about as used in an LRU map, and Armed marks
+// none. Armed returns nil if this kernel does not allow the program.
 //
-// HAZARD: the read is one system call. A kernel without preemption runs no other task on that CPU meanwhile.
+// HAZARD: the read is one system call. A kernel without preemption runs no other task on that CPU
+// meanwhile.
 func (t *hostTimers) Armed() (func(key []byte) bool, error) {
 	if t.armed == nil {
 		return nil, nil

@@ -111,8 +111,9 @@ func TestTimers(t *testing.T) {
 				}
 				for range 100 {
 					at := time.Now()
-					// On a slow machine, it can be idle for too long between two packets. The late packet
-					// can still find it, while the callback is about to delete it on another CPU.
+					// On a slow machine, it can be idle for too long between two packets. The late
+					// packet can still find it, while the callback is about to delete it on another
+					// CPU.
 					if use == "none" || !packet() || time.Since(last) >= timersIdle {
 						break
 					}
@@ -132,7 +133,8 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-// TestStoppedTimers: a stopped timer ends nothing, and shows whether a program has started it. Then, or after Restart, the element goes.
+// TestStoppedTimers: a stopped timer ends nothing, and shows whether a program has started it.
+// Then, or after Restart, the element goes.
 func TestStoppedTimers(t *testing.T) {
 	if !haveTimers(t) {
 		return

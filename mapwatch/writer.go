@@ -12,8 +12,8 @@ type writer struct {
 	lists  *listCounter // nil: no map has needed it, or it does not work
 }
 
-// write runs fn with exclusive use of h.writer. No hook records the map system calls of fn. After Close,
-// write returns false and does not run fn. fn must not call write.
+// write runs fn with exclusive use of h.writer. No hook records the map system calls of fn. After
+// Close, write returns false and does not run fn. fn must not call write.
 func (h *Host) write(fn func()) bool {
 	h.writer.mu.Lock()
 	defer h.writer.mu.Unlock()

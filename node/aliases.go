@@ -67,9 +67,9 @@ const (
 // Options describes the options that MapOptions.Set takes.
 func Options() []Option { return option.Options() }
 
-// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element
-// becomes the name. An option is NAME=VALUE, as MapOptions.Set takes them; one that can be there several times
-// is also NAME=VALUE,VALUE. Config.Validate checks the values.
+// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element becomes
+// the name. An option is NAME=VALUE, as MapOptions.Set takes them; one that can be there several
+// times is also NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) { return option.ParseMap(text) }
 
 // The state of a member. The JSON names are a contract.

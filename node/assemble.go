@@ -21,9 +21,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// assemble creates the components of a Node, each after the components that it depends on. It opens nothing. A component calls a
-// later one only through a callback. here has the maps that this member replicates, and elsewhere those that are configured only
-// for other members.
+// assemble creates the components of a Node, each after the components that it depends on. It opens
+// nothing. A component calls a later one only through a callback. here has the maps that this
+// member replicates, and elsewhere those that are configured only for other members.
 func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *rand.Rand) {
 	c, seed := &n.config, maphash.MakeSeed()
 	view := host.NewView(c.Host, c.Now)
@@ -62,8 +62,8 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	}
 }
 
-// connect passes the cluster to the components. It is separate from assemble, because the cluster can be opened only once the
-// maps are known.
+// connect passes the cluster to the components. It is separate from assemble, because the cluster
+// can be opened only once the maps are known.
 func (n *Node) connect(c *gossip.Cluster) {
 	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
 	n.progress.cluster, n.health.cluster, n.grace.cluster, n.replicator.cluster = c, c, c, c

@@ -15,10 +15,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Unsaid compares the configuration with what the loaded BPF programs do, and describes what the configuration omits: fields
-// that a map needs but does not declare, and maps with state that these programs use but no member replicates. A new release of
-// a program can introduce both. Call Unsaid before Run. The error wraps mapwatch.ErrPermission if this process may not read
-// programs.
+// Unsaid compares the configuration with what the loaded BPF programs do, and describes what the
+// configuration omits: fields that a map needs but does not declare, and maps with state that these
+// programs use but no member replicates. A new release of a program can introduce both. Call Unsaid
+// before Run. The error wraps mapwatch.ErrPermission if this process may not read programs.
 func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
 	r, err := audit.Run(ctx, n.auditor.setup())
 	return r.Findings.Lines(), err
@@ -32,9 +32,11 @@ type auditor struct {
 	kernel   mapwatch.Kernel
 	sampling *sampling
 
-	// constants are read during New, because the agent afterwards drops the Linux capability that reading them needs.
+	// constants are read during New, because the agent afterwards drops the Linux capability that
+	// reading them needs.
 	constants audit.Constants
-	// unshared describes what the programs need and the configuration omits, such as unreplicated maps. It is nil if unknown.
+	// unshared describes what the programs need and the configuration omits, such as unreplicated
+	// maps. It is nil if unknown.
 	unshared atomic.Pointer[[]string]
 }
 
@@ -57,7 +59,8 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// unsharedMaps returns what the latest audit says about maps that no member replicates. It does not block.
+// unsharedMaps returns what the latest audit says about maps that no member replicates. It does not
+// block.
 func (au *auditor) unsharedMaps() []string {
 	if unshared := au.unshared.Load(); unshared != nil {
 		return append([]string{}, *unshared...)
@@ -71,7 +74,8 @@ func (au *auditor) setup() audit.Setup {
 	for b := range au.maps.withKernel() {
 		if b.Stage != feature.Leaving {
 			c := b.Parsed
-			// The map can have a timer although its option is not set, because idle-timeout can imply it.
+			// The map can have a timer although its option is not set, because idle-timeout can
+			// imply it.
 			c.Timer = b.Translation().TimerIdle()
 			s.Maps = append(s.Maps, audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView()))
 		}
@@ -85,15 +89,16 @@ func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
 	return s, err
 }
 
-// settled reports whether the audit is due: b has just completed its first advisor.SampledScans scans, as the last live map to
-// do so. The audit waits that long because a loader creates the maps first, and loads the programs afterwards.
+// settled reports whether the audit is due: b has just completed its first advisor.SampledScans
+// scans, as the last live map to do so. The audit waits that long because a loader creates the maps
+// first, and loads the programs afterwards.
 func (au *auditor) settled(b *feature.Map) bool {
 	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
-// auditPrograms analyzes the code of the loaded programs for fields that the configuration omits. The status can then name such
-// fields even for an idle map, in which sampling the elements reveals nothing. An agent that may not read programs relies on
-// sampling alone.
+// auditPrograms analyzes the code of the loaded programs for fields that the configuration omits.
+// The status can then name such fields even for an idle map, in which sampling the elements reveals
+// nothing. An agent that may not read programs relies on sampling alone.
 func (au *auditor) auditPrograms(ctx context.Context) {
 	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {
@@ -114,7 +119,8 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 			return nil
 		}
 		r, _ := audit.Run(ctx, setup)
-		// Unreadable programs are not reported, because the agent drops the privilege to read them on purpose.
+		// Unreadable programs are not reported, because the agent drops the privilege to read them
+		// on purpose.
 		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable)
 		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
 			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // The map's own status reports this finding.

@@ -17,8 +17,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// newRelease prepares a host whose program has outgrown the configuration. The program has an undeclared time field, a duration
-// that the fields declare as a time, and a map with state that is not replicated.
+// newRelease prepares a host whose program has outgrown the configuration. The program has an
+// undeclared time field, a duration that the fields declare as a time, and a map with state that is
+// not replicated.
 func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config node.Config, kernel *fake.Kernel, m *fake.Map) {
 	r = nodetest.New(t, 1, simnet.Link{})
 	config, kernel, m = r.Prepare(0, mapwatch.Shape{ValueBytes: 24})
@@ -32,7 +33,8 @@ func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config no
 	return r, h, config, kernel, m
 }
 
-// TestUnsaid checks that Unsaid compares the configuration with the code of the programs before the agent runs.
+// TestUnsaid checks that Unsaid compares the configuration with the code of the programs before the
+// agent runs.
 func TestUnsaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
@@ -62,7 +64,8 @@ func (k twoPrograms) Uses(ctx context.Context, maps []uint32) ([]code.Use, error
 	return slices.DeleteFunc(uses, func(u code.Use) bool { return u.Map == 2 && u.Does == code.Reads && !slices.Contains(maps, 2) }), err
 }
 
-// TestUnsaidOfAnswers checks that Unsaid names an unreplicated map that one program fills and only another program reads.
+// TestUnsaidOfAnswers checks that Unsaid names an unreplicated map that one program fills and only
+// another program reads.
 func TestUnsaidOfAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, config, _, _ := newRelease(t)
@@ -91,8 +94,8 @@ func (k byNumber) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestUnsaidInto checks that Unsaid also covers a map whose entries are written to a fallback map (the option into), and counts
-// the fallback map as configured.
+// TestUnsaidInto checks that Unsaid also covers a map whose entries are written to a fallback map
+// (the option into), and counts the fallback map as configured.
 func TestUnsaidInto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -116,7 +119,8 @@ func TestUnsaidInto(t *testing.T) {
 	})
 }
 
-// TestNeedsMoreFields checks that the status of a running agent names the undeclared time field and the unreplicated map.
+// TestNeedsMoreFields checks that the status of a running agent names the undeclared time field and
+// the unreplicated map.
 func TestNeedsMoreFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
@@ -143,8 +147,9 @@ func unsharedMaps(s node.Status) int {
 	return strings.Count(strings.Join(s.Unshared, "\n"), "is not replicated")
 }
 
-// TestQuietHost checks that an agent also analyzes the programs if its maps are idle, or if their fields come from a profile. The
-// agent repeats the analysis when a new release of the program creates new maps.
+// TestQuietHost checks that an agent also analyzes the programs if its maps are idle, or if their
+// fields come from a profile. The agent repeats the analysis when a new release of the program
+// creates new maps.
 func TestQuietHost(t *testing.T) {
 	for name, test := range map[string]struct {
 		elements int

@@ -23,9 +23,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// binder keeps this member's table of maps in line with the configuration and with the kernel. It opens the kernel map at each
-// configured target, such as a pin path, and attaches (binds) it to the replicated map. It also announces maps to the cluster,
-// and ends their replication (reload.go). After New, only the event loop uses it.
+// binder keeps this member's table of maps in line with the configuration and with the kernel. It
+// opens the kernel map at each configured target, such as a pin path, and attaches (binds) it to
+// the replicated map. It also announces maps to the cluster, and ends their replication
+// (reload.go). After New, only the event loop uses it.
 type binder struct {
 	loop     *loop.Loop
 	log      *slog.Logger
@@ -122,8 +123,8 @@ func oneKernelMap(a, b string, id uint32) error {
 	return fmt.Errorf("%w: maps %s and %s are one and the same kernel map %d: replicate it under one name", ErrConfig, a, b, id)
 }
 
-// addMap creates the state of a replicated map (its binding) for the given type and sizes, and adds it to the table. kernel is
-// nil if there is no kernel map yet.
+// addMap creates the state of a replicated map (its binding) for the given type and sizes, and adds
+// it to the table. kernel is nil if there is no kernel map yet.
 func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.Map) *binding {
 	b := &binding{Map: feature.Map{Parsed: c, Shape: shape, Kernel: kernel, State: reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)},
 		capture: capture{index: -1}, entries: bd.entriesName(c.MapConfig)}
@@ -159,8 +160,8 @@ func (bd *binder) entriesName(c MapConfig) string {
 	return fmt.Sprintf("%s %016x", c.Name, bd.random.Uint64())
 }
 
-// addSaved prepares the maps that an earlier run replicated and whose kernel maps do not exist yet, including maps that a
-// pattern found. Their type and sizes come from the saved state.
+// addSaved prepares the maps that an earlier run replicated and whose kernel maps do not exist yet,
+// including maps that a pattern found. Their type and sizes come from the saved state.
 func (bd *binder) addSaved(saved map[string]mapMeta) {
 	for _, c := range bd.patterns.expected(saved) {
 		bd.maps.targets, bd.maps.absent = append(bd.maps.targets, c), append(bd.maps.absent, absentMap{c, errWaiting})
@@ -179,8 +180,9 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 	bd.maps.absent = absent
 }
 
-// bindDue checks which kernel map is at each configured target, and binds those that are new. While a new capture (Watch) is
-// being opened, bindDue closes no kernel map, because the opening Watch reads them.
+// bindDue checks which kernel map is at each configured target, and binds those that are new. While
+// a new capture (Watch) is being opened, bindDue closes no kernel map, because the opening Watch
+// reads them.
 func (bd *binder) bindDue(ctx context.Context) {
 	if bd.capture.Reopening() {
 		bd.ignoreReplaced()
@@ -226,7 +228,8 @@ func (bd *binder) bindDue(ctx context.Context) {
 			if b.setGone(err); m != nil {
 				bd.bindTo(ctx, b, m, nil)
 			}
-			// A standby writes nothing, so no refused write would reveal that a loader has frozen the map.
+			// A standby writes nothing, so no refused write would reveal that a loader has frozen
+			// the map.
 			if b.State.Standby.On() && !b.frozen {
 				d, err := bd.kernel.Describe(b.Target)
 				b.frozen = err == nil && d.Frozen
@@ -240,8 +243,8 @@ func (bd *binder) bindDue(ctx context.Context) {
 	bd.importDue(ctx)
 }
 
-// ignoreReplaced discards the captured changes and ends the scans of the kernel maps that a loader has replaced, so that
-// emptying an old map deletes nothing in the cluster.
+// ignoreReplaced discards the captured changes and ends the scans of the kernel maps that a loader
+// has replaced, so that emptying an old map deletes nothing in the cluster.
 func (bd *binder) ignoreReplaced() {
 	for _, b := range bd.maps.all {
 		if b.Kernel == nil {
@@ -312,8 +315,8 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	}
 }
 
-// setOutline records and announces the field layout (package outline) that fits the entries of b. The second store, which holds
-// the map's counters, uses the same keys and so gets the same layout.
+// setOutline records and announces the field layout (package outline) that fits the entries of b.
+// The second store, which holds the map's counters, uses the same keys and so gets the same layout.
 func (bd *binder) setOutline(b *binding, text string) {
 	b.outline = text
 	bd.cluster.SetOutline(b.Name, text)
@@ -328,8 +331,8 @@ func (bd *binder) rebind(b *binding) {
 	now := bd.clock.now()
 	b.saved, b.refills = nil, b.refills && b.scan.LastScan.IsZero()
 	b.scan.Rebind()
-	// Keys that only the new kernel map has get a version that loses to every write, because the cluster may have an entry for
-	// them that has not arrived yet.
+	// Keys that only the new kernel map has get a version that loses to every write, because the
+	// cluster may have an entry for them that has not arrived yet.
 	importTime := crdt.Found(bd.clock.wall(now))
 	if filled, _ := bd.cluster.Filled(b.Name); filled {
 		// The store has all that the cluster knows, so these keys are new.
@@ -343,8 +346,8 @@ func (bd *binder) rebind(b *binding) {
 // ignoreAll is the value of capture.validFrom that discards all captured changes of a map.
 const ignoreAll = math.MaxInt64
 
-// importDue starts the first scan of each kernel map that was bound after the start and is captured by now. It also
-// announces the live maps that the cluster does not know yet.
+// importDue starts the first scan of each kernel map that was bound after the start and is captured
+// by now. It also announces the live maps that the cluster does not know yet.
 func (bd *binder) importDue(ctx context.Context) {
 	for _, b := range bd.maps.all {
 		if !bd.capture.covers(b) || !bd.maps.imported {
@@ -377,7 +380,8 @@ func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	}
 }
 
-// announce offers a map to the other members, in the background. It is for maps that appeared after the agent's start.
+// announce offers a map to the other members, in the background. It is for maps that appeared after
+// the agent's start.
 func (bd *binder) announce(ctx context.Context, b *binding) {
 	b.announcement = announcing
 	shapes := []gossip.Map{gossipMap(b)}
@@ -398,8 +402,8 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 	})
 }
 
-// reportLacking reports to the cluster which configured maps have no kernel map on this host, and this member's role and
-// settings for each map.
+// reportLacking reports to the cluster which configured maps have no kernel map on this host, and
+// this member's role and settings for each map.
 func (bd *binder) reportLacking() {
 	var names []string
 	for _, a := range bd.maps.absent {
@@ -416,8 +420,9 @@ func (bd *binder) reportLacking() {
 	bd.cluster.SetParts(bd.parts())
 }
 
-// parts returns this member's role and settings for each configured map, as other members get to see them. The pins that
-// patterns skip on purpose come last, because they can be many. A skipped pin is omitted if its name is not a valid map name.
+// parts returns this member's role and settings for each configured map, as other members get to
+// see them. The pins that patterns skip on purpose come last, because they can be many. A skipped
+// pin is omitted if its name is not a valid map name.
 func (bd *binder) parts() (parts []gossip.Part) {
 	for _, c := range bd.maps.elsewhere {
 		if !option.IsPattern(c.MapConfig) {

@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestReplacedMap checks that the agent fills an empty map that replaces a full one, and replicates the new map's changes.
+// TestReplacedMap checks that the agent fills an empty map that replaces a full one, and replicates
+// the new map's changes.
 func TestReplacedMap(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -50,8 +51,8 @@ func TestReplacedMap(t *testing.T) {
 	})
 }
 
-// TestReplacedMapWithContent checks that the elements that a loader puts into a new map lose to the cluster's entries, and are
-// replicated if the cluster has no entry for their key.
+// TestReplacedMapWithContent checks that the elements that a loader puts into a new map lose to the
+// cluster's entries, and are replicated if the cluster has no entry for their key.
 func TestReplacedMapWithContent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 2, simnet.Link{Delay: time.Millisecond})
@@ -83,7 +84,8 @@ func TestReplacedMapWithContent(t *testing.T) {
 	})
 }
 
-// TestReplacedAgainAndAgain checks that nothing is lost or deleted if a loader keeps replacing a map while another host writes.
+// TestReplacedAgainAndAgain checks that nothing is lost or deleted if a loader keeps replacing a
+// map while another host writes.
 func TestReplacedAgainAndAgain(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +107,8 @@ func TestReplacedAgainAndAgain(t *testing.T) {
 	})
 }
 
-// TestUnpinnedMap checks that the agent reports a map whose pin is removed, deletes nothing, and fills the next map at that pin.
+// TestUnpinnedMap checks that the agent reports a map whose pin is removed, deletes nothing, and
+// fills the next map at that pin.
 func TestUnpinnedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 5, simnet.Link{})
@@ -125,8 +128,8 @@ func TestUnpinnedMap(t *testing.T) {
 	})
 }
 
-// TestLateMap checks that an agent starts without its map and reports that. Once the map exists, the agent replicates it in both
-// directions.
+// TestLateMap checks that an agent starts without its map and reports that. Once the map exists,
+// the agent replicates it in both directions.
 func TestLateMap(t *testing.T) {
 	need.Long(t)
 	for _, saved := range []bool{false, true} {
@@ -175,7 +178,8 @@ func TestLateMap(t *testing.T) {
 	}
 }
 
-// TestLackIsTold checks that no member reports being in sync with a member whose host lacks the map, until the map exists.
+// TestLackIsTold checks that no member reports being in sync with a member whose host lacks the
+// map, until the map exists.
 func TestLackIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// measure updates the capacity of a map, which changes when CPUs go offline or a cpuset changes. It returns what
-// the other members get to know of the kernel map's size.
+// measure updates the capacity of a map, which changes when CPUs go offline or a cpuset changes. It
+// returns what the other members get to know of the kernel map's size.
 func (bd *binder) measure(b *binding) gossip.Room {
 	capacity := hostmap.CapacityOf(b.Shape, bd.kernel).Within(b.Kernel)
 	if b.Direction == DirectionSend { // the agent inserts nothing
@@ -33,8 +33,9 @@ func (bd *binder) measure(b *binding) gossip.Room {
 	return r
 }
 
-// discountEvicted corrects the report of a takeover into an LRU map. Such a map accepts every write and evicts another element
-// for it, so only a read shows how many of the entries that waited on standby (held) it still has. b may be nil.
+// discountEvicted corrects the report of a takeover into an LRU map. Such a map accepts every write
+// and evicts another element for it, so only a read shows how many of the entries that waited on
+// standby (held) it still has. b may be nil.
 func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport) error {
 	ctx := context.Background()
 	var m feature.Lease
@@ -63,7 +64,8 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 		err = m.Call(ctx, func() {
 			report.Written = min(report.Written, present)
 			entries, _ := b.State.Store.Len()
-			// Entries beyond the capacity of the largest map in the cluster are old and on no host, so they are not needed.
+			// Entries beyond the capacity of the largest map in the cluster are old and on no host,
+			// so they are not needed.
 			if needed := min(len(held), entries, b.State.LRU.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
 				report.Error = fmt.Sprintf("the kernel evicted %d of %d entries: %s", needed-present, needed, b.tooSmall())
 			}

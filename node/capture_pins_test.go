@@ -130,7 +130,8 @@ func (k *stalling) kill(l *nodetest.Host) {
 	k.killed.Store(false)
 }
 
-// wantValueAt fails the test unless the map has the value at key. The value 0 means that the key is absent.
+// wantValueAt fails the test unless the map has the value at key. The value 0 means that the key is
+// absent.
 func wantValueAt(t *testing.T, n *nodetest.Member, key, value int) {
 	t.Helper()
 	want := ""
@@ -142,8 +143,8 @@ func wantValueAt(t *testing.T, n *nodetest.Member, key, value int) {
 	}
 }
 
-// TestPinsKeepOverwrittenWrite checks that pinned capture saves a local write that the agent overwrote with an older entry just
-// before a kill. Only the ring buffer still has that write.
+// TestPinsKeepOverwrittenWrite checks that pinned capture saves a local write that the agent
+// overwrote with an older entry just before a kill. Only the ring buffer still has that write.
 func TestPinsKeepOverwrittenWrite(t *testing.T) {
 	for _, takeOver := range []time.Duration{0, 2 * node.FirstWatchWait} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,8 +168,9 @@ func TestPinsKeepOverwrittenWrite(t *testing.T) {
 	}
 }
 
-// TestKillAfterApply checks that a key stays deleted if a program deletes it just after the agent's insert, and the agent is
-// killed before it reads the record. Without pinned capture, this holds only if the agent had completed its write.
+// TestKillAfterApply checks that a key stays deleted if a program deletes it just after the agent's
+// insert, and the agent is killed before it reads the record. Without pinned capture, this holds
+// only if the agent had completed its write.
 func TestKillAfterApply(t *testing.T) {
 	for pins, applied := range map[string]time.Duration{"": 0, rigCapture: time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -193,8 +195,8 @@ func TestKillAfterApply(t *testing.T) {
 	}
 }
 
-// TestPinsOverflowRevivesNothing checks that a key stays deleted if it is inserted just before a kill, and deleted while the
-// pinned ring buffer is full.
+// TestPinsOverflowRevivesNothing checks that a key stays deleted if it is inserted just before a
+// kill, and deleted while the pinned ring buffer is full.
 func TestPinsOverflowRevivesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -221,8 +223,8 @@ func TestPinsOverflowRevivesNothing(t *testing.T) {
 	})
 }
 
-// TestPinsLoseNoWrite lets two hosts write and delete the same keys while one agent stalls at random steps and is killed, also
-// during its start. Each key must end with its last write.
+// TestPinsLoseNoWrite lets two hosts write and delete the same keys while one agent stalls at
+// random steps and is killed, also during its start. Each key must end with its last write.
 func TestPinsLoseNoWrite(t *testing.T) {
 	need.Long(t)
 	for i := range uint64(6) {
@@ -243,8 +245,9 @@ func killWithPins(t *testing.T, s uint64) {
 	maps := []*nodetest.Member{a, b.Member} // the kernel map outlives the agent
 	value := 0
 	for round := range rounds {
-		// The agent does not write an entry that repeats what the store has. Such an entry loses to an earlier change whose
-		// record is late, even without a kill. So a deletes only keys that b has, and each key is deleted at most once.
+		// The agent does not write an entry that repeats what the store has. Such an entry loses to
+		// an earlier change whose record is late, even without a kill. So a deletes only keys that
+		// b has, and each key is deleted at most once.
 		first, deleted := round*2*keys, make(map[int]bool)
 		for key := first; key < first+2*keys; key += 2 {
 			a.Write(t, key, -1)

@@ -80,10 +80,11 @@ func (p limiter) packet(t *testing.T, l *nodetest.Host, client int) (before, aft
 	return before, read()
 }
 
-// TestNeverCountedTwice checks the invariant of a rate limit that hosts share: no counter on any host exceeds the packets that
-// the client has sent to all hosts during that counter's window. So a client that stays under a limit in every interval of the
-// window's length is never over the limit. The invariant also covers a window that has ended, because some programs judge a
-// window when they start the next one.
+// TestNeverCountedTwice checks the invariant of a rate limit that hosts share: no counter on any
+// host exceeds the packets that the client has sent to all hosts during that counter's window. So a
+// client that stays under a limit in every interval of the window's length is never over the limit.
+// The invariant also covers a window that has ended, because some programs judge a window when they
+// start the next one.
 func TestNeverCountedTwice(t *testing.T) {
 	need.Long(t)
 	var programs []limiter
@@ -99,7 +100,8 @@ func TestNeverCountedTwice(t *testing.T) {
 	}
 }
 
-// countThroughFaults checks the invariant of TestNeverCountedTwice in one random scenario, while clients move and hosts fail.
+// countThroughFaults checks the invariant of TestNeverCountedTwice in one random scenario, while
+// clients move and hosts fail.
 func countThroughFaults(t *testing.T, p limiter, s uint64) {
 	random := rand.New(rand.NewPCG(s, 0))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
@@ -188,8 +190,8 @@ func countThroughFaults(t *testing.T, p limiter, s uint64) {
 	}
 }
 
-// passed returns how many packets hosts let through, as a multiple of the limit, if a client sends over times
-// the limit at random moments to random hosts.
+// passed returns how many packets hosts let through, as a multiple of the limit, if a client sends
+// over times the limit at random moments to random hosts.
 func (p limiter) passed(t *testing.T, hosts int, limit uint64, over float64, windows int) (times float64) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed.Base(), 0))
@@ -210,7 +212,8 @@ func (p limiter) passed(t *testing.T, hosts int, limit uint64, over float64, win
 	return times
 }
 
-// TestSharedLimit checks that the hosts together enforce a client's limit as closely as docs/contributing/benchmarks.md says.
+// TestSharedLimit checks that the hosts together enforce a client's limit as closely as
+// docs/contributing/benchmarks.md says.
 func TestSharedLimit(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct {
@@ -228,9 +231,9 @@ func TestSharedLimit(t *testing.T) {
 	}
 }
 
-// TestDelayedCountsOfFastClock checks that delayed counts from a fast clock are not added to the next window. A client leaves a
-// host whose clock is ahead, just as its window ends on the other host, so the counts in flight carry times within the next
-// window.
+// TestDelayedCountsOfFastClock checks that delayed counts from a fast clock are not added to the
+// next window. A client leaves a host whose clock is ahead, just as its window ends on the other
+// host, so the counts in flight carry times within the next window.
 func TestDelayedCountsOfFastClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := limiter{mapwatch.TypeHash, time.Second, "end"}
@@ -256,7 +259,8 @@ func TestDelayedCountsOfFastClock(t *testing.T) {
 	})
 }
 
-// TestCountsOfForgotten checks that a forgotten member's counts stay in the sums, also on a member that never met it.
+// TestCountsOfForgotten checks that a forgotten member's counts stay in the sums, also on a member
+// that never met it.
 func TestCountsOfForgotten(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

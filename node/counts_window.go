@@ -12,19 +12,21 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs, such as rate limiters, reset a counter at the start of each time window (see reconcile.Window). Another host's
-// count belongs only in the window in which it was made. So each entry's time is converted to this host's clock, and the
-// elements in which several hosts count are published often.
+// Some programs, such as rate limiters, reset a counter at the start of each time window (see
+// reconcile.Window). Another host's count belongs only in the window in which it was made. So each
+// entry's time is converted to this host's clock, and the elements in which several hosts count are
+// published often.
 
 const (
 	windowStep = 25 * time.Millisecond // windowStep is the time between two reads of the elements in which several hosts count.
 	windowRest = 3                     // after each step, a map rests at least this many times as long as the step took
-	// All members together publish about this many elements of a map in one step. The others wait for a later step or
-	// for the poll.
+	// All members together publish about this many elements of a map in one step. The others wait
+	// for a later step or for the poll.
 	windowBudget = 128
 )
 
-// report passes another host's newly arrived counts, and their time on this host's clock, to the element's counting window.
+// report passes another host's newly arrived counts, and their time on this host's clock, to the
+// element's counting window.
 func (x *countsFeature) report(c *counts, slot crdt.Slot) {
 	t := c.of.Translation()
 	if t == nil || t.Windows() == nil || c.of.Direction == DirectionSend {
@@ -37,7 +39,8 @@ func (x *countsFeature) report(c *counts, slot crdt.Slot) {
 	}
 }
 
-// watchWindows reads and publishes the elements in which several hosts count, until the map is bound anew.
+// watchWindows reads and publishes the elements in which several hosts count, until the map is
+// bound anew.
 func (x *countsFeature) watchWindows(ctx context.Context, m feature.Lease, c *counts, w *hostmap.Windows) {
 	rest := throttle.Throttle{Factor: windowRest, MaxWork: detect.PollInterval}
 	for {

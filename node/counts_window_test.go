@@ -15,7 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// limitPackets is a program that lets a client send 50 packets a second. It reports whether one may pass.
+// limitPackets is a program that lets a client send 50 packets a second. It reports whether one may
+// pass.
 func limitPackets(t *testing.T, l *nodetest.Host, cpu int) bool {
 	t.Helper()
 	element, there := l.Map.Get(countedKey(1))
@@ -43,8 +44,9 @@ func limitPackets(t *testing.T, l *nodetest.Host, cpu int) bool {
 	return packets < 50
 }
 
-// TestCountWindows lets three hosts count a client's packets in windows that begin at different moments. Together they must pass
-// what one host would and at most a fifth more, also after agent restarts and a network partition.
+// TestCountWindows lets three hosts count a client's packets in windows that begin at different
+// moments. Together they must pass what one host would and at most a fifth more, also after agent
+// restarts and a network partition.
 func TestCountWindows(t *testing.T) {
 	need.Long(t)
 	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash} {
@@ -100,8 +102,8 @@ func TestCountWindows(t *testing.T) {
 	}
 }
 
-// TestClockBoundsBeforeProbes checks that the offsets between clocks, which counting windows need, are known without waiting for
-// memberlist, which probes only one member a second.
+// TestClockBoundsBeforeProbes checks that the offsets between clocks, which counting windows need,
+// are known without waiting for memberlist, which probes only one member a second.
 func TestClockBoundsBeforeProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -124,7 +126,8 @@ func TestClockBoundsBeforeProbes(t *testing.T) {
 	})
 }
 
-// TestCountWindowsEnd checks that the goroutine that polls a map's windows ends when the kernel map is replaced.
+// TestCountWindowsEnd checks that the goroutine that polls a map's windows ends when the kernel map
+// is replaced.
 func TestCountWindowsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -144,7 +147,8 @@ func TestCountWindowsEnd(t *testing.T) {
 	})
 }
 
-// TestCountWindowsInKey checks that a program with the minute in its key needs only the field kind count.
+// TestCountWindowsInKey checks that a program with the minute in its key needs only the field kind
+// count.
 func TestCountWindowsInKey(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -22,8 +22,9 @@ func (n *Node) StateOpened() <-chan struct{} {
 	return opened
 }
 
-// markOf returns the marker in which the agent notes that its saved state is outdated, because the disk has stalled or failed.
-// The marker is kept in the BPF file system, so that it does not depend on that disk.
+// markOf returns the marker in which the agent notes that its saved state is outdated, because the
+// disk has stalled or failed. The marker is kept in the BPF file system, so that it does not depend
+// on that disk.
 func markOf(config Config, id state.Identity) disk.Mark {
 	if mark, ok := config.StateFS.(disk.Mark); ok {
 		return mark
@@ -38,8 +39,8 @@ func markOf(config Config, id state.Identity) disk.Mark {
 	return disk.MarkBeside(paths, config.StateDir, id)
 }
 
-// behindNote is the text of the marker that declares the saved state outdated (disk.Mark). It has the roles, so that a takeover
-// during a stall survives a restart.
+// behindNote is the text of the marker that declares the saved state outdated (disk.Mark). It has
+// the roles, so that a takeover during a stall survives a restart.
 type behindNote struct {
 	Roles roles `json:"roles"`
 }
@@ -49,8 +50,8 @@ func (d *stateDir) note() string {
 	return string(text)
 }
 
-// recallRoles takes the active and standby roles from the marker of an outdated state, if there is one. The roles on disk may
-// predate a takeover.
+// recallRoles takes the active and standby roles from the marker of an outdated state, if there is
+// one. The roles on disk may predate a takeover.
 func (d *stateDir) recallRoles(kept *stateMeta) {
 	if text := d.dir.Behind(); text != "" {
 		var note behindNote
@@ -59,9 +60,10 @@ func (d *stateDir) recallRoles(kept *stateMeta) {
 	}
 }
 
-// reviseOutdated handles a start from a saved state that has missed changes, because the disk stalled or failed. For each kernel
-// map that is still the same, it discards the saved facts that may be wrong by now, such as counter totals. The entries keep
-// their versions; reconcile.Behind says how differences are resolved.
+// reviseOutdated handles a start from a saved state that has missed changes, because the disk
+// stalled or failed. For each kernel map that is still the same, it discards the saved facts that
+// may be wrong by now, such as counter totals. The entries keep their versions; reconcile.Behind
+// says how differences are resolved.
 func (d *stateDir) reviseOutdated(saved map[string]mapMeta) {
 	if !d.dir.OpenedBehind() {
 		return

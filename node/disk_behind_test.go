@@ -47,7 +47,8 @@ func wantElement(t *testing.T, l *nodetest.Host, key, value int) {
 	}
 }
 
-// TestBadDiskTakeover checks that a takeover does not wait for the disk, and its role survives a restart.
+// TestBadDiskTakeover checks that a takeover does not wait for the disk, and its role survives a
+// restart.
 func TestBadDiskTakeover(t *testing.T) {
 	need.Long(t)
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
@@ -77,7 +78,8 @@ func TestBadDiskTakeover(t *testing.T) {
 	})
 }
 
-// TestBadDiskRollsNothingBack checks that a restart does not mistake a value that the disk missed for a new local change.
+// TestBadDiskRollsNothingBack checks that a restart does not mistake a value that the disk missed
+// for a new local change.
 func TestBadDiskRollsNothingBack(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.StartHost(1)
@@ -97,8 +99,8 @@ func TestBadDiskRollsNothingBack(t *testing.T) {
 	})
 }
 
-// TestBadDiskAtStart checks that an agent that starts with a failing disk replicates, and that the next run can rely on the state
-// once the disk works.
+// TestBadDiskAtStart checks that an agent that starts with a failing disk replicates, and that the
+// next run can rely on the state once the disk works.
 func TestBadDiskAtStart(t *testing.T) {
 	need.Long(t)
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
@@ -122,7 +124,8 @@ func TestBadDiskAtStart(t *testing.T) {
 	})
 }
 
-// TestBadDiskOnStandby checks that a standby keeps the entries of an outdated state directory, because its kernel map has none.
+// TestBadDiskOnStandby checks that a standby keeps the entries of an outdated state directory,
+// because its kernel map has none.
 func TestBadDiskOnStandby(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.PrepareHost(1)
@@ -145,7 +148,8 @@ func TestBadDiskOnStandby(t *testing.T) {
 	})
 }
 
-// TestBadDiskAndNewMap checks that saved entries fill a new kernel map, and undo no delete whose tombstone is collected.
+// TestBadDiskAndNewMap checks that saved entries fill a new kernel map, and undo no delete whose
+// tombstone is collected.
 func TestBadDiskAndNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -174,7 +178,8 @@ func TestBadDiskAndNewMap(t *testing.T) {
 	})
 }
 
-// TestStallKeepsSavedVersions checks that a returning member undoes nothing that the last host had saved before its disk stalled.
+// TestStallKeepsSavedVersions checks that a returning member undoes nothing that the last host had
+// saved before its disk stalled.
 func TestStallKeepsSavedVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -206,8 +211,9 @@ func TestStallKeepsSavedVersions(t *testing.T) {
 	})
 }
 
-// TestStallKeepsLaterChanges checks that changes during the agent's downtime survive, unless another host has changed the same
-// key. During the longer stall, the cluster collects tombstones that are newer than the saved state.
+// TestStallKeepsLaterChanges checks that changes during the agent's downtime survive, unless
+// another host has changed the same key. During the longer stall, the cluster collects tombstones
+// that are newer than the saved state.
 func TestStallKeepsLaterChanges(t *testing.T) {
 	need.Long(t)
 	for _, stall := range []time.Duration{time.Second, 5 * time.Minute} {
@@ -246,7 +252,8 @@ func TestStallKeepsLaterChanges(t *testing.T) {
 	}
 }
 
-// TestStallDuringTakeover checks that the entries that a standby had saved do not overwrite what its program has written since.
+// TestStallDuringTakeover checks that the entries that a standby had saved do not overwrite what
+// its program has written since.
 func TestStallDuringTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -287,7 +294,8 @@ func TestStopOutlastsAStall(t *testing.T) {
 	})
 }
 
-// TestUnwritableStateNeedsNoMark checks that an agent rolls nothing back even if it could not mark its state as outdated.
+// TestUnwritableStateNeedsNoMark checks that an agent rolls nothing back even if it could not mark
+// its state as outdated.
 func TestUnwritableStateNeedsNoMark(t *testing.T) {
 	eachDiskFault(t, func(t *testing.T, r *nodetest.Rig, spoil, repair func(*fakefs.Disk)) {
 		a, b := r.StartHost(0), r.StartHost(1)

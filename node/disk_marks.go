@@ -7,10 +7,11 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// maxPlainMarks is the highest number of watermarks (crdt.Mark, one for each member and map) that are saved as JSON. The marks
-// of 5,000 members in 50 maps would take 40 MB, which is more than may wait for the disk. So above this limit, all marks are
-// packed: for each mark, the index of its member in stateMeta.Members, and the differences of its six times from those of the
-// previous mark, all as varints.
+// maxPlainMarks is the highest number of watermarks (crdt.Mark, one for each member and map) that
+// are saved as JSON. The marks of 5,000 members in 50 maps would take 40 MB, which is more than may
+// wait for the disk. So above this limit, all marks are packed: for each mark, the index of its
+// member in stateMeta.Members, and the differences of its six times from those of the previous
+// mark, all as varints.
 const maxPlainMarks = 64 << 10
 
 var errPackedMarks = errors.New("the packed progress of a map is damaged")
@@ -19,7 +20,8 @@ func timesOf(m *crdt.Mark) [6]*int64 {
 	return [...]*int64{&m.Has, &m.Stable, &m.Told, &m.Seen, &m.Out, &m.Fence}
 }
 
-// packMarks packs the marks of all maps if there are too many, and reports whether it did. It replaces kept.Maps.
+// packMarks packs the marks of all maps if there are too many, and reports whether it did. It
+// replaces kept.Maps.
 func (kept *stateMeta) packMarks() bool {
 	total := 0
 	for _, m := range kept.Maps {

@@ -20,8 +20,9 @@ const metaVersion = 2
 // plainMetaVersion is written unless the marks are packed, so that earlier releases can open the state.
 const plainMetaVersion = 1
 
-// stateMeta is what the state directory stores besides entries (state.Dir.Meta). Each of its fields, also in nested structs,
-// needs an explicit JSON key, and a released key must never change. stateKeys in package test lists them.
+// stateMeta is what the state directory stores besides entries (state.Dir.Meta). Each of its
+// fields, also in nested structs, needs an explicit JSON key, and a released key must never change.
+// stateKeys in package test lists them.
 type stateMeta struct {
 	Version int `json:"version"` // 0: as version 1, from a release up to 7e80a18
 
@@ -60,14 +61,16 @@ type mapMeta struct {
 	// Standby is when this host went on standby for the map, or zero if the map is active.
 	Standby crdt.Timestamp `json:"standby,omitzero"`
 
-	// EvictedNone means that an LRU map held all entries. Without it, the next run cannot tell earlier evictions from the deletes
-	// that programs made while the agent was down. Earlier releases do not write it.
+	// EvictedNone means that an LRU map held all entries. Without it, the next run cannot tell
+	// earlier evictions from the deletes that programs made while the agent was down. Earlier
+	// releases do not write it.
 	EvictedNone bool `json:"evicted_none,omitempty"`
-	// Horizon is the wall time up to which members may have trimmed an LRU map's entries from their stores, or 0.
+	// Horizon is the wall time up to which members may have trimmed an LRU map's entries from their
+	// stores, or 0.
 	Horizon int64 `json:"horizon,omitempty"`
 
-	// ShowedUse is set once packets were seen to change the map's elements. It holds the options under which that was observed
-	// (option.ActivityOptions).
+	// ShowedUse is set once packets were seen to change the map's elements. It holds the options
+	// under which that was observed (option.ActivityOptions).
 	ShowedUse string `json:"showed_use,omitempty"`
 	Changing  bool   `json:"changing,omitempty"` // a program changed an element within Expire before this was saved
 
@@ -79,8 +82,9 @@ type mapMeta struct {
 // each other have their own. ok is false if nothing tells the entries of that map from those of
 // another one.
 //
-// The first release had no key "entries": a map's entries had the map's name. The next release took that
-// for an empty name, and kept using it. In such a state, only the key size identifies a map's entries.
+// The first release had no key "entries": a map's entries had the map's name. The next release took
+// that for an empty name, and kept using it. In such a state, only the key size identifies a map's
+// entries.
 func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 	was := kept.Maps[name]
 	if was.Entries == nil {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestMetaHasVersion checks that the metadata has its version under the JSON key where every release looks for it.
+// TestMetaHasVersion checks that the metadata has its version under the JSON key where every
+// release looks for it.
 func TestMetaHasVersion(t *testing.T) {
 	text, err := stateMeta{}.encode()
 	if err != nil || !strings.HasPrefix(string(text), `{"version":1,`) {
@@ -14,8 +15,8 @@ func TestMetaHasVersion(t *testing.T) {
 	}
 }
 
-// TestSavedTypes checks that the option types is read from saved metadata. No released state directory in testdata has that
-// option.
+// TestSavedTypes checks that the option types is read from saved metadata. No released state
+// directory in testdata has that option.
 func TestSavedTypes(t *testing.T) {
 	var kept StateMeta
 	if err := json.Unmarshal([]byte(`{"maps":{"flows":{"types":"/usr/lib/nat/nat.o"}}}`), &kept); err != nil || kept.Maps["flows"].Types == "" {

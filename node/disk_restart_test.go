@@ -53,7 +53,8 @@ func editState(l *nodetest.Host, write func(*state.Dir)) {
 	l.Disk.Kill()
 }
 
-// TestRestartTwiceOnNewMap checks that a new map does not count as flushed if the agent stopped again before filling it.
+// TestRestartTwiceOnNewMap checks that a new map does not count as flushed if the agent stopped
+// again before filling it.
 func TestRestartTwiceOnNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -75,8 +76,8 @@ func TestRestartTwiceOnNewMap(t *testing.T) {
 	})
 }
 
-// TestFirstStartCutShort checks that pre-existing elements still count as pre-existing at the second start, if the first run did
-// not read them all.
+// TestFirstStartCutShort checks that pre-existing elements still count as pre-existing at the
+// second start, if the first run did not read them all.
 func TestFirstStartCutShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -96,8 +97,8 @@ func TestFirstStartCutShort(t *testing.T) {
 	})
 }
 
-// TestRestartTwiceAfterKill checks that a write to the kernel map that a kill interrupted is repeated, even if the next run also
-// ends too early.
+// TestRestartTwiceAfterKill checks that a write to the kernel map that a kill interrupted is
+// repeated, even if the next run also ends too early.
 func TestRestartTwiceAfterKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -121,8 +122,8 @@ func TestRestartTwiceAfterKill(t *testing.T) {
 	})
 }
 
-// TestRestartKeepsUnappliedDelete checks that a send-only member keeps a tombstone over a restart after all others have collected
-// it, because its kernel map still has the key.
+// TestRestartKeepsUnappliedDelete checks that a send-only member keeps a tombstone over a restart
+// after all others have collected it, because its kernel map still has the key.
 func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -165,8 +166,9 @@ func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	}
 }
 
-// TestRestartAmidToldDelete checks that a restart applies a saved delete if the agent was killed before applying it. Other
-// members sent the tombstone in reply to a write of this member that they had already deleted, so it has that write's version.
+// TestRestartAmidToldDelete checks that a restart applies a saved delete if the agent was killed
+// before applying it. Other members sent the tombstone in reply to a write of this member that they
+// had already deleted, so it has that write's version.
 func TestRestartAmidToldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -203,8 +205,8 @@ func TestRestartAmidToldDelete(t *testing.T) {
 	})
 }
 
-// TestRestartWithStrangeState checks that an agent starts even if its saved state is unreadable or describes a map of another
-// shape.
+// TestRestartWithStrangeState checks that an agent starts even if its saved state is unreadable or
+// describes a map of another shape.
 func TestRestartWithStrangeState(t *testing.T) {
 	for name, write := range map[string]func(l *nodetest.Host, dir *state.Dir){
 		"entry of another shape": func(l *nodetest.Host, dir *state.Dir) {
@@ -229,8 +231,8 @@ func TestRestartWithStrangeState(t *testing.T) {
 	}
 }
 
-// TestCrowdedStart checks that a member that starts with too many tombstones still waits a while for the members that it has not
-// met yet.
+// TestCrowdedStart checks that a member that starts with too many tombstones still waits a while
+// for the members that it has not met yet.
 func TestCrowdedStart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hostDrift rewrites elements whose host-specific fields have become wrong. That happens when this host's interfaces or the rows
-// of a lookup table are renumbered, or when its wall clock moves against its boot clock. Only the event loop uses it.
+// hostDrift rewrites elements whose host-specific fields have become wrong. That happens when this
+// host's interfaces or the rows of a lookup table are renumbered, or when its wall clock moves
+// against its boot clock. Only the event loop uses it.
 type hostDrift struct {
 	self     string
 	log      *slog.Logger
@@ -24,11 +25,13 @@ type hostDrift struct {
 	loop     *loop.Loop
 	carryOut func(writes int) // replicator.carryOut
 
-	// missedAt is the boot time until which this host may have missed remote changes, as during a pause. See writeMoved.
+	// missedAt is the boot time until which this host may have missed remote changes, as during a
+	// pause. See writeMoved.
 	missedAt int64
 }
 
-// begin makes the first correction of clocks and numbers. Call it after the first scan of the maps that existed at the start.
+// begin makes the first correction of clocks and numbers. Call it after the first scan of the maps
+// that existed at the start.
 func (hd *hostDrift) begin() {
 	hd.missedAt = hd.clock.now()
 	hd.disk.writeMeta() // the saved entries belong to these kernel maps now
@@ -36,8 +39,8 @@ func (hd *hostDrift) begin() {
 	hd.followNames()
 }
 
-// followNames rereads this host's interfaces and the lookup tables that fields refer to. It rewrites the elements that hold an
-// interface index or a row number that has changed.
+// followNames rereads this host's interfaces and the lookup tables that fields refer to. It
+// rewrites the elements that hold an interface index or a row number that has changed.
 func (hd *hostDrift) followNames() {
 	began, named := hd.clock.wall(hd.clock.now()), make(map[*binding]*schema.Host)
 	interfaces, importing := false, false
@@ -50,7 +53,8 @@ func (hd *hostDrift) followNames() {
 	if interfaces {
 		hd.view.ReadInterfaces()
 	}
-	// Renumbering waits during the first scan of a kernel map, which must read the elements by the earlier numbering.
+	// Renumbering waits during the first scan of a kernel map, which must read the elements by the
+	// earlier numbering.
 	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
 	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
@@ -77,7 +81,8 @@ func (hd *hostDrift) followNames() {
 		hd.maps.namesAt = began
 	}
 	if save {
-		// Finish the writes before the new numbering is saved, because the next run reads the elements by the saved one.
+		// Finish the writes before the new numbering is saved, because the next run reads the
+		// elements by the saved one.
 		hd.carryOut(applyLimit)
 		for b := range named {
 			b.moving = false
@@ -86,8 +91,8 @@ func (hd *hostDrift) followNames() {
 	}
 }
 
-// followClocks corrects the time fields if this host's wall clock has moved against its boot clock, as after a clock step (see
-// reconcile.Map.ClocksMoved). Call it before captured records are translated.
+// followClocks corrects the time fields if this host's wall clock has moved against its boot clock, as
+// after a clock step (see reconcile.Map.ClocksMoved). Call it before captured records are translated.
 func (hd *hostDrift) followClocks() {
 	if !hd.maps.imported { // the first scan reads the kernel maps as the last run did
 		return
@@ -101,8 +106,9 @@ func (hd *hostDrift) followClocks() {
 	if by > 0 {
 		hd.missedAt = now
 	}
-	// Save the new clock offset before the corrected entries. After a kill in between, the next run treats the uncorrected rest
-	// as changes by programs. In the other order, it would correct some entries twice.
+	// Save the new clock offset before the corrected entries. After a kill in between, the next run
+	// treats the uncorrected rest as changes by programs. In the other order, it would correct some
+	// entries twice.
 	hd.disk.writeMeta()
 	var names []string
 	for _, b := range hd.maps.all {
@@ -137,8 +143,8 @@ func (hd *hostDrift) writeMoved(now int64) {
 	}
 }
 
-// caughtUp reports whether the store has what other members wrote before missedAt. A dead member never confirms that,
-// so the wait also ends when anti-entropy should have reached every member.
+// caughtUp reports whether the store has what other members wrote before missedAt. A dead member
+// never confirms that, so the wait also ends when anti-entropy should have reached every member.
 func (hd *hostDrift) caughtUp(b *binding, now int64) bool {
 	return b.State.Store.Progress().Complete(hd.self) >= hd.clock.wall(hd.missedAt) || now-hd.missedAt >= hd.clock.futureWindow()
 }

@@ -30,17 +30,19 @@ type LoadOptions struct {
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
 type WriteReport = status.WriteReport
 
-// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. No content has changed.
+// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. No
+// content has changed.
 var ErrInput = edit.ErrInput
 
-// Put gives a key a new version with that value, even if the value is unchanged. The write counts on every host,
-// and makes this member the entry's owner. Both texts are in a form of ParseKeys. The key must be complete and
-// unambiguous; fields that the value omits are zero. An empty value stands for the default of the map's profile, and is
-// an error without one.
+// Put gives a key a new version with that value, even if the value is unchanged. The write counts
+// on every host, and makes this member the entry's owner. Both texts are in a form of ParseKeys.
+// The key must be complete and unambiguous; fields that the value omits are zero. An empty value
+// stands for the default of the map's profile, and is an error without one.
 //
-// Put returns when the entry is in this host's kernel map, unless the host is on standby or WriteReport.Pending is set. It
-// does not wait for other members. Errors: ErrUnknownMap, ErrInput, ErrStopped, the cause of the end of ctx, or why the
-// map takes no such write, such as one of its options.
+// Put returns when the entry is in this host's kernel map, unless the host is on standby or
+// WriteReport.Pending is set. It does not wait for other members. Errors: ErrUnknownMap, ErrInput,
+// ErrStopped, the cause of the end of ctx, or why the map takes no such write, such as one of its
+// options.
 func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport, error) {
 	m, err := n.editable(ctx, mapName)
 	if err != nil {
@@ -49,8 +51,8 @@ func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport
 	return n.noteWrite(m.Put(ctx, key, value))
 }
 
-// Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A connection that packets
-// still use may come back.
+// Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A
+// connection that packets still use may come back.
 func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, error) {
 	m, err := n.editable(ctx, mapName)
 	if err != nil {
@@ -59,10 +61,11 @@ func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, er
 	return n.noteWrite(m.Delete(ctx, key))
 }
 
-// Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries. 'mapgossip load --help'
-// describes the formats and their limits. Load checks the whole file before the first write. Replication
-// continues during a load, and an interrupted load can be repeated. In a map with Expire and without owners, a list that
-// gets ErrInput still renews the entries that it lists unchanged.
+// Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries.
+// 'mapgossip load --help' describes the formats and their limits. Load checks the whole file before
+// the first write. Replication continues during a load, and an interrupted load can be repeated. In
+// a map with Expire and without owners, a list that gets ErrInput still renews the entries that it
+// lists unchanged.
 func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadOptions) (WriteReport, error) {
 	m, err := n.editable(ctx, mapName)
 	if err != nil {
@@ -92,7 +95,8 @@ func (n *Node) noteWrite(r WriteReport, err error) (WriteReport, error) {
 	return r, err
 }
 
-// memberAddrs returns the addresses of all members, and of those that the earlier run knew, because these may be about to return.
+// memberAddrs returns the addresses of all members, and of those that the earlier run knew, because
+// these may be about to return.
 func (n *Node) memberAddrs() (members []edit.Member) {
 	add := func(name, text string) {
 		if addr, err := netip.ParseAddrPort(text); err == nil {
@@ -108,8 +112,8 @@ func (n *Node) memberAddrs() (members []edit.Member) {
 	return members
 }
 
-// editable returns the handle through which Put, Delete and Load write to a map. It waits for the first scan of a new kernel
-// map.
+// editable returns the handle through which Put, Delete and Load write to a map. It waits for the
+// first scan of a new kernel map.
 func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		b := n.maps.byName[mapName]
@@ -154,7 +158,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	return m, nil
 }
 
-// profilePut returns what the map's profile says about a write without a value. The result is zero without a profile.
+// profilePut returns what the map's profile says about a write without a value. The result is zero
+// without a profile.
 func profilePut(c MapConfig) profile.Put {
 	if c.Profile == "" {
 		return profile.Put{}
@@ -167,8 +172,8 @@ func profilePut(c MapConfig) profile.Put {
 	return known.Put
 }
 
-// edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if the map is no longer live.
-// It implements edit.Map.Call.
+// edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if
+// the map is no longer live. It implements edit.Map.Call.
 func (rp *replicator) edit(ctx context.Context, m feature.Lease, f func(edit.Iteration)) error {
 	isLive := false
 	err := m.Call(ctx, func() {

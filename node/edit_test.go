@@ -53,7 +53,8 @@ func TestRefusedListRenews(t *testing.T) {
 	}
 }
 
-// editPair runs f with two members whose maps have that shape and these options, once for each kind of capture.
+// editPair runs f with two members whose maps have that shape and these options, once for each kind
+// of capture.
 func editPair(t *testing.T, name string, shape mapwatch.Shape, o node.MapOptions, f func(t *testing.T, a, b *nodetest.Member)) {
 	for _, mode := range []mapwatch.Mode{node.DefaultConfig().Capture, mapwatch.ModeScan} {
 		t.Run(fmt.Sprint(name, " ", mode), func(t *testing.T) {
@@ -150,7 +151,8 @@ func TestEditWhoeverOwns(t *testing.T) {
 	}
 }
 
-// TestEditAfterUnnoticedChange checks that an operator's write wins over an earlier change that the agent has not seen yet.
+// TestEditAfterUnnoticedChange checks that an operator's write wins over an earlier change that the
+// agent has not seen yet.
 func TestEditAfterUnnoticedChange(t *testing.T) {
 	editPair(t, "hash", mapwatch.Shape{}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
 		a.Write(t, 1, 1)
@@ -313,7 +315,8 @@ func TestEditStartsTimer(t *testing.T) {
 	})
 }
 
-// TestEditRestoresFields checks that a dump keeps its times and interfaces on a host with another uptime and other indexes.
+// TestEditRestoresFields checks that a dump keeps its times and interfaces on a host with another
+// uptime and other indexes.
 func TestEditRestoresFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -339,7 +342,8 @@ func TestEditRestoresFields(t *testing.T) {
 	})
 }
 
-// TestEditRestoresWideTime checks that a time of eight bytes is translated, too, although both of its forms have the same size.
+// TestEditRestoresWideTime checks that a time of eight bytes is translated, too, although both of
+// its forms have the same size.
 func TestEditRestoresWideTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -361,8 +365,8 @@ func TestEditRestoresWideTime(t *testing.T) {
 	})
 }
 
-// TestDeleteIdleConnection checks that other members receive an operator's delete of a long idle connection. The tombstone has
-// the time of the last use, so it could be collected at once.
+// TestDeleteIdleConnection checks that other members receive an operator's delete of a long idle
+// connection. The tombstone has the time of the last use, so it could be collected at once.
 func TestDeleteIdleConnection(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -390,7 +394,8 @@ func TestDeleteIdleConnection(t *testing.T) {
 	})
 }
 
-// A write without a value gets one only from a profile that knows a single value for such a map. Other errors name an example.
+// A write without a value gets one only from a profile that knows a single value for such a map.
+// Other errors name an example.
 func TestProfileSuppliesValue(t *testing.T) {
 	for _, test := range []struct {
 		profile, name string

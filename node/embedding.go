@@ -26,8 +26,9 @@ func TargetOf(m interface{ FD() int }) (string, error) {
 	return target.String(), err
 }
 
-// WaitReady blocks until Ready reports true, which needs Run on another goroutine. It returns ErrStopped
-// or ErrStuck if the Node ends first. If ctx ends first, the error wraps the cause and says why the Node was not ready.
+// WaitReady blocks until Ready reports true, which needs Run on another goroutine. It returns
+// ErrStopped or ErrStuck if the Node ends first. If ctx ends first, the error wraps the cause and
+// says why the Node was not ready.
 func (n *Node) WaitReady(ctx context.Context) error {
 	why := []string{"it has not answered; is Run running?"}
 	asking, cancel := context.WithCancelCause(ctx)
@@ -60,9 +61,9 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Config returns a copy of the configuration that New got, with the changes of each successful Reload.
-// Its Keyring follows SetKeyring and, if KeepKeyring is set, key rotations, so that a Reload of the result
-// does not restore removed keys. Config does not block.
+// Config returns a copy of the configuration that New got, with the changes of each successful
+// Reload. Its Keyring follows SetKeyring and, if KeepKeyring is set, key rotations, so that a
+// Reload of the result does not restore removed keys. Config does not block.
 func (n *Node) Config() Config { return *n.given.Load().clone() }
 
 // recordReload makes Config return the settings that Reload has taken from c.
@@ -77,7 +78,8 @@ func (n *Node) recordKeyring(keys [][]byte) {
 	n.recordConfig(func(next *Config) { next.Keyring = keys })
 }
 
-// recordConfig changes what Config returns. It is safe for concurrent use, and may call change repeatedly.
+// recordConfig changes what Config returns. It is safe for concurrent use, and may call change
+// repeatedly.
 func (n *Node) recordConfig(change func(*Config)) {
 	for {
 		current := n.given.Load()

@@ -13,7 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestWaitReady checks that WaitReady names a seed that is down when it times out, and succeeds once the seed is up.
+// TestWaitReady checks that WaitReady names a seed that is down when it times out, and succeeds
+// once the seed is up.
 func TestWaitReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

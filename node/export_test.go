@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
-// Package nodetest imports this package, so the tests that use the rig are in package node_test. This file gives them the
-// private names that they need.
+// Package nodetest imports this package, so the tests that use the rig are in package node_test.
+// This file gives them the private names that they need.
 
 const (
 	CrowdedAge     = crowdedAge
@@ -64,8 +64,8 @@ func (n *Node) LeftOut() (why map[string]string, intended map[string]bool) {
 	return n.patterns.found.skipped, n.patterns.found.intended
 }
 
-// Rewatching returns the capturer's flag that is set while a new Watch is being opened. A test sets the flag to hold the Node in
-// that state.
+// Rewatching returns the capturer's flag that is set while a new Watch is being opened. A test sets
+// the flag to hold the Node in that state.
 func (n *Node) Rewatching() *bool { return &n.capture.rewatching }
 
 // EndRewatch ends the state that Rewatching holds, and asks for another Watch.

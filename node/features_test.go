@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestBanOutlivesExpire checks that an element with an end time in the future does not expire before that time, even if another
-// member expires it.
+// TestBanOutlivesExpire checks that an element with an end time in the future does not expire
+// before that time, even if another member expires it.
 func TestBanOutlivesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -47,8 +47,8 @@ func TestBanOutlivesExpire(t *testing.T) {
 	})
 }
 
-// TestDrainedDuringScan checks that draining an LRU map deletes its keys on other members, even if a scan is reading the map at
-// that moment.
+// TestDrainedDuringScan checks that draining an LRU map deletes its keys on other members, even if
+// a scan is reading the map at that moment.
 func TestDrainedDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -79,8 +79,8 @@ func TestDrainedDuringScan(t *testing.T) {
 	})
 }
 
-// TestReplacedInPlace checks that the agent ignores changes in a replaced map, including changes in place, while the new map
-// waits for a new Watch.
+// TestReplacedInPlace checks that the agent ignores changes in a replaced map, including changes in
+// place, while the new map waits for a new Watch.
 func TestReplacedInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -113,7 +113,8 @@ func TestReplacedInPlace(t *testing.T) {
 	})
 }
 
-// TestKeepsInPattern checks that a dependent map that a pattern finds inherits the options of its parent map.
+// TestKeepsInPattern checks that a dependent map that a pattern finds inherits the options of its
+// parent map.
 func TestKeepsInPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -131,8 +132,8 @@ func TestKeepsInPattern(t *testing.T) {
 	})
 }
 
-// TestKeepsRemoved checks that a reload that removes a map's last link to dependent elements (the option keeps) also clears the
-// error about that link.
+// TestKeepsRemoved checks that a reload that removes a map's last link to dependent elements (the
+// option keeps) also clears the error about that link.
 func TestKeepsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const wrong = "reverse=value[8:12]+0xc0000201"
@@ -169,8 +170,8 @@ func (busyTimers) Start([][]byte) error { return mapwatch.ErrBusy }
 
 func (busyTimers) Restart([][]byte) error { return mapwatch.ErrBusy }
 
-// TestTimersWithoutMemory checks that while the kernel has no memory for timers, the agent remembers each element in use once,
-// and none that has ended.
+// TestTimersWithoutMemory checks that while the kernel has no memory for timers, the agent
+// remembers each element in use once, and none that has ended.
 func TestTimersWithoutMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

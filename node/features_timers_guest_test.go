@@ -21,8 +21,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// TestKernelTimer checks that another member's element gets a timer in this kernel once a program uses it, and then expires on
-// both hosts. An unused element stays.
+// TestKernelTimer checks that another member's element gets a timer in this kernel once a program
+// uses it, and then expires on both hosts. An unused element stays.
 func TestKernelTimer(t *testing.T) {
 	if errors.Is(features.HaveProgramHelper(ebpf.SchedCLS, asm.FnTimerInit), ebpf.ErrNotSupported) {
 		t.Log("this kernel has no timers in maps (before 5.15)")

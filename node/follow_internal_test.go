@@ -44,8 +44,8 @@ func filledBinding(b *testing.B) *binding {
 	return m
 }
 
-// BenchmarkFollowCaptured measures what a follower costs the event loop, against no follower. It processes batches of captured
-// changes in a map with a million entries.
+// BenchmarkFollowCaptured measures what a follower costs the event loop, against no follower. It
+// processes batches of captured changes in a map with a million entries.
 func BenchmarkFollowCaptured(b *testing.B) {
 	for _, count := range []int{0, 1, 8} {
 		b.Run(fmt.Sprintf("%d followers", count), func(b *testing.B) {

@@ -14,12 +14,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A handover is a planned move from the outgoing host to the incoming one. This file has the command, which runs on the
-// outgoing host; handover_partner.go has what the two agents do for each other; node/reconcile/standby_handover.go says what
-// happens to keys meanwhile.
+// A handover is a planned move from the outgoing host to the incoming one. This file has the
+// command, which runs on the outgoing host; handover_partner.go has what the two agents do for each
+// other; node/reconcile/standby_handover.go says what happens to keys meanwhile.
 //
-// The outgoing host goes on standby in the last step, and an incoming host goes back on standby when it sees that
-// the other one is active and has given up. So whatever fails, a host is active.
+// The outgoing host goes on standby in the last step, and an incoming host goes back on standby
+// when it sees that the other one is active and has given up. So whatever fails, a host is active.
 
 const (
 	handoverPoll  = 20 * time.Millisecond // between two queries whether the other member has finished a step
@@ -35,16 +35,16 @@ type HandoverReport struct {
 	DurationMS float64  `json:"duration_ms"`
 }
 
-// Handover makes another member active in place of this one, for all maps with ApplyTakeover. It returns when the kernel maps of
-// that member have all that programs of this host have written so far, so that the traffic may move, for example with a virtual
-// IP address.
+// Handover makes another member active in place of this one, for all maps with ApplyTakeover. It
+// returns when the kernel maps of that member have all that programs of this host have written so
+// far, so that the traffic may move, for example with a virtual IP address.
 //
-// This host may go on carrying the traffic: its changes still spread, and the other member's deletes count only for elements
-// that its own programs have used. SetRole(RoleActive) on the other member completes the handover, and on this member undoes it.
-// A second call for the same member is harmless.
+// This host may go on carrying the traffic: its changes still spread, and the other member's deletes
+// count only for elements that its own programs have used. SetRole(RoleActive) on the other member
+// completes the handover, and on this member undoes it. A second call for the same member is harmless.
 //
-// Each error says which host is active. Errors wrap ErrUnknownMember, ErrNoTakeover, ErrStopped or the cause of the end
-// of ctx, where one of these is the cause.
+// Each error says which host is active. Errors wrap ErrUnknownMember, ErrNoTakeover, ErrStopped or
+// the cause of the end of ctx, where one of these is the cause.
 func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, error) {
 	h, began := n.handover, n.clock.now()
 	report := HandoverReport{From: n.config.Node, To: member}
@@ -168,10 +168,11 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 	return written, interrupted(err)
 }
 
-// publish merges this host's latest changes, and then requests a step of the handover from the other member. That member begins
-// the step with anti-entropy, and so receives these changes.
+// publish merges this host's latest changes, and then requests a step of the handover from the
+// other member. That member begins the step with anti-entropy, and so receives these changes.
 func (h *handover) publish(ctx context.Context, o *offer, ask wire.HandoverAsk) (wire.HandoverState, error) {
-	// A timeout is no error: under load, some keys always wait to be read back. They replicate later, like any other change.
+	// A timeout is no error: under load, some keys always wait to be read back. They replicate
+	// later, like any other change.
 	if err := h.n.lastChanges(ctx, o.all); err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded)) {
 		return wire.HandoverState{}, interrupted(err)
 	}
@@ -207,7 +208,8 @@ func interrupted(cause error) error {
 	return fmt.Errorf("the handover was interrupted: %w", cause)
 }
 
-// abort takes back what a failed offer has changed, and says which host is active. now is this host's role.
+// abort takes back what a failed offer has changed, and says which host is active. now is this
+// host's role.
 func (h *handover) abort(o offer, now Role) string {
 	self := h.n.config.Node
 	switch active := now == RoleActive; {
@@ -241,8 +243,8 @@ func (h *handover) recall(member string) error {
 	return nil
 }
 
-// notify makes a member query this member's role now, so that 'mapgossip members' shows the role there before the next regular
-// query.
+// notify makes a member query this member's role now, so that 'mapgossip members' shows the role
+// there before the next regular query.
 func (h *handover) notify(ctx context.Context, member string) {
 	_, _ = h.query(ctx, member, wire.HandoverAsk{Step: wire.HandoverNotify})
 }
@@ -258,21 +260,24 @@ func (h *handover) notifyAll() {
 	})
 }
 
-// undo runs when a handover is undone. If the traffic has stayed on this host, it deletes the connections that ended here during
-// the handover. After an error, the takeover restores those connections instead. incoming says that the takeover is part of a
-// handover back to this host, so the other host may still carry the traffic.
+// undo runs when a handover is undone. If the traffic has stayed on this host, it deletes the
+// connections that ended here during the handover. After an error, the takeover restores those
+// connections instead. incoming says that the takeover is part of a handover back to this host, so
+// the other host may still carry the traffic.
 func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
 	undo := reconcile.Undo{Incoming: incoming}
 	if h.transfer(ctx, undo.Review, names...) == nil {
 		names = slices.Clone(names)
-		// Delete parents first, in the reverse of the order of updates. A remaining parent would keep its dependents alive.
+		// Delete parents first, in the reverse of the order of updates. A remaining parent would
+		// keep its dependents alive.
 		slices.Reverse(names)
 		_ = h.transfer(ctx, undo.Delete, names...)
 	}
 }
 
-// transfer walks the entries of each named map, for example to give them another owner or to delete them. The argument "of"
-// creates the walk for one map. Each step runs in its own iteration of the event loop.
+// transfer walks the entries of each named map, for example to give them another owner or to delete
+// them. The argument "of" creates the walk for one map. Each step runs in its own iteration of the
+// event loop.
 func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Links) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer

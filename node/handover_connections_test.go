@@ -14,9 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestHandoverOfTimedFlows lets more time pass between Node.Handover and the move of the traffic than flows take to expire. The
-// flow in use must stay on both hosts and look recent on the new host. It must end without a further command when its packets
-// stop.
+// TestHandoverOfTimedFlows lets more time pass between Node.Handover and the move of the traffic
+// than flows take to expire. The flow in use must stay on both hosts and look recent on the new
+// host. It must end without a further command when its packets stop.
 func TestHandoverOfTimedFlows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -49,8 +49,8 @@ func TestHandoverOfTimedFlows(t *testing.T) {
 	})
 }
 
-// TestHandoverKeepsSharedElements ends one of two connections that share a dependent, on the old host. That is no activity on the
-// new host, so the new host's delete of the dependent must not count.
+// TestHandoverKeepsSharedElements ends one of two connections that share a dependent, on the old host.
+// That is no activity on the new host, so the new host's delete of the dependent must not count.
 func TestHandoverKeepsSharedElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -88,8 +88,9 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 	})
 }
 
-// TestHandoverOfReusedKey lets a new flow reuse the key of an ended flow on the old host. The new flow must survive, although the
-// new host's cleanup deletes the first flow before a scan has found the second.
+// TestHandoverOfReusedKey lets a new flow reuse the key of an ended flow on the old host. The new
+// flow must survive, although the new host's cleanup deletes the first flow before a scan has found
+// the second.
 func TestHandoverOfReusedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
@@ -108,7 +109,8 @@ func TestHandoverOfReusedKey(t *testing.T) {
 	})
 }
 
-// TestHandoverOfReusedPort checks that no host keeps or restores connection 1 after the old host has given its port to connection
+// TestHandoverOfReusedPort checks that no host keeps or restores connection 1 after the old host
+// has given its port to connection
 // 2. Otherwise the cleanup of connection 1 would delete the reverse element of connection 2.
 func TestHandoverOfReusedPort(t *testing.T) {
 	need.Long(t)
@@ -141,8 +143,9 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	}
 }
 
-// TestHandoverOfRewrittenSharedElement checks that connections survive if, after the old host has flushed its maps, a late
-// packet gives their shared dependent another value. That write must not count as the reuse of a port.
+// TestHandoverOfRewrittenSharedElement checks that connections survive if, after the old host has
+// flushed its maps, a late packet gives their shared dependent another value. That write must not
+// count as the reuse of a port.
 func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -179,7 +182,8 @@ func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 	}
 }
 
-// TestHandoverOfElementThatMapsShare is TestHandoverOfRewrittenSharedElement for one connection in each of two maps.
+// TestHandoverOfElementThatMapsShare is TestHandoverOfRewrittenSharedElement for one connection in
+// each of two maps.
 func TestHandoverOfElementThatMapsShare(t *testing.T) {
 	t.Parallel()
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -210,8 +214,8 @@ func TestHandoverOfElementThatMapsShare(t *testing.T) {
 	})
 }
 
-// TestHandoverKeepsUsedConnection checks that the new host keeps a connection that it uses. The old host considers the connection
-// superseded before a scan has seen the packet on the new host.
+// TestHandoverKeepsUsedConnection checks that the new host keeps a connection that it uses. The old
+// host considers the connection superseded before a scan has seen the packet on the new host.
 func TestHandoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(*node.Config) {})
@@ -230,8 +234,8 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverKeepsPortForward checks that a port forward survives if the old host flushes it and takes over again at once.
-// A port forward is a dependent that outlasts its connections.
+// TestUndoneHandoverKeepsPortForward checks that a port forward survives if the old host flushes it
+// and takes over again at once. A port forward is a dependent that outlasts its connections.
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -250,8 +254,9 @@ func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	})
 }
 
-// TestTakeoverKeepsUsedConnection checks that the new host keeps a connection whose packet no scan has seen yet. The old host has
-// missed the command standby, and its cleanup deletes that connection and an idle one.
+// TestTakeoverKeepsUsedConnection checks that the new host keeps a connection whose packet no scan
+// has seen yet. The old host has missed the command standby, and its cleanup deletes that
+// connection and an idle one.
 func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := busyPair(t, func(c *node.Config) { c.ScanInterval, c.Maps[0].IdleTimeout = time.Minute, time.Hour })
@@ -264,8 +269,8 @@ func TestTakeoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestHandoverBackAfterFlush checks that no flow is lost if the first host has flushed its map, and gets the flows back while
-// the traffic is still on the other host.
+// TestHandoverBackAfterFlush checks that no flow is lost if the first host has flushed its map, and
+// gets the flows back while the traffic is still on the other host.
 func TestHandoverBackAfterFlush(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)

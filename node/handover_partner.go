@@ -17,8 +17,9 @@ import (
 // stepTimeout ends a step of a handover that hangs. The command's HTTP request has the same limit.
 const stepTimeout = 10 * time.Minute
 
-// handover is the feature that takes the steps which the outgoing member asks for. During a handover, it also queries
-// the other member each second and follows its role, so no lost message or restart leaves the two in disagreement.
+// handover is the feature that takes the steps which the outgoing member asks for. During a
+// handover, it also queries the other member each second and follows its role, so no lost message
+// or restart leaves the two in disagreement.
 //
 // Only the event loop uses the fields. The saved part of the state is in roles.
 type handover struct {
@@ -61,8 +62,9 @@ func (h *handover) background(work func(context.Context), done func()) {
 	})
 }
 
-// follow ends this host's part in a handover if the other member has ended its part, or a third member has taken over. r has the
-// roles of the named maps, and changes is handover.changes from when r was read.
+// follow ends this host's part in a handover if the other member has ended its part, or a third
+// member has taken over. r has the roles of the named maps, and changes is handover.changes from
+// when r was read.
 func (h *handover) follow(ctx context.Context, r roles, names []string, changes uint64) {
 	n, partner, step := h.n, r.To, wire.HandoverPoll
 	if r.From != "" {
@@ -86,8 +88,8 @@ func (h *handover) follow(ctx context.Context, r roles, names []string, changes 
 	n.cluster.RefreshMember(partner)
 }
 
-// third returns a member other than partner that is active for one of the maps, or "". The known roles may be old, so
-// that member must confirm its role.
+// third returns a member other than partner that is active for one of the maps, or "". The known
+// roles may be old, so that member must confirm its role.
 func (h *handover) third(ctx context.Context, partner string, names []string) string {
 	for _, member := range h.n.cluster.ActiveFor(names) {
 		if member == partner {
@@ -150,9 +152,9 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 	case wire.HandoverPoll, wire.HandoverNotify:
 		return nil
 	case wire.HandoverAwait:
-		// The other member is waiting for a handover from this host, which is not recorded here: this agent has lost its state,
-		// or got 'standby' before the other agent got 'takeover'. This host may still have the traffic, so it resumes the
-		// outgoing side.
+		// The other member is waiting for a handover from this host, which is not recorded here:
+		// this agent has lost its state, or got 'standby' before the other agent got 'takeover'.
+		// This host may still have the traffic, so it resumes the outgoing side.
 		if active || r.To != "" || h.step.Busy {
 			return nil
 		}
@@ -208,7 +210,8 @@ func (h *handover) change(ctx context.Context, c roleChange) (written int, fault
 	return written, faults
 }
 
-// conflicts returns what in this member's configuration and roles forbids a handover of these maps from a member.
+// conflicts returns what in this member's configuration and roles forbids a handover of these maps
+// from a member.
 func (h *handover) conflicts(from string, names []string) (faults []string) {
 	for _, name := range names {
 		if c, known := h.n.maps.target(name); !known {

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestIncomingAgentReturnsToTraffic checks that a connection continues on the new host if the virtual IP address moves while
-// that host's agent is down, and the old host flushes its map.
+// TestIncomingAgentReturnsToTraffic checks that a connection continues on the new host if the
+// virtual IP address moves while that host's agent is down, and the old host flushes its map.
 func TestIncomingAgentReturnsToTraffic(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -53,8 +53,8 @@ func TestIncomingAgentReturnsToTraffic(t *testing.T) {
 	}
 }
 
-// TestHandoverIsNoSplitBrain checks that no member reports a split brain during a handover, although both hosts are active for a
-// moment.
+// TestHandoverIsNoSplitBrain checks that no member reports a split brain during a handover,
+// although both hosts are active for a moment.
 func TestHandoverIsNoSplitBrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := busyPair(t, nil)

@@ -39,7 +39,8 @@ func pokeElement(t *testing.T, l *nodetest.Host, key, value int) {
 	}
 }
 
-// rolesOf checks the roles that both hosts report for each other and themselves, and whether a handover is open.
+// rolesOf checks the roles that both hosts report for each other and themselves, and whether a
+// handover is open.
 func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	t.Helper()
 	want := map[string]node.Role{p.A.Config.Node: a, p.B.Config.Node: b}
@@ -56,8 +57,9 @@ func rolesOf(t *testing.T, p nodetest.Pair, a, b node.Role, open bool) {
 	}
 }
 
-// TestHandover moves the traffic to the other host and back. Until the virtual IP address moves, the new host's cleanup must not
-// delete flows, even those that it wrote when it was last active. Afterwards its cleanup counts.
+// TestHandover moves the traffic to the other host and back. Until the virtual IP address moves,
+// the new host's cleanup must not delete flows, even those that it wrote when it was last active.
+// Afterwards its cleanup counts.
 func TestHandover(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -107,8 +109,8 @@ func TestHandover(t *testing.T) {
 	})
 }
 
-// TestHandoverWithoutFurtherCommand checks that a flow ends if the new host has used it, or if the programs of both hosts have
-// removed it.
+// TestHandoverWithoutFurtherCommand checks that a flow ends if the new host has used it, or if the
+// programs of both hosts have removed it.
 func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -127,8 +129,8 @@ func TestHandoverWithoutFurtherCommand(t *testing.T) {
 	})
 }
 
-// TestHandoverLasts checks that an open handover survives restarts of both agents before the traffic moves, while programs keep
-// changing the maps.
+// TestHandoverLasts checks that an open handover survives restarts of both agents before the
+// traffic moves, while programs keep changing the maps.
 func TestHandoverLasts(t *testing.T) {
 	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -153,7 +155,8 @@ func TestHandoverLasts(t *testing.T) {
 	})
 }
 
-// TestHandoverUndone checks that takeover on the old host puts the new one back on standby, at once or when its agent is back.
+// TestHandoverUndone checks that takeover on the old host puts the new one back on standby, at once
+// or when its agent is back.
 func TestHandoverUndone(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
@@ -178,8 +181,8 @@ func TestHandoverUndone(t *testing.T) {
 	})
 }
 
-// TestHandoverInterrupted cancels Node.Handover at each possible moment. Either the handover has succeeded, or the old host is
-// still active.
+// TestHandoverInterrupted cancels Node.Handover at each possible moment. Either the handover has
+// succeeded, or the old host is still active.
 func TestHandoverInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, nil)
@@ -232,7 +235,8 @@ func TestHandoverRefused(t *testing.T) {
 	})
 }
 
-// TestUnjoined checks that a host with apply=takeover gets a hint about join, unless it has a seed or another host has joined it.
+// TestUnjoined checks that a host with apply=takeover gets a hint about join, unless it has a seed
+// or another host has joined it.
 func TestUnjoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -260,8 +264,8 @@ func TestUnjoined(t *testing.T) {
 	})
 }
 
-// TestHandoverStraightBack checks that two handovers in a row, without a takeover between them, lose no flow. The traffic may be
-// on either host.
+// TestHandoverStraightBack checks that two handovers in a row, without a takeover between them,
+// lose no flow. The traffic may be on either host.
 func TestHandoverStraightBack(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)
@@ -279,7 +283,8 @@ func TestHandoverStraightBack(t *testing.T) {
 	})
 }
 
-// TestHandoverBesideThirdHost checks that the cleanup of the incoming host does not count if the traffic moves to a third host.
+// TestHandoverBesideThirdHost checks that the cleanup of the incoming host does not count if the
+// traffic moves to a third host.
 func TestHandoverBesideThirdHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, flows := busyPair(t, func(c *node.Config) { c.ScanInterval = 3 * time.Second })
@@ -304,8 +309,8 @@ func TestHandoverBesideThirdHost(t *testing.T) {
 	})
 }
 
-// TestHandoverSendsAllMaps checks that a handover also sends the maps without a role, because they may hold a part of a
-// connection.
+// TestHandoverSendsAllMaps checks that a handover also sends the maps without a role, because they
+// may hold a part of a connection.
 func TestHandoverSendsAllMaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -329,9 +334,9 @@ func TestHandoverSendsAllMaps(t *testing.T) {
 	})
 }
 
-// TestHandoverWhileAgentIsDown checks that a returning agent does not undo the new host's changes. The old host's program changes
-// flows while its agent is down, and after the move the new host changes one of them again. The returning agent publishes only
-// the other changes.
+// TestHandoverWhileAgentIsDown checks that a returning agent does not undo the new host's changes.
+// The old host's program changes flows while its agent is down, and after the move the new host
+// changes one of them again. The returning agent publishes only the other changes.
 func TestHandoverWhileAgentIsDown(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		p, flows := busyPair(t, mode)

@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// health says what is wrong with a map: for the status, the log and the other members. Only the event loop uses it.
+// health says what is wrong with a map: for the status, the log and the other members. Only the
+// event loop uses it.
 type health struct {
 	clock   *clocks
 	maps    *table
@@ -54,7 +55,8 @@ func (h *health) problem(b *binding) string {
 	return h.expireProblem(&b.Map)
 }
 
-// survey continues the walk over a map's entries that counts those which cannot be written to the kernel (hostmap.Survey).
+// survey continues the walk over a map's entries that counts those which cannot be written to the
+// kernel (hostmap.Survey).
 func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
 	if b := h.maps.bindingOf(m); b.Stage == feature.Live {
 		b.survey.Step(hostmap.Bound{Map: b.Kernel, State: b.State}, now)
@@ -77,8 +79,8 @@ func (h *health) fault(b *binding) string {
 	return ""
 }
 
-// readiness returns which verdicts, such as ready or in sync, fail because a map has a problem, or has not had its first scan.
-// The result 0 fails none.
+// readiness returns which verdicts, such as ready or in sync, fail because a map has a problem, or
+// has not had its first scan. The result 0 fails none.
 func (h *health) readiness(b *binding) finding.Severity {
 	switch problem := h.problem(b); {
 	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
@@ -99,17 +101,18 @@ func (h *health) onlyFull(b *binding) bool {
 	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.State.Standby.On()
 }
 
-// onlyEntriesWait reports whether the agent serves the map as configured, and writes are refused only for reasons that no
-// restart fixes. These are a full map, an interface or table row that this host does not have, and a local element with the same
-// key that MapOptions.Only excludes from replication.
+// onlyEntriesWait reports whether the agent serves the map as configured, and writes are refused only
+// for reasons that no restart fixes. These are a full map, an interface or table row that this host
+// does not have, and a local element with the same key that MapOptions.Only excludes from replication.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
 	return b.Stage == feature.Live && h.fault(b) == "" &&
 		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
 }
 
-// unsettledLimit is how long an unsettled key may wait for the kernel's records, or for its lookup, before it counts as missing. A
-// key that is just being written is normally unsettled for some milliseconds.
+// unsettledLimit is how long an unsettled key may wait for the kernel's records, or for its lookup,
+// before it counts as missing. A key that is just being written is normally unsettled for some
+// milliseconds.
 const unsettledLimit = time.Second
 
 // missing returns what a kernel map of this host should hold and does not.
@@ -119,7 +122,8 @@ func (h *health) missing(b *binding) gossip.Missing {
 	}
 	o := b.survey.Obstacles(b.State)
 	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Conns.Stale.Withheld()}
-	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover would evict them.
+	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover
+	// would evict them.
 	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {
@@ -135,7 +139,8 @@ func (h *health) missing(b *binding) gossip.Missing {
 	return m
 }
 
-// reportMissing tells the cluster about those of the given maps whose missing entries have changed since the last call.
+// reportMissing tells the cluster about those of the given maps whose missing entries have changed
+// since the last call.
 func (h *health) reportMissing(maps []*binding) {
 	for _, b := range maps {
 		if m := h.missing(b); m != b.reported {

@@ -60,7 +60,8 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 	return inspect.Entries(ctx, source{n, mapName}, tombstones, fn)
 }
 
-// searchable lets package api search a Node, also through a wrapper. The alias keeps the embedded field unexported.
+// searchable lets package api search a Node, also through a wrapper. The alias keeps the embedded
+// field unexported.
 type searchable = inspect.Searchable
 
 // Read calls fn with the store of a map. Nothing changes the store while fn runs; fn must
@@ -130,8 +131,8 @@ func (n *Node) Held(ctx context.Context, mapName string, key []byte) ([]Copy, er
 	return n.Copies(ctx, mapName, key)
 }
 
-// lookUpHostKey returns the entry and the kernel's element for a key, given as this host's kernel map stores it. The error wraps
-// ErrKey if the key has the wrong size.
+// lookUpHostKey returns the entry and the kernel's element for a key, given as this host's kernel
+// map stores it. The error wraps ErrKey if the key has the wrong size.
 func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
 	var shared []byte
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
@@ -243,7 +244,8 @@ func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Differe
 	return inspect.Diff(ctx, source{n, mapName}, x, member, fn)
 }
 
-// wordedError matches an exported error, such as ErrUnknownMember, in errors.Is, but has a message of its own.
+// wordedError matches an exported error, such as ErrUnknownMember, in errors.Is, but has a message
+// of its own.
 type wordedError struct{ text, offered error }
 
 func (e wordedError) Error() string   { return e.text.Error() }

@@ -111,8 +111,8 @@ func TestKeyRotation(t *testing.T) {
 	})
 }
 
-// TestReloadKeepsRotatedKeys checks that reloading the result of Config does not undo a key rotation. An embedding program
-// reloads that result to change its maps.
+// TestReloadKeepsRotatedKeys checks that reloading the result of Config does not undo a key
+// rotation. An embedding program reloads that result to change its maps.
 func TestReloadKeepsRotatedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)

@@ -10,11 +10,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// purgeShown is how long the status reports a purge: a mass delete of other hosts' entries by a program on this host.
+// purgeShown is how long the status reports a purge: a mass delete of other hosts' entries by a
+// program on this host.
 const purgeShown = time.Hour
 
-// listWarnings is the feature that warns when a map such as a blocklist loses most of its entries, or is going to. See
-// reconcile.List.
+// listWarnings is the feature that warns when a map such as a blocklist loses most of its entries,
+// or is going to. See reconcile.List.
 type listWarnings struct {
 	log    *slog.Logger
 	self   string

@@ -30,10 +30,10 @@ func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 	})
 }
 
-// TestListExpiresBesideChangingList checks that changing values in one list, such as a blocklist, do not stop the expiry in
-// another list. In other maps, a changing value suggests that they track connections, which stops the expiry in the neighbouring
-// map. That guard stays for a map whose values are large enough for an address translation, even if the type of its keys is
-// declared.
+// TestListExpiresBesideChangingList checks that changing values in one list, such as a blocklist,
+// do not stop the expiry in another list. In other maps, a changing value suggests that they track
+// connections, which stops the expiry in the neighbouring map. That guard stays for a map whose
+// values are large enough for an address translation, even if the type of its keys is declared.
 func TestListExpiresBesideChangingList(t *testing.T) {
 	for valueBytes, left := range map[int]int{1: 0, 4: 1} {
 		synctest.Test(t, func(t *testing.T) {

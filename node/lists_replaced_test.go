@@ -12,9 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestListReplacedWhole replaces all keys of a full map between two scans. The deletes must travel first, so that the other
-// host's map refuses nothing, and only some keys may be unsettled at a time. New keys must follow closely, so that the other map
-// is never empty.
+// TestListReplacedWhole replaces all keys of a full map between two scans. The deletes must travel
+// first, so that the other host's map refuses nothing, and only some keys may be unsettled at a
+// time. New keys must follow closely, so that the other map is never empty.
 func TestListReplacedWhole(t *testing.T) {
 	need.Long(t)
 	t.Run("plain", func(t *testing.T) { replaceList(t, node.MapOptions{}) })

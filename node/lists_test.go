@@ -35,7 +35,8 @@ func (h *listHost) logs(text string) int {
 	return strings.Count(h.logged.String(), text)
 }
 
-// wantWarning checks that both the log and the advice have a text that many times, and that the host stays healthy.
+// wantWarning checks that both the log and the advice have a text that many times, and that the
+// host stays healthy.
 func (h *listHost) wantWarning(t *testing.T, text string, want int) {
 	t.Helper()
 	s, err := h.Status(t.Context())

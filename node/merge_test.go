@@ -17,8 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// meter is a kernel with one map. It counts the calls that are system calls on a real host, and drops all writes, so that it
-// allocates nothing itself.
+// meter is a kernel with one map. It counts the calls that are system calls on a real host, and
+// drops all writes, so that it allocates nothing itself.
 type meter struct {
 	mapwatch.Kernel
 	calls   atomic.Int64
@@ -55,7 +55,8 @@ func (m meteredMap) Apply([]mapwatch.Op) {
 	}
 }
 
-// startMetered starts a member with a plain map. It adds the calls of the event loop into features to the second result.
+// startMetered starts a member with a plain map. It adds the calls of the event loop into features
+// to the second result.
 func startMetered(t *testing.T, entries int) (*nodetest.Member, *meter, *atomic.Int64) {
 	r := nodetest.New(t, 1, nodetest.LAN)
 	c, kernel, m := r.Prepare(0, mapwatch.Shape{MaxEntries: entries})
@@ -76,12 +77,13 @@ func startMetered(t *testing.T, entries int) (*nodetest.Member, *meter, *atomic.
 	return member, k, featureCalls
 }
 
-// TestCostOfPlainEntries holds the costs of an entry in a plain map that do not depend on the machine's speed. Each limit is far
-// below one for each entry: all such work must be done once for a batch.
+// TestCostOfPlainEntries holds the costs of an entry in a plain map that do not depend on the machine's
+// speed. Each limit is far below one for each entry: all such work must be done once for a batch.
 func TestCostOfPlainEntries(t *testing.T) {
 	const (
 		entries = 64 << 10
-		// These limits are for each 1,000 entries. New keys make the 4,096 tables of the store's index grow.
+		// These limits are for each 1,000 entries. New keys make the 4,096 tables of the store's
+		// index grow.
 		newKeyAllocations, allocations, systemCalls, featureCalls = 450, 15, 10, 45
 	)
 	paths := map[string]func(n *node.Node, k *meter) func(){
@@ -136,7 +138,8 @@ func TestCostOfPlainEntries(t *testing.T) {
 	}
 }
 
-// TestMergeOverlapsWrite checks that the next entries are merged while the kernel takes a batch, but only up to a key of that batch.
+// TestMergeOverlapsWrite checks that the next entries are merged while the kernel takes a batch,
+// but only up to a key of that batch.
 func TestMergeOverlapsWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const batch, again = feature.MergeLimit, 100

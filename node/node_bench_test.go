@@ -30,8 +30,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// These constants describe a NAT of two tables, in maps of this machine's kernel. The key of a session is a number. Its value has
-// the time of the last packet, a counter, and the key of its reverse element, which begins with the port.
+// These constants describe a NAT of two tables, in maps of this machine's kernel. The key of a
+// session is a number. Its value has the time of the last packet, a counter, and the key of its
+// reverse element, which begins with the port.
 const (
 	natKeyBytes   = 16
 	natValueBytes = 64
@@ -88,7 +89,8 @@ func (b natBench) start(name string, kernel mapwatch.Kernel, maps []MapConfig, j
 	return n, stop
 }
 
-// await waits until each map of n is live, has finished its initial sync, and has the given number of entries.
+// await waits until each map of n is live, has finished its initial sync, and has the given number
+// of entries.
 func (b natBench) await(n *Node, entries int) {
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		all := true
@@ -108,7 +110,8 @@ func (b natBench) await(n *Node, entries int) {
 	}
 }
 
-// natElements returns the keys and values of a connection. Its last packet came at a time of the monotonic clock.
+// natElements returns the keys and values of a connection. Its last packet came at a time of the
+// monotonic clock.
 func natElements(connection int, port uint32, at time.Duration) (session, reverse [natKeyBytes]byte, value [natValueBytes]byte) {
 	binary.NativeEndian.PutUint32(session[:], uint32(connection))
 	binary.NativeEndian.PutUint32(reverse[:], port)
@@ -133,8 +136,9 @@ func (b natBench) fill(sessions, reverse *ebpf.Map, connections int) time.Durati
 	return time.Since(began)
 }
 
-// BenchmarkNewConnections lets one host begin 50,000 connections, the last 1,000 of them within a second. The failover
-// comes as soon as the second host has heard of the last one. From then on, that host begins a connection each millisecond.
+// BenchmarkNewConnections lets one host begin 50,000 connections, the last 1,000 of them within a
+// second. The failover comes as soon as the second host has heard of the last one. From then on,
+// that host begins a connection each millisecond.
 //
 //	ms-until-free  from the failover to the last connection that got a port in use
 //	ports-in-use   how many did
@@ -171,8 +175,8 @@ func (c *failoverCost) add(d failoverCost) {
 	*c = failoverCost{c.untilFree + d.untilFree, c.adopted + d.adopted, c.bare + d.bare, c.inUse + d.inUse}
 }
 
-// allocator returns the value of MapOptions.Free, and the program's way to allocate a port. It reorders ports to the order in
-// which another host allocates them.
+// allocator returns the value of MapOptions.Free, and the program's way to allocate a port. It
+// reorders ports to the order in which another host allocates them.
 func (b natBench) allocator(kind string, ports []uint32) (free string, take func() uint32) {
 	if kind == "number" {
 		next := b.pin("next", ebpf.Array, 4, 4, 1)
@@ -295,8 +299,9 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	return cost
 }
 
-// BenchmarkIdleNAT measures an agent whose two tables do not change. An iteration takes a second, so use -benchtime 30x. The
-// baseline has the same tables without options. MAPGOSSIP_ENTRIES sets the total number of entries.
+// BenchmarkIdleNAT measures an agent whose two tables do not change. An iteration takes a second,
+// so use -benchtime 30x. The baseline has the same tables without options. MAPGOSSIP_ENTRIES sets
+// the total number of entries.
 func BenchmarkIdleNAT(b *testing.B) {
 	entries, err := strconv.Atoi(cmp.Or(os.Getenv("MAPGOSSIP_ENTRIES"), "20000"))
 	if err != nil {

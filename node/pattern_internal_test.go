@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// TestGlobalsWarning checks that declaring the fields of a map of global variables, as local or as same, ends the warning in the
-// log.
+// TestGlobalsWarning checks that declaring the fields of a map of global variables, as local or as
+// same, ends the warning in the log.
 func TestGlobalsWarning(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/lb/lb_bss", Name: "lb.bss", Type: mapwatch.TypeArray, MaxEntries: 1})

@@ -18,7 +18,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestProfileFileLocal checks that a pattern warns only about the pins that its profile does not mention.
+// TestProfileFileLocal checks that a pattern warns only about the pins that its profile does not
+// mention.
 func TestProfileFileLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const dir = "/sys/fs/bpf/nat/"
@@ -38,8 +39,8 @@ func TestProfileFileLocal(t *testing.T) {
 	})
 }
 
-// TestProfileFileReload checks that each edit of a profile file takes effect at the next Reload. Here an author corrects a
-// timeout that a rehearsal has questioned.
+// TestProfileFileReload checks that each edit of a profile file takes effect at the next Reload.
+// Here an author corrects a timeout that a rehearsal has questioned.
 func TestProfileFileReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -75,8 +76,8 @@ func TestProfileFileReload(t *testing.T) {
 	})
 }
 
-// TestProfile checks that a profile gives a map its fields, also through a pattern, and that fields in the configuration take
-// precedence.
+// TestProfile checks that a profile gives a map its fields, also through a pattern, and that fields
+// in the configuration take precedence.
 func TestProfile(t *testing.T) {
 	const placed = "value[24:32]: time\nvalue[16:24]: time\n" // dl_start, ul_start
 	for _, c := range []struct {

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// portsFeature keeps programs from allocating the ports that replicated connections use. It connects package ports to the event
-// loop.
+// portsFeature keeps programs from allocating the ports that replicated connections use. It
+// connects package ports to the event loop.
 type portsFeature struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // see ports.Replica
@@ -30,7 +30,8 @@ func (f *portsFeature) Subscribe(on *feature.Hooks) {
 			a.Maintain(portsReplica{f, b, a})
 		}
 	}
-	// This must run before any delete: a tombstone has no value, so the port of a restored entry would be unknown afterwards.
+	// This must run before any delete: a tombstone has no value, so the port of a restored entry
+	// would be unknown afterwards.
 	on.Imported.Add(maintain)
 	on.Checked.Add(maintain)
 	on.TakenOver.Add(func(b *feature.Map) {
@@ -44,8 +45,8 @@ func (f *portsFeature) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// sweepsPorts reports whether, after a takeover, the agent is still removing the ports in use from the program's pools of free
-// ports. b may be nil.
+// sweepsPorts reports whether, after a takeover, the agent is still removing the ports in use from
+// the program's pools of free ports. b may be nil.
 func sweepsPorts(b *binding) bool {
 	if b == nil {
 		return false

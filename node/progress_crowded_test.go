@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestCrowdedTombstones checks that a map with too many tombstones collects them soon if all members have them, and keeps them
-// for an agent that restarts.
+// TestCrowdedTombstones checks that a map with too many tombstones collects them soon if all
+// members have them, and keeps them for an agent that restarts.
 func TestCrowdedTombstones(t *testing.T) {
 	need.Long(t)
 	for _, restarts := range []bool{false, true} {

@@ -17,8 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Rehearse says what would happen if another member's host died now. Without a name, it answers for each other member.
-// It changes nothing.
+// Rehearse says what would happen if another member's host died now. Without a name, it answers for
+// each other member. It changes nothing.
 //
 // This is no snapshot of one moment: what changes meanwhile may count or not.
 //
@@ -31,9 +31,9 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }
 
-// Survey audits the kernel maps of another living member. With a pin or a name, it returns the digest of that kernel map. With
-// neither, it returns the maps that the member replicates, and the bytes in them that seem to be valid only on that host. It
-// blocks while the member reads the map.
+// Survey audits the kernel maps of another living member. With a pin or a name, it returns the
+// digest of that kernel map. With neither, it returns the maps that the member replicates, and the
+// bytes in them that seem to be valid only on that host. It blocks while the member reads the map.
 func (n *Node) Survey(ctx context.Context, member, pin, name string) (Survey, error) {
 	return rehearsal.AskMember(ctx, n.cluster, member, pin, name)
 }
@@ -180,8 +180,9 @@ func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
 
 func (r *mapReader) Idle(e crdt.Entry) (idle time.Duration, known bool) {
 	last, hasDeadline := r.b.Translation().LatestTime(e.Value)
-	// With the option refresh, use of an element renews its version, even if packets change only a counter. The version's time
-	// then counts as the last use, unless it belongs to a pre-existing element.
+	// With the option refresh, use of an element renews its version, even if packets change only a
+	// counter. The version's time then counts as the last use, unless it belongs to a pre-existing
+	// element.
 	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && reconcile.ShowsUse(e.Version) && written.After(last) {
 		last = written
 	}

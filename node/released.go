@@ -23,14 +23,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// This file has the released names whose definitions are in internal packages. go doc shows no fields or methods of an
-// alias, so each comment lists them. TestAliasDocs compares the lists with the definitions.
+// This file has the released names whose definitions are in internal packages. go doc shows no
+// fields or methods of an alias, so each comment lists them. TestAliasDocs compares the lists with
+// the definitions.
 
 // OptionNames returns the names that MapOptions.Set takes.
 func OptionNames() []string { return option.Names() }
 
-// Keys are the keys of a map that a text stands for: one key, or several if the text leaves out fields or
-// can be read in two ways. ParseKeys makes them. The zero Keys stand for none.
+// Keys are the keys of a map that a text stands for: one key, or several if the text leaves out
+// fields or can be read in two ways. ParseKeys makes them. The zero Keys stand for none.
 //
 //	func Exact() (keys [][]byte)
 //	func Match(key []byte) bool
@@ -112,7 +113,8 @@ type KernelValue = inspect.KernelValue
 //	go doc github.com/mapgossip/mapgossip/internal/inspect.Copy
 type Copy = inspect.Copy
 
-// Difference is a key of which two members have different entries, or whose entry one of the two kernel maps lacks.
+// Difference is a key of which two members have different entries, or whose entry one of the two
+// kernel maps lacks.
 //
 //	Key     string
 //	KeyText string
@@ -234,13 +236,14 @@ func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, du
 	return advisor.Sample(ctx, kernel, host.NewView(nil, time.Now), target, types, duration)
 }
 
-// Suggest watches the maps of a program, as Study does one, and says which of them hosts should share, and
-// how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern.
+// Suggest watches the maps of a program, as Study does one, and says which of them hosts should
+// share, and how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern.
 func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
 	return advisor.Suggest(ctx, kernel, host.NewView(nil, time.Now), targets, types, duration)
 }
 
-// ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time carries the traffic.
+// ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time
+// carries the traffic.
 func ProposeTakeover(all []Proposal) { advisor.ProposeTakeover(all) }
 
 // PerCPUFor returns the option percpu for a map that was watched and gets the fields of a.
@@ -282,7 +285,8 @@ func NewCollector(observe func(context.Context) Observation) prometheus.Collecto
 //	go doc github.com/mapgossip/mapgossip/internal/host.Facts
 type HostFacts = host.Facts
 
-// Rehearsal says what would become of the connections of another host if that died now. Node.Rehearse returns it.
+// Rehearsal says what would become of the connections of another host if that died now.
+// Node.Rehearse returns it.
 //
 //	Host        string
 //	State       string
@@ -369,8 +373,8 @@ const (
 	ObstacleOther     = rehearsal.KindOther     // none of these
 )
 
-// AddUnnamedFree adds to an agent's rehearsals the allocators of ports that only the code of programs shows.
-// configured and bound are the agent's maps. It reports whether it has added anything.
+// AddUnnamedFree adds to an agent's rehearsals the allocators of ports that only the code of programs
+// shows. configured and bound are the agent's maps. It reports whether it has added anything.
 //
 // Deprecated: it only served the command.
 func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []MapConfig, bound []MapStatus, to []Rehearsal) (added bool) {
@@ -382,6 +386,6 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 	return rehearsal.AddFindings(to, r.Findings.OfKind(finding.UnnamedAllocator), setup.Configs)
 }
 
-// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage to about 8 to 32 MiB
-// until ctx ends. It changes nothing if the environment has GOGC.
+// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage to
+// about 8 to 32 MiB until ctx ends. It changes nothing if the environment has GOGC.
 func LimitGarbage(ctx context.Context) { garbage.Limit(ctx) }

@@ -9,12 +9,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// refillGrace is how long the grace of a map outlasts its first fill. Members that add a map together can count as filled
-// before they learn of each other's elements, and then fill again.
+// refillGrace is how long the grace of a map outlasts its first fill. Members that add a map
+// together can count as filled before they learn of each other's elements, and then fill again.
 const refillGrace = 10 * time.Second
 
-// reloadGrace keeps a ready member ready while it binds and fills the maps that a reload has added or changed. Operators
-// reload all hosts together, and readiness must not take them all out of service. Only the event loop uses a reloadGrace.
+// reloadGrace keeps a ready member ready while it binds and fills the maps that a reload has added
+// or changed. Operators reload all hosts together, and readiness must not take them all out of
+// service. Only the event loop uses a reloadGrace.
 type reloadGrace struct {
 	maps    *table
 	health  *health
@@ -25,8 +26,8 @@ type reloadGrace struct {
 // graceMap is the grace of one map.
 type graceMap struct {
 	kernelMaps []uint32 // kernelMaps has the IDs of the kernel maps before the reload. It is empty for an added map.
-	// served means that another member served the map at the reload. Hosts that add a map together do not give way to the first one that has
-	// filled it, which would have to carry all traffic.
+	// served means that another member served the map at the reload. Hosts that add a map together
+	// do not give way to the first one that has filled it, which would have to carry all traffic.
 	served bool
 	// finishedAt is the boot time at which the map was first seen in service or with a fault, or 0.
 	finishedAt int64
@@ -41,7 +42,8 @@ func (g *reloadGrace) kernelMaps() map[string][]uint32 {
 	return ids
 }
 
-// begin starts the grace after a reload of a ready member. before is the result of kernelMaps before that reload.
+// begin starts the grace after a reload of a ready member. before is the result of kernelMaps
+// before that reload.
 func (g *reloadGrace) begin(before map[string][]uint32) {
 	census, members := g.cluster.Census(), g.cluster.Members()
 	for _, c := range g.maps.targets {
@@ -56,7 +58,8 @@ func (g *reloadGrace) begin(before map[string][]uint32) {
 	}
 }
 
-// endFinished ends the grace of each map that is in service or has failed, so that the grace hides no later event.
+// endFinished ends the grace of each map that is in service or has failed, so that the grace hides
+// no later event.
 func (g *reloadGrace) endFinished(now int64) {
 	for name, was := range g.byName {
 		switch {
@@ -110,6 +113,7 @@ func (g *reloadGrace) covers(name string) bool {
 	case b == nil || b.announcement != announcedLate: // Replaceable knows only announced maps.
 		return false
 	}
-	// If the members disagree on elements, the member that served the map may be checking its own, and is not ready then.
+	// If the members disagree on elements, the member that served the map may be checking its own,
+	// and is not ready then.
 	return b.State.Conns.Preexisting.Watching() > 0 || !g.cluster.Replaceable(name)
 }

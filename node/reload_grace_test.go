@@ -26,7 +26,8 @@ func probeFor(d time.Duration, probe func()) {
 	}
 }
 
-// readyPair starts two members that share 10 entries. Each host also has a kernel map at otherPin, which is not replicated.
+// readyPair starts two members that share 10 entries. Each host also has a kernel map at otherPin,
+// which is not replicated.
 func readyPair(t *testing.T) (hosts [2]*nodetest.Host, others [2]*fake.Map) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: 30 * time.Millisecond})
 	for i := range hosts {
@@ -89,7 +90,8 @@ func TestReloadOfAllStaysReady(t *testing.T) {
 	}
 }
 
-// TestReloadInTurnLeavesOneReady: however far apart two hosts add a map, one of them is ready at every moment.
+// TestReloadInTurnLeavesOneReady: however far apart two hosts add a map, one of them is ready at
+// every moment.
 func TestReloadInTurnLeavesOneReady(t *testing.T) {
 	for _, gap := range []time.Duration{300 * time.Millisecond, 1100 * time.Millisecond, 2500 * time.Millisecond, 8 * time.Second} {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
@@ -115,8 +117,8 @@ func TestReloadInTurnLeavesOneReady(t *testing.T) {
 	}
 }
 
-// TestReloadWaitsForServedMap: a member that adds a map which another member serves is ready only with the entries. If the map
-// is not loaded here, there is nothing to wait for.
+// TestReloadWaitsForServedMap: a member that adds a map which another member serves is ready only
+// with the entries. If the map is not loaded here, there is nothing to wait for.
 func TestReloadWaitsForServedMap(t *testing.T) {
 	for _, loaded := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -140,7 +142,8 @@ func TestReloadWaitsForServedMap(t *testing.T) {
 	}
 }
 
-// TestReloadIsNotFitEarly: a member that stays ready is not fit, in sync or through its roll-out before the added map is filled.
+// TestReloadIsNotFitEarly: a member that stays ready is not fit, in sync or through its roll-out
+// before the added map is filled.
 func TestReloadIsNotFitEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts, others := readyPair(t)
@@ -165,7 +168,8 @@ func TestReloadIsNotFitEarly(t *testing.T) {
 	})
 }
 
-// TestReloadExcusesNoFault: a member is not ready while a map has vanished, or while a new target lacks the entries.
+// TestReloadExcusesNoFault: a member is not ready while a map has vanished, or while a new target
+// lacks the entries.
 func TestReloadExcusesNoFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts, others := readyPair(t)

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// replicator is what the event loop runs. It makes every merge and every apply, one iteration at a time, so the
-// kernel gets writes in the order of the merges. It calls features only through hooks.
+// replicator is what the event loop runs. It makes every merge and every apply, one iteration at a
+// time, so the kernel gets writes in the order of the merges. It calls features only through hooks.
 type replicator struct {
 	loop    *loop.Loop
 	log     *slog.Logger
@@ -99,8 +99,8 @@ func (rp *replicator) run(ctx context.Context) {
 		case <-housekeeping.C:
 			event = func() {
 				rp.housekeep(ctx)
-				// The timer restarts after the work. Otherwise slow housekeeping would always be due, and would delay every
-				// call.
+				// The timer restarts after the work. Otherwise slow housekeeping would always be
+				// due, and would delay every call.
 				housekeeping.Reset(rp.cluster.UntilBeat(feature.Tick))
 			}
 		case <-scanning.C:
@@ -147,8 +147,9 @@ func (rp *replicator) noteBusy() {
 	}
 }
 
-// carryOut executes the pending output of the maps in the scope, in this order: entries go to disk, then to the other members, then to
-// the kernel, then to followers. See reconcile.Ready. writes limits how many writes go to the kernel at a time; with 0, none does.
+// carryOut executes the pending output of the maps in the scope, in this order: entries go to disk,
+// then to the other members, then to the kernel, then to followers. See reconcile.Ready. writes
+// limits how many writes go to the kernel at a time; with 0, none does.
 func (rp *replicator) carryOut(writes int) {
 	for _, b := range rp.scope.visited() {
 		rp.carryOutMap(b, writes, nil)
@@ -163,7 +164,8 @@ func (rp *replicator) carryOut(writes int) {
 	}
 }
 
-// carryOutMap is carryOut for one map. Unless merging is nil, it merges further entries during the writes to the kernel.
+// carryOutMap is carryOut for one map. Unless merging is nil, it merges further entries during the
+// writes to the kernel.
 func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 	wrote := false
 	for r, more := b.State.Ready(writes); more; r, more = b.State.Ready(writes) {
@@ -226,8 +228,9 @@ func (rp *replicator) apply(b *binding, r reconcile.Ready, merging *merger) {
 	b.State.Written(start, end, rp.clock.wall(end))
 }
 
-// takeBatches passes batches of captured changes to the maps, and then saves, sends and applies the results. Afterwards it
-// releases the batches. writes limits how many writes go to the kernel at a time, as in carryOut.
+// takeBatches passes batches of captured changes to the maps, and then saves, sends and applies the
+// results. Afterwards it releases the batches. writes limits how many writes go to the kernel at a
+// time, as in carryOut.
 func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	if len(batches) == 0 {
 		return
@@ -253,8 +256,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	}
 }
 
-// settle resolves the keys whose order of writes was unknown, now that the maps have every change from before the boot time
-// upto.
+// settle resolves the keys whose order of writes was unknown, now that the maps have every change
+// from before the boot time upto.
 func (rp *replicator) settle(upto, now int64) {
 	for _, b := range rp.scope.visited() {
 		b.State.Settle(upto, now, rp.clock.wall)
@@ -276,9 +279,9 @@ func (rp *replicator) lookUpDue() {
 	rp.lookUpIn()
 }
 
-// lookUpIn confines the iteration to the given maps, and reads from the kernel the unsettled keys in its scope that are due: keys
-// whose order of writes is unknown. It then requests a batch of records that covers the time of these reads. When that batch
-// arrives, takeBatches settles the keys.
+// lookUpIn confines the iteration to the given maps, and reads from the kernel the unsettled keys in
+// its scope that are due: keys whose order of writes is unknown. It then requests a batch of records
+// that covers the time of these reads. When that batch arrives, takeBatches settles the keys.
 func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	rp.scope.confine(maps...)
 	for _, b := range rp.scope.visited() {
@@ -288,8 +291,8 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 		b.State.Conns.LastLookups.Admit(feature.LookupLimit)
 		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
-		// The clock is read once, after all lookups. With an earlier time, a key could be settled before its records have
-		// arrived.
+		// The clock is read once, after all lookups. With an earlier time, a key could be settled
+		// before its records have arrived.
 		at := rp.clock.now()
 		for i, key := range due {
 			if found := all[i]; found != nil {
@@ -307,7 +310,8 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	}
 }
 
-// confirmFound looks up the keys at which a reader has just found a difference, and passes the results to the map.
+// confirmFound looks up the keys at which a reader has just found a difference, and passes the
+// results to the map.
 func (rp *replicator) confirmFound(b *binding, keys []string) {
 	all := hostmap.ContentsOf(b.Kernel, keys)
 	for i, key := range keys {
@@ -319,7 +323,8 @@ func (rp *replicator) confirmFound(b *binding, keys []string) {
 	b.State.ConfirmFound(all, rp.clock.now(), rp.clock.wall)
 }
 
-// lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for an unreadable key is nil.
+// lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for
+// an unreadable key is nil.
 func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
 	for _, f := range rp.on.LookingUp {
 		f(&b.Map, keys)
@@ -334,10 +339,11 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 	return all
 }
 
-// lookUp reads a key until two reads in a row are equal, because a read that races with a write can return wrong bytes (see
-// mapwatch.Map.Lookup). last is an optional read that the caller has just made, and counts as the first. Without last, one read
-// suffices if it returns what the kernel map is expected to hold. If the CPUs of a per-CPU map have different values, lookUp
-// returns the value of each. It returns false after four reads without a match, or if the kernel returns an error.
+// lookUp reads a key until two reads in a row are equal, because a read that races with a write can
+// return wrong bytes (see mapwatch.Map.Lookup). last is an optional read that the caller has just
+// made, and counts as the first. Without last, one read suffices if it returns what the kernel map
+// is expected to hold. If the CPUs of a per-CPU map have different values, lookUp returns the value
+// of each. It returns false after four reads without a match, or if the kernel returns an error.
 func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
 	for range 4 {

@@ -20,8 +20,8 @@ import (
 // manyMaps is the number of maps that startManyMaps adds to each member.
 const manyMaps = 40
 
-// startManyMaps starts two members with different keys in many maps, which are polled because they have fields.
-// subscribe gets the hooks of the first member.
+// startManyMaps starts two members with different keys in many maps, which are polled because they
+// have fields. subscribe gets the hooks of the first member.
 func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *nodetest.Rig {
 	r := nodetest.New(t, 1, nodetest.LAN)
 	for i := range 2 {
@@ -43,8 +43,9 @@ func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *nodetest.Ri
 	return r
 }
 
-// TestSlowHousekeeping checks that members still exchange entries when each second's housekeeping takes more than a second, as
-// with many maps on a slow host. An exchange needs several iterations of the event loop for each map.
+// TestSlowHousekeeping checks that members still exchange entries when each second's housekeeping
+// takes more than a second, as with many maps on a slow host. An exchange needs several iterations
+// of the event loop for each map.
 func TestSlowHousekeeping(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -61,7 +62,8 @@ func TestSlowHousekeeping(t *testing.T) {
 	})
 }
 
-// TestComparisonOnBusyLoop checks that a comparison waits only once for a busy event loop, and not once for each map.
+// TestComparisonOnBusyLoop checks that a comparison waits only once for a busy event loop, and not
+// once for each map.
 func TestComparisonOnBusyLoop(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -84,8 +86,8 @@ func TestComparisonOnBusyLoop(t *testing.T) {
 	})
 }
 
-// TestComparisonIsLinear checks that a comparison does not need an iteration for each map. The end of an iteration visits every
-// map, so a slow host with many maps would never answer in time.
+// TestComparisonIsLinear checks that a comparison does not need an iteration for each map. The end
+// of an iteration visits every map, so a slow host with many maps would never answer in time.
 func TestComparisonIsLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,8 +106,9 @@ func TestComparisonIsLinear(t *testing.T) {
 	})
 }
 
-// TestIdlePollsAreLinear checks that the polls of maps with fields, one a second for each map, do not each visit all maps. The
-// work of an idle host would otherwise grow with the square of the number of maps.
+// TestIdlePollsAreLinear checks that the polls of maps with fields, one a second for each map, do
+// not each visit all maps. The work of an idle host would otherwise grow with the square of the
+// number of maps.
 func TestIdlePollsAreLinear(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -131,8 +134,8 @@ func TestIdlePollsAreLinear(t *testing.T) {
 	})
 }
 
-// TestScansAreLinear checks that the scans of a map without hooks, and the changes that they find, make the event loop visit only
-// that map.
+// TestScansAreLinear checks that the scans of a map without hooks, and the changes that they find,
+// make the event loop visit only that map.
 func TestScansAreLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// Entries that a kernel refuses wait. These tests check that any number of them is written as fast as the kernel accepts them.
-// Work takes no virtual time, so any fixed rate limit shows as a delay.
+// Entries that a kernel refuses wait. These tests check that any number of them is written as fast
+// as the kernel accepts them. Work takes no virtual time, so any fixed rate limit shows as a delay.
 
 const (
 	many = 6000
@@ -36,8 +36,8 @@ func hasSoon(t *testing.T, n *nodetest.Member, what string, holds func() bool) {
 	}
 }
 
-// TestRefusedFollowAtOnce checks that refused entries are written as soon as the cause of the refusal is gone, whatever the cause
-// was.
+// TestRefusedFollowAtOnce checks that refused entries are written as soon as the cause of the
+// refusal is gone, whatever the cause was.
 func TestRefusedFollowAtOnce(t *testing.T) {
 	need.Long(t)
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
@@ -137,8 +137,8 @@ func TestInterfaceOfMany(t *testing.T) {
 	})
 }
 
-// TestRetryKeepsNewerInsert lets a program free a slot in a full map, and insert a key whose entry waits for space. The program's
-// value must win, even if no record has it.
+// TestRetryKeepsNewerInsert lets a program free a slot in a full map, and insert a key whose entry
+// waits for space. The program's value must win, even if no record has it.
 func TestRetryKeepsNewerInsert(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct {

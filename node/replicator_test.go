@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPanicInTurn checks that a panic on the event loop ends the process and prints its text. The test runs itself as a child
-// process.
+// TestPanicInTurn checks that a panic on the event loop ends the process and prints its text. The
+// test runs itself as a child process.
 func TestPanicInTurn(t *testing.T) {
 	const child, text = "MAPGOSSIP_TEST_PANIC", "a fault in a turn"
 	if os.Getenv(child) != "" {
@@ -33,8 +33,8 @@ func TestPanicInTurn(t *testing.T) {
 	}
 }
 
-// TestKillWhileBehind checks that a lagging event loop does not write another member's older entry over a newer local write.
-// After a kill, nothing would be left of that write.
+// TestKillWhileBehind checks that a lagging event loop does not write another member's older entry
+// over a newer local write. After a kill, nothing would be left of that write.
 func TestKillWhileBehind(t *testing.T) {
 	need.Long(t)
 	for range 20 { // a busy event loop picks its next event at random

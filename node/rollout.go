@@ -20,21 +20,22 @@ import (
 // kernel map, for a network interface, or for this host's clock to reach their timestamps. All
 // hosts tend to have these problems together, and no restart fixes them.
 //
-// A roll-out also waits while the configuration has dropped a map of the earlier run, and has a new target that no
-// member has found. That needs StateDir.
+// A roll-out also waits while the configuration has dropped a map of the earlier run, and has a new
+// target that no member has found. That needs StateDir.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
 }
 
-// rolloutHold stops a roll-out at its first host if the new configuration seems to misspell a target: it has dropped a map of
-// the earlier run, and has a new target that no member has found. An absent map alone cannot stop a roll-out, because agents
-// often start before programs. Only the event loop uses a rolloutHold after New.
+// rolloutHold stops a roll-out at its first host if the new configuration seems to misspell a
+// target: it has dropped a map of the earlier run, and has a new target that no member has found.
+// An absent map alone cannot stop a roll-out, because agents often start before programs. Only the
+// event loop uses a rolloutHold after New.
 type rolloutHold struct {
 	savedRollout
 	reason string // reason is empty unless the roll-out is held.
 
-	// parked has, by name, the saved maps that the configuration has dropped and that are not replicated. Their state stays on
-	// disk for a rollback.
+	// parked has, by name, the saved maps that the configuration has dropped and that are not
+	// replicated. Their state stays on disk for a rollback.
 	parked  map[string]mapMeta
 	entries *state.Saved
 }
@@ -45,13 +46,14 @@ type savedRollout struct {
 	Dropped  []string `json:"dropped,omitempty"`  // Dropped has the targets that were bound then, and are no longer configured.
 }
 
-// standsFor returns a test of whether a configured map has this target, or is a pattern that matches it.
+// standsFor returns a test of whether a configured map has this target, or is a pattern that
+// matches it.
 func standsFor(target string) func(option.Parsed) bool {
 	return func(c option.Parsed) bool { return c.Target == target || option.Matches(c, target) }
 }
 
-// targetSum returns the checksum by which members report to each other that they have found a map at a target
-// (gossip.Part.Target).
+// targetSum returns the checksum by which members report to each other that they have found a map
+// at a target (gossip.Part.Target).
 func targetSum(target string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(target))) }
 
 // resume takes over what the earlier run has saved. Call review next.
@@ -73,7 +75,8 @@ func (h *rolloutHold) resume(kept stateMeta, entries *state.Saved, tb *table) {
 	}
 }
 
-// review lets the roll-out go on once the configuration has all earlier targets again, or some member has found each new one.
+// review lets the roll-out go on once the configuration has all earlier targets again, or some
+// member has found each new one.
 func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bool, log *slog.Logger) {
 	h.Dropped = slices.DeleteFunc(h.Dropped, func(target string) bool {
 		return slices.ContainsFunc(tb.configured, standsFor(target)) || slices.ContainsFunc(tb.elsewhere, standsFor(target))

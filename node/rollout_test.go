@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestReadyForRollout checks that a problem that no restart fixes lets a roll-out go on. An agent that cannot do its work stops
-// the roll-out. Ready is false in both cases.
+// TestReadyForRollout checks that a problem that no restart fixes lets a roll-out go on. An agent
+// that cannot do its work stops the roll-out. Ready is false in both cases.
 func TestReadyForRollout(t *testing.T) {
 	need.Long(t)
 	// joins starts a member with entries, and then the one under test.
@@ -90,7 +90,8 @@ func TestReadyForRollout(t *testing.T) {
 	}
 }
 
-// withTargets restarts the agent with maps at these pins, each named after its pin, and reports whether a roll-out goes on.
+// withTargets restarts the agent with maps at these pins, each named after its pin, and reports
+// whether a roll-out goes on.
 func withTargets(t *testing.T, l *nodetest.Host, pins ...string) bool {
 	l.Down(false)
 	l.Config.Maps = nil
@@ -168,8 +169,9 @@ func TestIntendedTargetReleasesRollout(t *testing.T) {
 	})
 }
 
-// TestParkedMapSurvivesSnapshot checks that a snapshot includes the parked maps, which the configuration has dropped and whose
-// state stays on disk for a rollback. A snapshot replaces all files of the state.
+// TestParkedMapSurvivesSnapshot checks that a snapshot includes the parked maps, which the
+// configuration has dropped and whose state stays on disk for a rollback. A snapshot replaces all
+// files of the state.
 func TestParkedMapSurvivesSnapshot(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// sampling is the feature that notices host-specific fields, such as uptimes, that the configuration does not declare. It passes
-// the first chunk of each of a map's first scans to package advisor, and warns once.
+// sampling is the feature that notices host-specific fields, such as uptimes, that the
+// configuration does not declare. It passes the first chunk of each of a map's first scans to
+// package advisor, and warns once.
 type sampling struct {
 	kernel   mapwatch.Kernel
 	log      *slog.Logger
@@ -34,7 +35,8 @@ func (s *sampling) Subscribe(on *feature.Hooks) {
 	on.Scanning.Add(s.scanning)
 }
 
-// monitor returns the advisor's state for b. A scan can outlive its map, and then gets a temporary state.
+// monitor returns the advisor's state for b. A scan can outlive its map, and then gets a temporary
+// state.
 func (s *sampling) monitor(b *feature.Map) *advisor.Monitor {
 	return cmp.Or(s.monitors[b], &advisor.Monitor{})
 }
@@ -76,8 +78,8 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 	}
 }
 
-// decide records the undeclared fields that an analysis of the programs has found, and warns of them. It does nothing if
-// sampling the elements has already given a result.
+// decide records the undeclared fields that an analysis of the programs has found, and warns of
+// them. It does nothing if sampling the elements has already given a result.
 func (s *sampling) decide(b *feature.Map, missing string) {
 	if s.pending(b) && s.monitor(b).Decide(missing) {
 		s.warn(b, missing)

@@ -8,9 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// scope says which maps the present iteration of the event loop may have changed. The iteration ends with a visit of those maps.
-// By default that is all of them. An event that is about one map, such as a chunk of its scan, confines the visit to that map.
-// Otherwise the scans of n maps would cause n × n visits.
+// scope says which maps the present iteration of the event loop may have changed. The iteration
+// ends with a visit of those maps. By default that is all of them. An event that is about one map,
+// such as a chunk of its scan, confines the visit to that map. Otherwise the scans of n maps would
+// cause n × n visits.
 type scope struct {
 	maps     *table
 	confined bool       // The event has named the maps that it changes.
@@ -18,11 +19,13 @@ type scope struct {
 	named    []*binding // named has the maps that the event has named, and those that are linked with them.
 }
 
-// confine notes that the event changes only these maps and those that are linked with them. Several calls add up.
+// confine notes that the event changes only these maps and those that are linked with them. Several
+// calls add up.
 func (s *scope) confine(maps ...*feature.Map) {
 	s.confined = true
 	for _, m := range maps {
-		// The store of a map's counters is processed when that map is visited. b is nil if the map was removed.
+		// The store of a map's counters is processed when that map is visited. b is nil if the map
+		// was removed.
 		if b := s.maps.byName[strings.TrimSuffix(m.Name, option.CountsSuffix)]; b != nil && !slices.Contains(s.named, b) {
 			s.named = append(s.named, s.maps.family(b)...)
 		}
@@ -46,8 +49,8 @@ func (s *scope) reset() {
 	s.confined, s.widened, s.named = false, false, s.named[:0]
 }
 
-// family returns a map and all maps that links connect it with, in either direction and through any number of steps. They are in
-// the order of the table.
+// family returns a map and all maps that links connect it with, in either direction and through any
+// number of steps. They are in the order of the table.
 func (tb *table) family(b *binding) []*binding {
 	if family := tb.families[b]; family != nil {
 		return family

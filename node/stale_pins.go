@@ -15,13 +15,14 @@ import (
 
 const (
 	staleCheckInterval = 5 * time.Second
-	// staleCheckRetry is the delay after the kernel has refused to list programs. A refusal tends to last, and security modules
-	// log each one.
+	// staleCheckRetry is the delay after the kernel has refused to list programs. A refusal tends
+	// to last, and security modules log each one.
 	staleCheckRetry = 10 * time.Minute
 )
 
-// stalePins is the feature that notices when a program was reloaded with a new map, while the pin keeps the old one.
-// The check runs in the background, so a health check waits for nothing and needs no privilege.
+// stalePins is the feature that notices when a program was reloaded with a new map, while the pin
+// keeps the old one. The check runs in the background, so a health check waits for nothing and
+// needs no privilege.
 type stalePins struct {
 	loop    *loop.Loop
 	log     *slog.Logger
@@ -34,8 +35,8 @@ type stalePins struct {
 }
 
 func (sp *stalePins) Subscribe(on *feature.Hooks) {
-	// An agent that captures by scan drops CAP_PERFMON after New. Only the first listing of programs needs that capability, so
-	// it runs here.
+	// An agent that captures by scan drops CAP_PERFMON after New. Only the first listing of
+	// programs needs that capability, so it runs here.
 	if sp.capture == mapwatch.ModeScan {
 		_, _ = sp.kernel.Programs() // The first check logs the error.
 	}
@@ -73,8 +74,8 @@ func (sp *stalePins) check(now int64) {
 	})
 }
 
-// mark records for each map which other kernel map the programs use in its place, if any. The binder reports that to the
-// cluster.
+// mark records for each map which other kernel map the programs use in its place, if any. The
+// binder reports that to the cluster.
 func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	for b := range sp.maps.withKernel() {
 		if option.HasInner(b.MapConfig) {
@@ -89,8 +90,9 @@ func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	}
 }
 
-// writtenShape returns the shape of the kernel map at the target, with that map's real ID. If the option into adds fallback
-// maps, HostShape describes them all as one map, under an ID that the kernel does not know.
+// writtenShape returns the shape of the kernel map at the target, with that map's real ID. If the
+// option into adds fallback maps, HostShape describes them all as one map, under an ID that the
+// kernel does not know.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.HostShape()
 	s.ID, s.Target = b.Kernel.IDs()[0], b.Target

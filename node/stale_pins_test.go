@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestStalePin reloads a program with a new map, so that the pin on one host is stale. Both hosts must report that until the new
-// map is gone.
+// TestStalePin reloads a program with a new map, so that the pin on one host is stale. Both hosts
+// must report that until the new map is gone.
 func TestStalePin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := busyPair(t, nil)

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// table holds the maps of this member. It is plain data, which every component of the Node reads on the event loop. The binder
-// changes it.
+// table holds the maps of this member. It is plain data, which every component of the Node reads on
+// the event loop. The binder changes it.
 type table struct {
 	loop *loop.Loop
 
@@ -28,7 +28,8 @@ type table struct {
 	families   map[*binding][]*binding  // families caches the results of family. Clear it when a map or its links change.
 	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
-	// namesAt is the wall time at which the known interface indexes and table rows were last confirmed, or 0 if unknown.
+	// namesAt is the wall time at which the known interface indexes and table rows were last
+	// confirmed, or 0 if unknown.
 	namesAt  int64
 	imported bool // every map that was there at the start has been read
 }

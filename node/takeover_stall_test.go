@@ -57,8 +57,8 @@ func TestFailoverWhileDNSStalls(t *testing.T) {
 	})
 }
 
-// TestFailoverWhileClientStalls checks that a failover does not wait for an HTTP client that has stopped reading. Such a client
-// blocks the callbacks of these streams.
+// TestFailoverWhileClientStalls checks that a failover does not wait for an HTTP client that has
+// stopped reading. Such a client blocks the callbacks of these streams.
 func TestFailoverWhileClientStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, nil)

@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// TestAliasDocs: go doc shows neither the fields nor the methods of an alias, so the comment of each alias in the root
-// package and in node lists all of them, or names a public type that shows them.
+// TestAliasDocs: go doc shows neither the fields nor the methods of an alias, so the comment of each
+// alias in the root package and in node lists all of them, or names a public type that shows them.
 func TestAliasDocs(t *testing.T) {
 	c := newChecker(t, read(t, func(file string) bool { return strings.HasSuffix(file, ".go") }))
 	inNode := make(map[string]string) // the names of node's aliases, by definition, such as "host.Facts"
@@ -87,8 +87,8 @@ func (c *checker) aliases(dir string) (aliases []typeAlias) {
 	return aliases
 }
 
-// members returns the exported fields and methods of a type, as "Name TYPE" and "func Name(…)". An embedded field has
-// only its type. A type that is a key of renamed appears under that other name.
+// members returns the exported fields and methods of a type, as "Name TYPE" and "func Name(…)". An
+// embedded field has only its type. A type that is a key of renamed appears under that other name.
 func members(t *types.Named, renamed map[string]string) (lines []string) {
 	qualified := regexp.MustCompile(`\w+\.\w+`)
 	text := func(t types.Type) string {

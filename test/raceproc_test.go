@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestVirtualTimeImportsRaceproc finds the packages whose tests the race detector would crash now and then.
-// Package raceproc describes that crash.
+// TestVirtualTimeImportsRaceproc finds the packages whose tests the race detector would crash now
+// and then. Package raceproc describes that crash.
 func TestVirtualTimeImportsRaceproc(t *testing.T) {
 	const format = `{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`
 	const raceproc, nodetest = module + "/test/raceproc", module + "/test/nodetest"

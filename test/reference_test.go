@@ -18,7 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "write the generated pages of docs/reference")
 
-// TestReference: the generated pages of docs/reference say what the program, its golden files and the alert rules say.
+// TestReference: the generated pages of docs/reference say what the program, its golden files and
+// the alert rules say.
 func TestReference(t *testing.T) {
 	for _, page := range []struct {
 		file, title string
@@ -54,7 +55,8 @@ type helpPage struct {
 	name, title, text string
 }
 
-// helpPages returns the overview, then the commands in its order, and then the topics that are no commands.
+// helpPages returns the overview, then the commands in its order, and then the topics that are no
+// commands.
 func helpPages(t *testing.T) []helpPage {
 	t.Helper()
 	program := agenttest.Program(t)
@@ -85,7 +87,8 @@ func helpPages(t *testing.T) []helpPage {
 // helpItem matches a flag with its description, or the paragraph about environment variables.
 var helpItem = regexp.MustCompile(`(?m)^  -.*\n(?: {8}.*\n)+|^Environment: (?:.+\n)+`)
 
-// commonItems returns the items that three or more pages have word for word, and the names of those pages for each item.
+// commonItems returns the items that three or more pages have word for word, and the names of those
+// pages for each item.
 func commonItems(pages []helpPage) (items []string, names map[string][]string) {
 	names = make(map[string][]string)
 	for _, page := range pages {

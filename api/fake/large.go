@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Large returns the status of the members lb-1 to lb-size, in two zones. Every third member is dead. Every tenth
-// member, if it lives, lacks entries.
+// Large returns the status of the members lb-1 to lb-size, in two zones. Every third member is
+// dead. Every tenth member, if it lives, lacks entries.
 func Large(size int) node.Status {
 	s := Well()
 	well := s.Members[1]

@@ -38,8 +38,8 @@ func TestOnlyMapIsDefault(t *testing.T) {
 	}
 }
 
-// A missing argument stays a usage error if the agent has several maps, if the missing argument is not NAME, or if the
-// command writes.
+// A missing argument stays a usage error if the agent has several maps, if the missing argument is
+// not NAME, or if the command writes.
 func TestOnlyMapIsNotGuessed(t *testing.T) {
 	two := fake.Well()
 	two.Maps = append(two.Maps, node.MapStatus{Name: "acl"})

@@ -13,7 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// writeDelays prints how long the agent takes to notice the changes of each map. An agent of an earlier release reports no delay.
+// writeDelays prints how long the agent takes to notice the changes of each map. An agent of an
+// earlier release reports no delay.
 func writeDelays(w io.Writer, states []node.MapStatus, p palette) {
 	t := table{p.heading("DELAY UNTIL NOTICED", "NEW ELEMENT", "LATER POINTER WRITE")}
 	for _, m := range states {
@@ -27,7 +28,8 @@ func writeDelays(w io.Writer, states []node.MapStatus, p palette) {
 	}
 }
 
-// writeUnnoticed prints which connections a rehearsal cannot count, because their host has not noticed them yet.
+// writeUnnoticed prints which connections a rehearsal cannot count, because their host has not
+// noticed them yet.
 func writeUnnoticed(w io.Writer, r node.Rehearsal) {
 	if r.NoticeDelay == 0 {
 		return

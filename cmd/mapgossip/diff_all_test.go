@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// TestDiffAll: without a member, diff compares with all. It says "equal" only of a comparison that ran to its end.
+// TestDiffAll: without a member, diff compares with all. It says "equal" only of a comparison that
+// ran to its end.
 func TestDiffAll(t *testing.T) {
 	both, differs := []node.MapView{{Name: "flows"}, {Name: "acl"}}, text(t, node.Difference{Key: "00", Newer: "here"})
 	self, alive := node.Member{Node: "lb-1", Self: true, State: "alive"}, func(name string) node.Member { return node.Member{Node: name, State: "alive"} }
@@ -52,7 +53,8 @@ func TestDiffAll(t *testing.T) {
 	}
 }
 
-// TestDiffOfMissingMap: equal entries are not "equal" while one of the hosts has no kernel map for them.
+// TestDiffOfMissingMap: equal entries are not "equal" while one of the hosts has no kernel map for
+// them.
 func TestDiffOfMissingMap(t *testing.T) {
 	for missing, want := range map[string]string{"lb-1": "lb-1", "lb-2": "lb-2", "lb-3": ""} {
 		members := []node.Member{{Node: "lb-1", Self: true}, {Node: "lb-2"}, {Node: "lb-3"}}

@@ -77,7 +77,8 @@ func runLoad(ctx context.Context, c *call) (err error) {
 // maxExceptBytes limits a file of exceptions, which may be mostly comments.
 const maxExceptBytes = 1 << 20
 
-// exceptions joins the values of --except with commas. It reads the files among them, because the agent opens no file.
+// exceptions joins the values of --except with commas. It reads the files among them, because the
+// agent opens no file.
 func (c *call) exceptions() (string, error) {
 	var all []string
 	for _, value := range c.List("except") {

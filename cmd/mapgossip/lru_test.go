@@ -80,8 +80,8 @@ func (p *process) awaitScan(t *testing.T) {
 	}
 }
 
-// TestTakeoverIntoLists: a takeover fills the list of each CPU. An agent that cannot reach all CPUs is unfit beforehand,
-// names the remedy, and reports how many elements it has really written.
+// TestTakeoverIntoLists: a takeover fills the list of each CPU. An agent that cannot reach all CPUs
+// is unfit beforehand, names the remedy, and reports how many elements it has really written.
 func TestTakeoverIntoLists(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -156,7 +156,8 @@ func (r result) err() error {
 	return nil
 }
 
-// TestEntriesSpareAFullList: the entries of other hosts go to the lists that have free elements, at the first fill and later.
+// TestEntriesSpareAFullList: the entries of other hosts go to the lists that have free elements, at
+// the first fill and later.
 func TestEntriesSpareAFullList(t *testing.T) {
 	t.Parallel()
 	const share = 500
@@ -177,8 +178,9 @@ func TestEntriesSpareAFullList(t *testing.T) {
 	}
 }
 
-// TestTimersUnderAFlood: a host that gets a flood keeps its live connections. The scans that look for running timers do
-// not make the idle entries of other hosts count as used, and nor do rewrites of evicted entries.
+// TestTimersUnderAFlood: a host that gets a flood keeps its live connections. The scans that look
+// for running timers do not make the idle entries of other hosts count as used, and nor do rewrites
+// of evicted entries.
 func TestTimersUnderAFlood(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -187,7 +189,8 @@ func TestTimersUnderAFlood(t *testing.T) {
 	t.Run("entries out of order", func(t *testing.T) { floodTimers(t, true) })
 }
 
-// floodTimers floods a host that has the idle entries of another one. If it joins late, anti-entropy brings these in any order.
+// floodTimers floods a host that has the idle entries of another one. If it joins late,
+// anti-entropy brings these in any order.
 func floodTimers(t *testing.T, joinsLate bool) {
 	t.Parallel()
 	const size, idle, live, flood, scansPerPacket = 5000, 3000, 500, 1000, 10

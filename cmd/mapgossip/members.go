@@ -27,7 +27,8 @@ func runMembers(ctx context.Context, c *call) error {
 	})
 }
 
-// writeMembers prints the table of members. Unless wide, it has fewer columns, and in a large cluster fewer rows.
+// writeMembers prints the table of members. Unless wide, it has fewer columns, and in a large
+// cluster fewer rows.
 func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, p palette) {
 	heading := []string{"NODE", "STATE", "ADDRESS", "IN SYNC", "LAST SYNC"}
 	if wide {
@@ -90,7 +91,8 @@ func memberCells(m node.Member, now time.Time, p palette) []string {
 	return []string{m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, version}
 }
 
-// memberGroup has the members that get a row, and the number of similar members that share one further row.
+// memberGroup has the members that get a row, and the number of similar members that share one
+// further row.
 type memberGroup struct {
 	shown   []node.Member
 	omitted int

@@ -25,8 +25,9 @@ func writeFlags(flags *pflag.FlagSet) {
 	flags.String("wait", "", "")
 }
 
-// runPut writes one entry through the agent. Without VALUE, the agent takes the default of the map's profile. Few maps have
-// a default, so a put without VALUE that the agent does not accept is a usage error.
+// runPut writes one entry through the agent. Without VALUE, the agent takes the default of the
+// map's profile. Few maps have a default, so a put without VALUE that the agent does not accept is
+// a usage error.
 func runPut(ctx context.Context, c *call) error {
 	if c.flags.NArg() > len(c.command.takes) {
 		return config.Usage(fmt.Errorf("unexpected argument %q: put a key or a value with blanks in quotes", c.flags.Arg(3)))
@@ -61,8 +62,8 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 	return c.agent.Put(ctx, t.mapName, key, value)
 }
 
-// keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent parses the text. It
-// also gets each address as text, because it knows more doubts about addresses.
+// keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent
+// parses the text. It also gets each address as text, because it knows more doubts about addresses.
 func (t *types) keyForAgent(ctx context.Context, text string, warn func(string)) (string, error) {
 	if text = strings.TrimSpace(text); !t.known(ctx) {
 		return text, nil
@@ -99,8 +100,8 @@ func (t *types) valueForAgent(ctx context.Context, text string) (string, error) 
 	return fmt.Sprintf("%#x", value), nil
 }
 
-// showWrite prints the report of put, delete or load. It fails if this host's kernel map has refused a write, or with
-// --wait if a member has not confirmed it.
+// showWrite prints the report of put, delete or load. It fails if this host's kernel map has
+// refused a write, or with --wait if a member has not confirmed it.
 func showWrite(ctx context.Context, c *call, a api.Answer[node.WriteReport], err error) error {
 	for warning := range strings.Lines(a.Value.Warnings) {
 		c.warn(strings.TrimSuffix(warning, "\n"))

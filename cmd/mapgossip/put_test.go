@@ -32,7 +32,8 @@ func (putNode) Load(context.Context, string, io.Reader, node.LoadOptions) (node.
 	return node.WriteReport{}, errors.ErrUnsupported
 }
 
-// The agent decides whether a put needs VALUE. An empty argument, as from an unset variable, never stands for the default.
+// The agent decides whether a put needs VALUE. An empty argument, as from an unset variable, never
+// stands for the default.
 func TestPutWithoutValue(t *testing.T) {
 	for _, test := range []struct {
 		args []string

@@ -45,7 +45,8 @@ func runRehearse(ctx context.Context, c *call) error {
 	return nil
 }
 
-// addAudit gives each rehearsal a verdict, and revises it by the code of programs if the agent may not read that.
+// addAudit gives each rehearsal a verdict, and revises it by the code of programs if the agent may
+// not read that.
 func addAudit(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsals]) {
 	hosts := a.Value.Hosts
 	if !slices.ContainsFunc(hosts, func(r node.Rehearsal) bool { return !r.ReadCode }) {
@@ -59,7 +60,8 @@ func addAudit(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsal
 	a.JSON = append(text, '\n')
 }
 
-// revise audits the programs in this process. On another host than the agent's, the agent's questions stay.
+// revise audits the programs in this process. On another host than the agent's, the agent's
+// questions stay.
 func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 	kernel, err := mapwatch.OpenHost()
 	if err != nil {
@@ -112,8 +114,8 @@ func writeRehearsals(w io.Writer, hosts []node.Rehearsal, p palette) {
 	}
 }
 
-// writeRehearsal prints the verdict, then the obstacles with the number of connections that each would end, and then
-// the questions.
+// writeRehearsal prints the verdict, then the obstacles with the number of connections that each
+// would end, and then the questions.
 func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	paint := p.good
 	if !r.OK {
@@ -163,8 +165,8 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	writeUnnoticed(w, r)
 }
 
-// topicOf returns the key by which questions are printed together: the cause for maps that are not replicated, one key
-// for all empty maps, and otherwise the map.
+// topicOf returns the key by which questions are printed together: the cause for maps that are not
+// replicated, one key for all empty maps, and otherwise the map.
 func topicOf(q node.Question) string {
 	switch {
 	case q.Cause == "":
@@ -211,8 +213,8 @@ func questionLines(questions []node.Question) (lines []string) {
 	return lines
 }
 
-// unsharedLines returns the questions about several maps that are not replicated for the same cause. If local is the
-// safe answer for all of them, one line declares that.
+// unsharedLines returns the questions about several maps that are not replicated for the same
+// cause. If local is the safe answer for all of them, one line declares that.
 func unsharedLines(questions []node.Question) []string {
 	cause := questions[0].Cause
 	var each, names, items []string
@@ -229,8 +231,8 @@ func unsharedLines(questions []node.Question) []string {
 	return []string{fmt.Sprintf("each of the maps %s %s 'local: [%s]'", strings.Join(names, ", "), cause, strings.Join(items, ", "))}
 }
 
-// choiceOf returns the name of the bytes that a question is about, and the kinds that its answers give them. It leaves
-// out a first answer that is for the whole key or value.
+// choiceOf returns the name of the bytes that a question is about, and the kinds that its answers
+// give them. It leaves out a first answer that is for the whole key or value.
 func choiceOf(q node.Question) (name string, kinds []string) {
 	for _, line := range q.Settings {
 		of, kind, _ := strings.Cut(line, ": ")
@@ -258,7 +260,8 @@ func choiceLine(alike []node.Question) string {
 	return line + " (values: " + first.Values + ")"
 }
 
-// groupQuestions returns the questions that have the same key together, in the order of their first ones.
+// groupQuestions returns the questions that have the same key together, in the order of their first
+// ones.
 func groupQuestions(questions []node.Question, key func(node.Question) string) (groups [][]node.Question) {
 	for _, q := range questions {
 		if i := slices.IndexFunc(groups, func(g []node.Question) bool { return key(g[0]) == key(q) }); i >= 0 {

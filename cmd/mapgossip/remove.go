@@ -14,7 +14,8 @@ func removeCommand() command {
 	return command{name: "remove", run: runRemove, more: true, flags: clientFlags}
 }
 
-// runRemove makes the cluster count members as ones that left. A name that fails does not stop the others.
+// runRemove makes the cluster count members as ones that left. A name that fails does not stop the
+// others.
 func runRemove(ctx context.Context, c *call) error {
 	if c.flags.NArg() == 0 {
 		return config.Usage(errors.New("remove takes one NODE or several; 'mapgossip remove --help' says which"))

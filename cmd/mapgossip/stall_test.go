@@ -158,7 +158,8 @@ func TestStalledEventProgram(t *testing.T) {
 	t.Run("cannot be read", func(t *testing.T) {
 		program := writeFile(t, "#!/bin/sh\n", 0o700)
 		awaitOpen, _ := stallFile(t, program)
-		// With one processor, a stalled vfork stops the agent at once, not at the next garbage collection.
+		// With one processor, a stalled vfork stops the agent at once, not at the next garbage
+		// collection.
 		p := startAgentIn(t, []string{"GOMAXPROCS=1"}, "a", "--map", standbyMap(t), "--on-event", program)
 		awaitOpen()
 		p.takesOverAndStops(t)

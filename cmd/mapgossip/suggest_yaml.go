@@ -19,8 +19,8 @@ func yamlValue(text string) string {
 	return strings.TrimSuffix(string(encoded), "\n")
 }
 
-// optionValue returns the value of an option in one line of YAML. The agent splits a repeatable option at commas
-// unless it is a list.
+// optionValue returns the value of an option in one line of YAML. The agent splits a repeatable
+// option at commas unless it is a list.
 func optionValue(o mapOption) string {
 	repeatable := slices.ContainsFunc(node.Options(), func(known node.Option) bool { return known.Name == o.name && known.Several })
 	if !repeatable || !strings.ContainsAny(o.value, ",\n") {

@@ -21,13 +21,14 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// inSandbox is the variable with a sandbox as JSON. A test binary that finds it enters the sandbox, and executes itself again.
+// inSandbox is the variable with a sandbox as JSON. A test binary that finds it enters the sandbox,
+// and executes itself again.
 const inSandbox = "MAPGOSSIP_TEST_SANDBOX"
 
 // sandbox is what systemd does to the agent's process.
 type sandbox struct {
-	// Calls are the allowed system calls. Any other one crashes the agent with SIGSYS and a stack trace, so
-	// a test also notices a refusal that the agent would swallow.
+	// Calls are the allowed system calls. Any other one crashes the agent with SIGSYS and a stack
+	// trace, so a test also notices a refusal that the agent would swallow.
 	Calls        map[string]uint32
 	EPERM        bool // other calls return EPERM instead, as under systemd
 	Capabilities []cap.Value

@@ -21,8 +21,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// unitConfig has a map for each feature that asks more of the kernel than reads and writes. lru_test.go has timers,
-// and LRU maps with a list for each CPU.
+// unitConfig has a map for each feature that asks more of the kernel than reads and writes.
+// lru_test.go has timers, and LRU maps with a list for each CPU.
 const unitConfig = `maps:
   - target: DIR/flows
   - target: DIR/counted
@@ -95,8 +95,8 @@ func wantElement[K, V any](t *testing.T, h unitHost, name string, key K, holds f
 	})
 }
 
-// TestFeaturesUnderTheUnit: each feature works with the capabilities of the shipped unit, and the agent makes no
-// system call that the unit forbids.
+// TestFeaturesUnderTheUnit: each feature works with the capabilities of the shipped unit, and the
+// agent makes no system call that the unit forbids.
 func TestFeaturesUnderTheUnit(t *testing.T) {
 	t.Parallel()
 	need.Kernel(t, 6, 16) // small LRU maps keep their elements
@@ -150,8 +150,8 @@ func countConfig(t *testing.T, pin string) string {
 	return writeFile(t, "maps:\n  - target: "+pin+"\n    fields:\n      value[0:8]: count\n", 0o600)
 }
 
-// TestNotesEndWithTheirMap: without CAP_SYS_ADMIN, the agent removes the notes about the counters of a map when that
-// map is gone, and no sooner: a loader can pin the map again.
+// TestNotesEndWithTheirMap: without CAP_SYS_ADMIN, the agent removes the notes about the counters
+// of a map when that map is gone, and no sooner: a loader can pin the map again.
 func TestNotesEndWithTheirMap(t *testing.T) {
 	t.Parallel()
 	unit, dir := unitSandbox(t), need.BPFFS(t)
@@ -198,7 +198,8 @@ func TestNotesEndWithTheirMap(t *testing.T) {
 	wantNotes("after a reload without an agent", kept, fourth)
 }
 
-// TestOldVersionNumber: the agent keeps the capabilities that it has and needs, whichever version the kernel names.
+// TestOldVersionNumber: the agent keeps the capabilities that it has and needs, whichever version
+// the kernel names.
 func TestOldVersionNumber(t *testing.T) {
 	t.Parallel()
 	unit, pin := unitSandbox(t), filepath.Join(need.BPFFS(t), "flows")
@@ -210,7 +211,8 @@ func TestOldVersionNumber(t *testing.T) {
 	}
 }
 
-// TestOnePinMounted: if a pin is a mount, as after docker -v PIN:PIN, --check names that mount and the remedy.
+// TestOnePinMounted: if a pin is a mount, as after docker -v PIN:PIN, --check names that mount and
+// the remedy.
 func TestOnePinMounted(t *testing.T) {
 	t.Parallel()
 	need.Root(t)
@@ -263,8 +265,8 @@ func TestCheckShowsFailedProbes(t *testing.T) {
 	}
 }
 
-// TestReadOnlyPin: if the agent may only read a map, by the pin's file mode or by SELinux, neither --check nor
-// the status of the active host says yes.
+// TestReadOnlyPin: if the agent may only read a map, by the pin's file mode or by SELinux, neither
+// --check nor the status of the active host says yes.
 func TestReadOnlyPin(t *testing.T) {
 	t.Parallel()
 	unit, dir := unitSandbox(t), need.BPFFS(t)

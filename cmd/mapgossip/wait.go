@@ -15,12 +15,13 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// A command that waits asks again after firstPause, and then after twice as long each time, up to statusPause.
+// A command that waits asks again after firstPause, and then after twice as long each time, up to
+// statusPause.
 const firstPause, statusPause = 20 * time.Millisecond, 500 * time.Millisecond
 
-// status polls the agent until obstacles returns nothing, or --wait is over. A terminal shows the first obstacle
-// meanwhile. With fresh, a member is in sync only by a comparison that began after this call.
-// If ctx ends, status returns the result of the last complete query.
+// status polls the agent until obstacles returns nothing, or --wait is over. A terminal shows the
+// first obstacle meanwhile. With fresh, a member is in sync only by a comparison that began after
+// this call. If ctx ends, status returns the result of the last complete query.
 func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
 	began := time.Now()
 	if c.deadline.IsZero() {
@@ -77,7 +78,8 @@ func whyNotInSync(s api.Status) []string {
 	return append(reasons, "the cluster is not in sync")
 }
 
-// awaitMap is the part of a write's --wait that comes before the write: it waits for the agent and its map.
+// awaitMap is the part of a write's --wait that comes before the write: it waits for the agent and
+// its map.
 func (c *call) awaitMap(ctx context.Context, name string) error {
 	if c.wait == 0 {
 		return nil

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestProgressPrecedesStep uses a commit that does not compile: the line of the failed step must be the last one.
+// TestProgressPrecedesStep uses a commit that does not compile: the line of the failed step must be
+// the last one.
 func TestProgressPrecedesStep(t *testing.T) {
 	repository := t.TempDir()
 	for _, args := range [][]string{{"init"}, {"commit", "--allow-empty", "--no-gpg-sign", "--message", "empty"}} {

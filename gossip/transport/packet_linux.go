@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The first ordinary system call of an idle Go process wakes the runtime's monitor thread, which then wakes up every 20 µs
-// until the process is idle again (sysmon in runtime/proc.go). That costs more than handling a packet. The calls in this
-// file never block, so they are raw system calls, which the runtime does not notice.
+// The first ordinary system call of an idle Go process wakes the runtime's monitor thread, which
+// then wakes up every 20 µs until the process is idle again (sysmon in runtime/proc.go). That costs
+// more than handling a packet. The calls in this file never block, so they are raw system calls,
+// which the runtime does not notice.
 
 // readPacket is like conn.ReadFromUDPAddrPort, but returns an IPv6 zone as an interface index.
 func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err error) {
@@ -45,8 +46,8 @@ func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err er
 	return int(got), netip.AddrPortFrom(addr, swapPort(sender.Port)), nil
 }
 
-// writePacket is like conn.WriteToUDPAddrPort, but fails instead of blocking if the socket's buffer is full. Packets for one
-// dead host can fill the buffer, and the caller may be the event loop.
+// writePacket is like conn.WriteToUDPAddrPort, but fails instead of blocking if the socket's buffer
+// is full. Packets for one dead host can fill the buffer, and the caller may be the event loop.
 func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 	var address unsafe.Pointer
 	var size uintptr

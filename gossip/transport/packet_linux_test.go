@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// Packets for a host that does not answer ARP fill the socket's buffer. Further writes fail, and do not block the sender.
+// Packets for a host that does not answer ARP fill the socket's buffer. Further writes fail, and do
+// not block the sender.
 func TestFullSocket(t *testing.T) {
 	need.Root(t)
 	runtime.LockOSThread() // The thread is never unlocked, so it ends with the test and takes the namespace with it.

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// If the remote program stops reading, Check reports Mute. Bytes that wait to be sent or acknowledged must not count as lost
-// on the path.
+// If the remote program stops reading, Check reports Mute. Bytes that wait to be sent or
+// acknowledged must not count as lost on the path.
 func TestCheckOfProgramThatStandsStill(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // The kernel accepts connections, but nothing is ever read.
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
-// This file replaces memberlist's NetTransport, which allocates 64 KiB for each packet and passes the packet through one
-// more goroutine.
+// This file replaces memberlist's NetTransport, which allocates 64 KiB for each packet and passes
+// the packet through one more goroutine.
 
 // ErrAddressInUse means that another process has bound the TCP or UDP port.
 var ErrAddressInUse = errors.New("address already in use")
@@ -24,8 +24,8 @@ const (
 	MaxPacketBytes = 64 << 10
 	// SealedByte starts a packet or stream message that has a second, outer encryption layer.
 	SealedByte = swim.SealedByte
-	// packetQueueBytes is the requested size of the UDP receive buffer, beyond which packets are dropped. The kernel may
-	// grant less.
+	// packetQueueBytes is the requested size of the UDP receive buffer, beyond which packets are
+	// dropped. The kernel may grant less.
 	packetQueueBytes = 2 << 20
 )
 
@@ -65,8 +65,8 @@ func listenError(err error) error {
 // Port returns the bound port.
 func (t *Transport) Port() int { return t.tcp.Addr().(*net.TCPAddr).Port }
 
-// WriteTo sends a packet to addr (IP:port), and returns the time of sending. On Linux it does not block, but fails if the
-// socket's buffer is full.
+// WriteTo sends a packet to addr (IP:port), and returns the time of sending. On Linux it does not
+// block, but fails if the socket's buffer is full.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -109,8 +109,8 @@ type packetAddr struct{ netip.AddrPort }
 
 func (packetAddr) Network() string { return "udp" }
 
-// outlasts handles an error of the port, such as running out of memory or file descriptors. If the port is still open, it
-// logs a warning, pauses, and returns true so that the caller retries.
+// outlasts handles an error of the port, such as running out of memory or file descriptors. If the
+// port is still open, it logs a warning, pauses, and returns true so that the caller retries.
 func (t *Transport) outlasts(what string, err error) bool {
 	if errors.Is(err, net.ErrClosed) {
 		return false

@@ -2,8 +2,8 @@ package wire
 
 import "testing"
 
-// The bit values are part of the protocol. A new capability is announced explicitly, so it must not change these implied
-// sets.
+// The bit values are part of the protocol. A new capability is announced explicitly, so it must not
+// change these implied sets.
 func TestImpliedCapabilities(t *testing.T) {
 	for bit, c := range []Capabilities{CapMapTypes, CapGuests, CapDrops, CapPast, CapTickets, CapUnresolved, CapOptionalFields} {
 		if c != 1<<bit {

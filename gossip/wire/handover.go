@@ -5,11 +5,13 @@ const (
 	maxRoleBytes      = 16
 )
 
-// HandoverStep is the action that an AskHandover requests. A member refuses a step that it does not know.
+// HandoverStep is the action that an AskHandover requests. A member refuses a step that it does not
+// know.
 type HandoverStep uint8
 
-// These are the steps of a handover. The member that gives up the active role requests all steps except HandoverAwait. The
-// steps from HandoverCheck to HandoverUndo continue after the answer, for as long as HandoverState.Busy is set.
+// These are the steps of a handover. The member that gives up the active role requests all steps
+// except HandoverAwait. The steps from HandoverCheck to HandoverUndo continue after the answer, for
+// as long as HandoverState.Busy is set.
 const (
 	HandoverPoll   HandoverStep = iota + 1 // The receiver only reports its state.
 	HandoverAwait                          // This is like HandoverPoll, but the sender is the member that takes over.

@@ -90,7 +90,8 @@ func TestDeepFieldIsSkipped(t *testing.T) {
 	}
 }
 
-// FuzzSkip checks that the bytes which the reader skips are exactly one value for msgpack's own decoder.
+// FuzzSkip checks that the bytes which the reader skips are exactly one value for msgpack's own
+// decoder.
 func FuzzSkip(f *testing.F) {
 	body, err := msgpack.Marshal(laterFields())
 	if err != nil {

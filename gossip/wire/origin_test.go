@@ -8,8 +8,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Report.Origin, the time at which a store began, survives encoding. It travels as a special watermark, which must not appear
-// among the members' watermarks.
+// Report.Origin, the time at which a store began, survives encoding. It travels as a special
+// watermark, which must not appear among the members' watermarks.
 func TestOriginTravels(t *testing.T) {
 	for _, origin := range []int64{0, 1e9, 1_800_000_000e9} {
 		sent := crdt.Report{Floor: 4, Origin: origin, Marks: []crdt.Mark{{Member: "host-a", Has: 5}}}
@@ -24,8 +24,9 @@ func TestOriginTravels(t *testing.T) {
 	}
 }
 
-// An earlier release saves the Origin of a newer member as an ordinary watermark. After an upgrade, that watermark must not
-// be sent as this store's Origin, or members that sync from this store would mistake older, deleted entries for new ones.
+// An earlier release saves the Origin of a newer member as an ordinary watermark. After an upgrade,
+// that watermark must not be sent as this store's Origin, or members that sync from this store
+// would mistake older, deleted entries for new ones.
 func TestSavedOriginMarkIsNotSent(t *testing.T) {
 	w := &writer{}
 	w.enc = msgpack.NewEncoder(&w.buf)

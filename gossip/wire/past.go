@@ -2,8 +2,8 @@ package wire
 
 import "hash/fnv"
 
-// PastMember is the minimal record of a forgotten member. It suffices to correct another member that still waits for the
-// forgotten member.
+// PastMember is the minimal record of a forgotten member. It suffices to correct another member
+// that still waits for the forgotten member.
 type PastMember struct {
 	ID      uint64 // ID is the PastID of the member's node ID.
 	Start   int64  // Start is the Meta.Start of the member's last instance.
@@ -19,7 +19,8 @@ func PastID(node string) uint64 {
 	return h.Sum64()
 }
 
-// Past lists forgotten members, as the answer to AskPast. The state directory stores the list in the same encoding.
+// Past lists forgotten members, as the answer to AskPast. The state directory stores the list in
+// the same encoding.
 type Past []PastMember
 
 // Encode returns the body of an answer, with the first MaxGone members.

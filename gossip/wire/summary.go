@@ -12,7 +12,8 @@ const (
 	MaxLinks = 16
 )
 
-// Summary is what a member of a large cluster publishes about itself. Neighbours relay its bytes unchanged.
+// Summary is what a member of a large cluster publishes about itself. Neighbours relay its bytes
+// unchanged.
 type Summary struct {
 	State  State    // State has neither digests nor progress.
 	Roster Roster   // Roster is the publisher's answer to a poll, without the departed members.
@@ -20,13 +21,15 @@ type Summary struct {
 	Renew  bool     // Renew asks all members for new comparisons and a new Summary.
 }
 
-// Link says that a map was equal on the publisher and on another member, at most Age before the Summary.
+// Link says that a map was equal on the publisher and on another member, at most Age before the
+// Summary.
 type Link struct {
 	Member uint64
 	Age    time.Duration
 }
 
-// age writes a duration in milliseconds. It rounds up, so that a comparison never looks more recent than it is.
+// age writes a duration in milliseconds. It rounds up, so that a comparison never looks more recent
+// than it is.
 func (w *writer) age(d time.Duration) {
 	w.number(int(min((max(d, 0)+time.Millisecond-1)/time.Millisecond, math.MaxInt32)))
 }

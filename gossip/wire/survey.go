@@ -7,8 +7,9 @@ const (
 	maxSums       = 4096
 )
 
-// SurveyAsk is the body of an AskSurvey, a remote audit. It requests the digest of one kernel map or, without Pin and Name,
-// the list of maps that the receiver replicates. The sender repeats the query until the answer is not Busy.
+// SurveyAsk is the body of an AskSurvey, a remote audit. It requests the digest of one kernel map
+// or, without Pin and Name, the list of maps that the receiver replicates. The sender repeats the
+// query until the answer is not Busy.
 type SurveyAsk struct {
 	ID        uint64 // ID stays the same when the query is repeated.
 	Pin, Name string // Pin and Name identify the map as it is known on the sender's host.
@@ -46,7 +47,8 @@ type SuspectBytes struct {
 	Settings []string // Settings lists alternative configuration lines, each of which resolves the suspicion.
 }
 
-// KernelDigest describes the elements of a kernel map. Package audit defines the sums, which are part of the protocol.
+// KernelDigest describes the elements of a kernel map. Package audit defines the sums, which are
+// part of the protocol.
 type KernelDigest struct {
 	Shape      string
 	Elements   int
@@ -54,7 +56,8 @@ type KernelDigest struct {
 	Sums       []uint64
 }
 
-// Encode returns the body of the answer. It truncates the lists and texts that would exceed the decoder's limits.
+// Encode returns the body of the answer. It truncates the lists and texts that would exceed the
+// decoder's limits.
 func (s Survey) Encode() []byte {
 	w := newBody(7, 1024)
 	w.flag(s.Busy)

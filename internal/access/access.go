@@ -17,20 +17,23 @@ import (
 // OpenWarning is the warning for an agent that listens on TCP and has no operators.
 const OpenWarning = "every user of this host can read the maps, and stop or command the agent: set --operator root, or make --http a unix socket"
 
-// Level says who may use a route of the HTTP API. Every level admits root, the agent's user and the operators, who are the
-// users and groups that --operator names. The levels differ in whom else they admit.
+// Level says who may use a route of the HTTP API. Every level admits root, the agent's user and the
+// operators, who are the users and groups that --operator names. The levels differ in whom else
+// they admit.
 type Level int
 
 const (
-	// Restricted admits no further caller, whatever the settings. It guards writes to a map. It is the zero value, so that a
-	// route with a forgotten level denies access.
+	// Restricted admits no further caller, whatever the settings. It guards writes to a map. It is
+	// the zero value, so that a route with a forgotten level denies access.
 	Restricted Level = iota
-	// Keys guards changes of the encryption keys. If --operator is not set, it also admits the users who can read the keyring
-	// file.
+	// Keys guards changes of the encryption keys. If --operator is not set, it also admits the
+	// users who can read the keyring file.
 	Keys
-	// Command guards orders to the agent, such as a takeover. If --operator is not set, it admits every caller on this host.
+	// Command guards orders to the agent, such as a takeover. If --operator is not set, it admits
+	// every caller on this host.
 	Command
-	// Content guards reads of map entries. If --operator is not set, it admits every caller on any host.
+	// Content guards reads of map entries. If --operator is not set, it admits every caller on any
+	// host.
 	Content
 	// Public admits every caller.
 	Public
@@ -66,8 +69,8 @@ type Policy struct {
 	keyring   string
 }
 
-// NewPolicy returns the policy for the settings "operator" and "keyring". A malformed operator admits nobody,
-// but still restricts access like any other operator.
+// NewPolicy returns the policy for the settings "operator" and "keyring". A malformed operator
+// admits nobody, but still restricts access like any other operator.
 func NewPolicy(operators []string, keyring string) *Policy {
 	p := &Policy{keyring: keyring}
 	for _, text := range operators {
@@ -77,8 +80,8 @@ func NewPolicy(operators []string, keyring string) *Policy {
 	return p
 }
 
-// Check returns nil if the caller may use routes of the level, and else an error to show the caller. It calls identify only
-// if the decision depends on the caller.
+// Check returns nil if the caller may use routes of the level, and else an error to show the
+// caller. It calls identify only if the decision depends on the caller.
 func (p *Policy) Check(level Level, identify func() Caller) error {
 	open := len(p.operators) == 0
 	if level == Public || open && (level == Content || level == Command) {

@@ -33,8 +33,8 @@ type permissions struct {
 	acl            []aclEntry
 }
 
-// canRead reports whether the user may read a file, and search all directories above it. The agent cannot
-// leave this to the kernel, because it has no capability to act as another user.
+// canRead reports whether the user may read a file, and search all directories above it. The agent
+// cannot leave this to the kernel, because it has no capability to act as another user.
 func (a account) canRead(path string) bool {
 	path, err := filepath.Abs(path)
 	if err == nil {
@@ -45,7 +45,8 @@ func (a account) canRead(path string) bool {
 	}
 	file, err := permissionsOf(path)
 	if _, err := os.Stat("/etc/passwd"); err != nil {
-		// The agent runs in a container. Runtimes mount secrets as readable by all, but the host's users cannot reach them.
+		// The agent runs in a container. Runtimes mount secrets as readable by all, but the host's
+		// users cannot reach them.
 		file.mode &^= unix.S_IROTH
 	}
 	if err != nil || !file.grant(a, unix.R_OK) {
@@ -86,7 +87,8 @@ func parseACL(attribute []byte) (acl []aclEntry) {
 	return acl
 }
 
-// grant follows the access check of acl(5) for one permission bit. The mode's group bits are the ACL's mask.
+// grant follows the access check of acl(5) for one permission bit. The mode's group bits are the
+// ACL's mask.
 func (p permissions) grant(a account, bit uint32) bool {
 	if a.uid == p.uid {
 		return p.mode>>6&bit != 0

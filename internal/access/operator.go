@@ -24,7 +24,8 @@ func ParseOperator(text string) (Operator, error) {
 	return Operator{name, isGroup}, nil
 }
 
-// Resolve returns the ID of the user or group. It caches nothing, so a change of the user database needs no reload.
+// Resolve returns the ID of the user or group. It caches nothing, so a change of the user database
+// needs no reload.
 func (o Operator) Resolve() (id uint32, found bool) {
 	if id, ok := parseID(o.name); ok {
 		return id, true

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// proposeAfter samples maps once a second, beginning at the uptime start, and returns the proposals by name. It fails the test
-// if the agent would refuse them.
+// proposeAfter samples maps once a second, beginning at the uptime start, and returns the proposals
+// by name. It fails the test if the agent would refuse them.
 func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap) map[string]Proposal {
 	t.Helper()
 	var all []observation
@@ -44,11 +44,12 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 	return byName
 }
 
-// secondOf converts an uptime to the seconds since the start of a test, which begins one hour after boot.
+// secondOf converts an uptime to the seconds since the start of a test, which begins one hour after
+// boot.
 func secondOf(now time.Duration) uint32 { return uint32((now - time.Hour) / time.Second) }
 
-// TestProposeReferences checks that a count of a NAT binding's connections is proposed as a reference count only if it also
-// decreases.
+// TestProposeReferences checks that a count of a NAT binding's connections is proposed as a
+// reference count only if it also decreases.
 func TestProposeReferences(t *testing.T) {
 	const clients = 10
 	number := func(does code.Doing) code.Use {
@@ -92,8 +93,8 @@ func TestProposeReferences(t *testing.T) {
 	}
 }
 
-// TestProposeTimerOnly covers connections in which packets change only the bpf_timer. Their map gets the options timer and
-// keeps, but no refresh.
+// TestProposeTimerOnly covers connections in which packets change only the bpf_timer. Their map
+// gets the options timer and keeps, but no refresh.
 func TestProposeTimerOnly(t *testing.T) {
 	table := func(name string) *natMap {
 		return sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
@@ -114,8 +115,8 @@ func TestProposeTimerOnly(t *testing.T) {
 	}
 }
 
-// TestProposeTimeout covers a program that stores the kernel's clock plus a constant. The constant is not a timeout if the
-// stored value is the current time.
+// TestProposeTimeout covers a program that stores the kernel's clock plus a constant. The constant
+// is not a timeout if the stored value is the current time.
 func TestProposeTimeout(t *testing.T) {
 	for ahead, want := range map[time.Duration]time.Duration{0: 2 * time.Hour, 400 * time.Hour: 800 * time.Hour} {
 		m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
@@ -132,8 +133,8 @@ func TestProposeTimeout(t *testing.T) {
 	}
 }
 
-// TestProposeSets checks that a port set is found although programs take ports from it at random, and it has many more elements
-// than are sampled.
+// TestProposeSets checks that a port set is found although programs take ports from it at random,
+// and it has many more elements than are sampled.
 func TestProposeSets(t *testing.T) {
 	const first, ports, connections = 2000, 3000, 20
 	port := func(i uint32) uint32 { return first + i*1237%ports }
@@ -186,8 +187,8 @@ func TestProposeSets(t *testing.T) {
 	}
 }
 
-// TestProposeStates checks that a connection's state is not taken for a counter. It only grows, but all elements pass through
-// the same few values.
+// TestProposeStates checks that a connection's state is not taken for a counter. It only grows, but
+// all elements pass through the same few values.
 func TestProposeStates(t *testing.T) {
 	m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range 1 + secondOf(now) {
@@ -201,8 +202,8 @@ func TestProposeStates(t *testing.T) {
 	}
 }
 
-// TestProposeSubscribers checks that connections get no link (keeps) to subscribers that a daemon has written. With such a
-// link, a subscriber without traffic would expire.
+// TestProposeSubscribers checks that connections get no link (keeps) to subscribers that a daemon
+// has written. With such a link, a subscriber without traffic would expire.
 func TestProposeSubscribers(t *testing.T) {
 	for _, daemon := range []bool{true, false} {
 		table := func(name string, value func(now time.Duration) uint64) *natMap {
@@ -225,8 +226,8 @@ func TestProposeSubscribers(t *testing.T) {
 	}
 }
 
-// TestAskUnkept checks that the user is asked for a line of keeps if no connection contains the address in the keys of a second
-// table.
+// TestAskUnkept checks that the user is asked for a line of keeps if no connection contains the
+// address in the keys of a second table.
 func TestAskUnkept(t *testing.T) {
 	table := func(name string, address uint32, value func(now time.Duration) uint64) *natMap {
 		return sampledMap(name, mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {

@@ -76,8 +76,8 @@ func (c *candidate) share(life sample.Life) {
 	c.withholdHarmful(life)
 }
 
-// purpose describes what a map is for, and reports whether it holds state that hosts should share. It adds a question for the
-// user if the evidence is weak.
+// purpose describes what a map is for, and reports whether it holds state that hosts should share.
+// It adds a question for the user if the evidence is weak.
 func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	elements, changes := c.samples.Len()
 	windows := c.Advice.HasKind(schema.Count)
@@ -132,7 +132,8 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	return "state: elements change", true
 }
 
-// countEverywhere changes the advised fields to the kind count, which sums them over all hosts, if the map supports it.
+// countEverywhere changes the advised fields to the kind count, which sums them over all hosts, if
+// the map supports it.
 func (c *candidate) countEverywhere() {
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
@@ -143,8 +144,8 @@ func (c *candidate) countEverywhere() {
 	}
 }
 
-// TargetIsID is the question that a proposal gets if its target has the form id:N. A caller that replaces such targets drops
-// the question.
+// TargetIsID is the question that a proposal gets if its target has the form id:N. A caller that
+// replaces such targets drops the question.
 const TargetIsID = "a map's ID differs between hosts, and changes with each reboot: pin the map, and use the pin as the target"
 
 // askGaps adds a question for each fact that the samples of a shared map leave open.
@@ -190,7 +191,8 @@ func (c *candidate) proposePerCPU() {
 	}
 }
 
-// PerCPUFor returns the value of the option percpu for a sampled map with the advised fields, or "" if the map is not per-CPU.
+// PerCPUFor returns the value of the option percpu for a sampled map with the advised fields, or ""
+// if the map is not per-CPU.
 func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 	switch {
 	case w.CPUs == 0:
@@ -203,8 +205,8 @@ func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 	return option.PerCPUAny
 }
 
-// HostLocalMember returns the name of a struct member that identifies a host-local object, such as a socket or a process. It
-// returns "" if the layout has no such member.
+// HostLocalMember returns the name of a struct member that identifies a host-local object, such as
+// a socket or a process. It returns "" if the layout has no such member.
 func HostLocalMember(l layout.Layout) string {
 	for _, f := range l.Fields {
 		for word := range strings.SplitSeq(strings.ToLower(f.Name), "_") {
@@ -219,8 +221,9 @@ func HostLocalMember(l layout.Layout) string {
 	return ""
 }
 
-// IsScratch reports whether a map is scratch space for one packet: a small per-CPU array whose elements programs overwrite. A
-// short value that programs increment and put into packets is taken for a per-CPU port counter instead.
+// IsScratch reports whether a map is scratch space for one packet: a small per-CPU array whose
+// elements programs overwrite. A short value that programs increment and put into packets is taken
+// for a per-CPU port counter instead.
 func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
 	const mostElements, longestCounter = 8, 16
 	counter := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween) ||
@@ -229,7 +232,8 @@ func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
 	return shape.IsPerCPU() && shape.IsArray() && shape.MaxEntries <= mostElements && overwrites && !counter
 }
 
-// hintsAtStatistics reports whether a part of a name suggests statistics. It also matches "state", so it needs other evidence.
+// hintsAtStatistics reports whether a part of a name suggests statistics. It also matches "state",
+// so it needs other evidence.
 func hintsAtStatistics(name string) bool {
 	name = strings.ToLower(name)
 	return slices.ContainsFunc([]string{"stat", "metric", "debug", "trace", "histogram"}, func(part string) bool { return strings.Contains(name, part) })

@@ -15,7 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// TestSuggestQuiet checks that the code of the programs decides the proposal for a map that is still empty.
+// TestSuggestQuiet checks that the code of the programs decides the proposal for a map that is
+// still empty.
 func TestSuggestQuiet(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	lastSeen := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
@@ -62,15 +63,16 @@ func (closedPins) Describe(target string) (mapwatch.Description, error) {
 	return mapwatch.Description{}, fmt.Errorf("open map %s: %w", target, mapwatch.ErrPermission)
 }
 
-// TestStudyClosedPins checks that a directory of unreadable pins causes a permission error, and is not reported as empty.
+// TestStudyClosedPins checks that a directory of unreadable pins causes a permission error, and is
+// not reported as empty.
 func TestStudyClosedPins(t *testing.T) {
 	if _, err := expand(closedPins{}, []string{"/sys/fs/bpf/nat/"}); !errors.Is(err, mapwatch.ErrPermission) {
 		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }
 
-// TestMonitorDecidesOnce checks that only the first decision counts and is reported, and that scans share one Sampler until
-// then.
+// TestMonitorDecidesOnce checks that only the first decision counts and is reported, and that scans
+// share one Sampler until then.
 func TestMonitorDecidesOnce(t *testing.T) {
 	var m Monitor
 	s := &Sampler{scans: SampledScans - 1}

@@ -5,17 +5,19 @@
 //
 //  1. A watcher samples the maps within a budget of CPU time (suggest.go, watcher.go).
 //  2. Each map is classified on its own as state, settings or statistics (classify.go).
-//  3. The maps are compared with each other, which yields the options keeps and free, and the order of the maps (propose.go).
+//  3. The maps are compared with each other, which yields the options keeps and free, and the order
+//     of the maps (propose.go).
 //
-// Steps 2 and 3 use no clock or file. Start reading at propose, which lists the passes. Package sample infers what the bytes of
-// a map mean; this package turns those conclusions into options.
+// Steps 2 and 3 use no clock or file. Start reading at propose, which lists the passes. Package
+// sample infers what the bytes of a map mean; this package turns those conclusions into options.
 //
-// The agent accepts every proposed configuration. Whatever the advisor cannot decide becomes a question for the user, which
-// names the observation that would answer it. [Findings] lists the questions.
+// The agent accepts every proposed configuration. Whatever the advisor cannot decide becomes a question
+// for the user, which names the observation that would answer it. [Findings] lists the questions.
 //
 // In a running agent, a [Monitor] samples the first scans of each map (monitor.go). Packages audit
 // and rehearsal use its [Sampler] to compare the configuration with the programs.
 //
-// HAZARD: a proposal reflects only the traffic that passed while the maps were sampled. A map that stayed empty gets its
-// options from the programs' code or from a similar map (twin.go), so those options can be incomplete.
+// HAZARD: a proposal reflects only the traffic that passed while the maps were sampled. A map that
+// stayed empty gets its options from the programs' code or from a similar map (twin.go), so those
+// options can be incomplete.
 package advisor

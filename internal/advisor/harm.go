@@ -8,16 +8,17 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// A wrong proposal may cost the failover, but must not harm the host that carries the traffic. The agent writes to that host's
-// maps, both to apply other hosts' entries and to carry out some options. This file withholds the proposals under which such a
-// write could break working traffic.
+// A wrong proposal may cost the failover, but must not harm the host that carries the traffic. The
+// agent writes to that host's maps, both to apply other hosts' entries and to carry out some
+// options. This file withholds the proposals under which such a write could break working traffic.
 
 // withhold marks a map as not shared, but keeps its options as a proposal for the user to confirm.
 func (c *candidate) withhold(why string) {
 	c.Shared, c.Unconfirmed, c.Why = false, true, why
 }
 
-// withholdHarmful withholds a shared map in which the agent's writes could stop a timer, or mix the state of CPUs.
+// withholdHarmful withholds a shared map in which the agent's writes could stop a timer, or mix the
+// state of CPUs.
 func (c *candidate) withholdHarmful(life sample.Life) {
 	elements, _ := c.samples.Len()
 	unexplained := len(c.samples.Uses) > 0 || elements < sample.FewElements || c.shape.IsArray()
@@ -31,12 +32,14 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 	}
 }
 
-// manyRules is the number of elements from which a map is taken for a table of rules or sessions, and not for the settings of
-// one host. This applies only if programs update nothing but timestamps and counters in the map.
+// manyRules is the number of elements from which a map is taken for a table of rules or sessions,
+// and not for the settings of one host. This applies only if programs update nothing but timestamps
+// and counters in the map.
 const manyRules = 10
 
-// keepSettings marks the bytes that never changed as local, in a shared map whose elements a loader has written and programs
-// update in part. Those bytes may be settings of this host, which another host's values must not replace.
+// keepSettings marks the bytes that never changed as local, in a shared map whose elements a loader
+// has written and programs update in part. Those bytes may be settings of this host, which another
+// host's values must not replace.
 func (c *candidate) keepSettings() {
 	life := c.samples.Life(c.Advice)
 	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.samples.ChangesInPlace() {
@@ -56,8 +59,9 @@ func (c *candidate) keepSettings() {
 	}
 }
 
-// keepAllSettings protects bytes that may be settings of this host from replication; see keepSettings. It skips the maps that
-// the option keeps links as parent or dependent, because those hold connections.
+// keepAllSettings protects bytes that may be settings of this host from replication; see
+// keepSettings. It skips the maps that the option keeps links as parent or dependent, because those
+// hold connections.
 func keepAllSettings(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.links) == 0 && !slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {

@@ -17,8 +17,9 @@ var (
 	refreshes      = code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
 )
 
-// flowsOf returns a map in which one flow begins each second and has packets for 5 s. Flow i is deleted after it has been idle
-// for timeout(i). The value is the time of the last packet if timed is true, and a packet count otherwise.
+// flowsOf returns a map in which one flow begins each second and has packets for 5 s. Flow i is
+// deleted after it has been idle for timeout(i). The value is the time of the last packet if timed
+// is true, and a packet count otherwise.
 func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses ...code.Use) *natMap {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range secondOf(now) + 1 {
@@ -38,7 +39,8 @@ func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses
 	return m
 }
 
-// TestProposeLifetime checks that only maps of connections get idle-timeout, and that the others get "deletes: newest".
+// TestProposeLifetime checks that only maps of connections get idle-timeout, and that the others
+// get "deletes: newest".
 func TestProposeLifetime(t *testing.T) {
 	after := func(d time.Duration) func(uint32) time.Duration { return func(uint32) time.Duration { return d } }
 	never, reads := after(time.Hour), useOf(0, code.Reads)
@@ -70,8 +72,8 @@ func TestProposeLifetime(t *testing.T) {
 	}
 }
 
-// TestProposeSettings covers a service's settings in which programs change only a round-robin index. The other bytes must stay
-// local to each host.
+// TestProposeSettings covers a service's settings in which programs change only a round-robin
+// index. The other bytes must stay local to each host.
 func TestProposeSettings(t *testing.T) {
 	turn := code.Member{At: 4, Bytes: 4}
 	for name, uses := range map[string][]code.Use{
@@ -88,7 +90,8 @@ func TestProposeSettings(t *testing.T) {
 	}
 }
 
-// TestProposeTimers checks that the option timer is proposed only if the program's timer callback deletes its element.
+// TestProposeTimers checks that the option timer is proposed only if the program's timer callback
+// deletes its element.
 func TestProposeTimers(t *testing.T) {
 	starts := func(after time.Duration) code.Use {
 		return code.Use{Member: deletesByTimer.Member, Does: code.TimesOut, After: after}
@@ -109,8 +112,8 @@ func TestProposeTimers(t *testing.T) {
 	}
 }
 
-// TestProposeStateOfCPUs checks that a map with separate state for each CPU is withheld, because the agent would overwrite that
-// state.
+// TestProposeStateOfCPUs checks that a map with separate state for each CPU is withheld, because
+// the agent would overwrite that state.
 func TestProposeStateOfCPUs(t *testing.T) {
 	for tokens, shared := range map[code.Doing]bool{code.Subtracts: false, code.Reads: true} {
 		m := sampledMap("clients", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypePerCPUHash, CPUs: 2}, nil)
@@ -121,8 +124,8 @@ func TestProposeStateOfCPUs(t *testing.T) {
 	}
 }
 
-// TestProposeObservedTimeout checks that an observed timeout does not become idle-timeout. Open connections may have a longer
-// timeout than those that ended during sampling.
+// TestProposeObservedTimeout checks that an observed timeout does not become idle-timeout. Open
+// connections may have a longer timeout than those that ended during sampling.
 func TestProposeObservedTimeout(t *testing.T) {
 	for observed, refresh := range map[time.Duration]time.Duration{8 * time.Second: 2 * time.Second, 18 * time.Second: 4 * time.Second} {
 		p := proposeAfter(t, time.Hour, 30, flowsOf("flows", true, func(uint32) time.Duration { return observed }, inserts, refreshes))["flows"]
@@ -132,8 +135,9 @@ func TestProposeObservedTimeout(t *testing.T) {
 	}
 }
 
-// TestProposeRulesWithTimes covers a table of rules in which packets only update a timestamp. A daemon's edit of a rule must
-// reach other hosts, so only the bytes that all rules have in common stay local.
+// TestProposeRulesWithTimes covers a table of rules in which packets only update a timestamp. A
+// daemon's edit of a rule must reach other hosts, so only the bytes that all rules have in common
+// stay local.
 func TestProposeRulesWithTimes(t *testing.T) {
 	m := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 20}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range uint32(manyRules) {
@@ -148,8 +152,8 @@ func TestProposeRulesWithTimes(t *testing.T) {
 	}
 }
 
-// TestProposeListsOfPeople checks that an operator's list of rules accepts deletes from any host. If a cleanup might delete
-// elements, only the owner's deletes count.
+// TestProposeListsOfPeople checks that an operator's list of rules accepts deletes from any host.
+// If a cleanup might delete elements, only the owner's deletes count.
 func TestProposeListsOfPeople(t *testing.T) {
 	for _, c := range []struct {
 		name         string
@@ -169,7 +173,8 @@ func TestProposeListsOfPeople(t *testing.T) {
 	}
 }
 
-// TestProposeExpiries checks that the idle timeout is also measured if packets store a deadline instead of the current time.
+// TestProposeExpiries checks that the idle timeout is also measured if packets store a deadline
+// instead of the current time.
 func TestProposeExpiries(t *testing.T) {
 	const timeout = 8 * time.Second
 	uses := flowsOf("uses", true, func(uint32) time.Duration { return timeout })

@@ -27,7 +27,8 @@ func (c *candidate) keeps(other *candidate) bool {
 // showsUse reports whether the map is shared, and its elements show that packets use them.
 func (c *candidate) showsUse() bool { return c.Shared && c.used }
 
-// proposeKeeps proposes the option keeps for each map whose elements packets update, if they refer to other elements.
+// proposeKeeps proposes the option keeps for each map whose elements packets update, if they refer
+// to other elements.
 func proposeKeeps(all []*candidate) {
 	for _, c := range all {
 		for _, to := range all {
@@ -43,14 +44,15 @@ func proposeKeeps(all []*candidate) {
 	}
 }
 
-// linkTo adds a link for each way in which the elements of c refer to those of another map, and shares that map.
+// linkTo adds a link for each way in which the elements of c refer to those of another map, and
+// shares that map.
 func (c *candidate) linkTo(to *candidate) {
 	keys := c.samples.RefersTo(to.samples, c.has, to.has)
 	if len(keys) == 0 {
 		return
 	}
-	// Linked elements expire with their connections. Elements that a daemon writes, such as subscribers or servers, must stay,
-	// so they get no link.
+	// Linked elements expire with their connections. Elements that a daemon writes, such as
+	// subscribers or servers, must stay, so they get no link.
 	life := to.samples.Life(to.Advice)
 	switch byDaemon := len(to.samples.Uses) > 0 && !to.programsInsert(); {
 	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
@@ -59,7 +61,8 @@ func (c *candidate) linkTo(to *candidate) {
 		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	case len(to.samples.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0:
-		// The code is unknown, and the other map did not change during sampling. It may hold settings, so the user must decide.
+		// The code is unknown, and the other map did not change during sampling. It may hold
+		// settings, so the user must decide.
 		c.ask("its elements refer to elements of %s, in which nothing changed. If they are deleted with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	}
@@ -74,16 +77,17 @@ func (c *candidate) linkTo(to *candidate) {
 		c.addLink(to.Name, key)
 		for part := range strings.SplitSeq(key, "+") {
 			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 {
-				// A single constant byte gets no question, because it is usually the IP version or the like.
+				// A single constant byte gets no question, because it is usually the IP version or
+				// the like.
 				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program also uses other values, those connections can lose an element in a failover: correct that line", part)
 			}
 		}
 	}
 }
 
-// proposeKept adjusts the proposals for maps of dependent elements, to which the option keeps of some map links. It declares a
-// field that counts an element's parents, if the samples show one. It also removes the option timer, which would delete
-// elements that their parents still use.
+// proposeKept adjusts the proposals for maps of dependent elements, to which the option keeps of
+// some map links. It declares a field that counts an element's parents, if the samples show one. It
+// also removes the option timer, which would delete elements that their parents still use.
 func proposeKept(all []*candidate) {
 	for _, c := range all {
 		var keepers []sample.Keeper
@@ -104,8 +108,8 @@ func proposeKept(all []*candidate) {
 	}
 }
 
-// askUnkept adds a question for each map that gets new elements, as a map of connections does, although packets do not update
-// them and no link of the option keeps leads to them.
+// askUnkept adds a question for each map that gets new elements, as a map of connections does,
+// although packets do not update them and no link of the option keeps leads to them.
 func askUnkept(all []*candidate) {
 	if !slices.ContainsFunc(all, (*candidate).showsUse) {
 		return

@@ -20,8 +20,8 @@ func constantsFor(name string, other *natMap, uses ...code.Use) *natMap {
 	return m
 }
 
-// TestProposeGrowingNumbers covers a session with two numbers that grow with each packet. A number that goes into packets is
-// not a counter, and the other number still shows that the session is in use.
+// TestProposeGrowingNumbers covers a session with two numbers that grow with each packet. A number that
+// goes into packets is not a counter, and the other number still shows that the session is in use.
 func TestProposeGrowingNumbers(t *testing.T) {
 	second, whole := code.Member{At: 8, Bytes: 8}, code.Member{Bytes: 16}
 	for name, c := range map[string]struct {
@@ -50,8 +50,8 @@ func TestProposeGrowingNumbers(t *testing.T) {
 	}
 }
 
-// TestProposeKeepsOfDaemon checks that a link to logins that a daemon adds is only offered in a question. With the link, a
-// login would expire with its connections.
+// TestProposeKeepsOfDaemon checks that a link to logins that a daemon adds is only offered in a
+// question. With the link, a login would expire with its connections.
 func TestProposeKeepsOfDaemon(t *testing.T) {
 	flows := flowsOf("flows", true, func(uint32) time.Duration { return time.Hour }, inserts, refreshes)
 	logins := constantsFor("logins", flows, code.Use{Member: code.Member{Bytes: 1}, Does: code.Reads})

@@ -63,7 +63,8 @@ func (k outerPins) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestSuggestInner checks that all inner maps are sampled. A load balancer has one for each CPU, and only some may get packets.
+// TestSuggestInner checks that all inner maps are sampled. A load balancer has one for each CPU,
+// and only some may get packets.
 func TestSuggestInner(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	idle, busy := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu0"}), kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu1"})
@@ -96,8 +97,8 @@ func (m unscannedMap) Scan(context.Context, func(keys, values []byte, n int) err
 	return nil
 }
 
-// TestSuggestLargeArrays checks that huge arrays and per-CPU arrays are not scanned. Reading millions of zeros takes seconds,
-// and per-CPU arrays are never shared.
+// TestSuggestLargeArrays checks that huge arrays and per-CPU arrays are not scanned. Reading
+// millions of zeros takes seconds, and per-CPU arrays are never shared.
 func TestSuggestLargeArrays(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	mustWrite(t, kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/servers", Type: mapwatch.TypeArray, KeyBytes: 4, MaxEntries: 1 << 24}), 3)
@@ -115,8 +116,8 @@ func TestSuggestLargeArrays(t *testing.T) {
 	}
 }
 
-// TestSuggestEmptyPerCPU checks that a per-CPU map that programs insert into gets "percpu: any", because an insert writes only
-// one CPU's value.
+// TestSuggestEmptyPerCPU checks that a per-CPU map that programs insert into gets "percpu: any",
+// because an insert writes only one CPU's value.
 func TestSuggestEmptyPerCPU(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", Type: mapwatch.TypePerCPUHash, ValueBytes: 16}).SetUses(storesNow, inserts)
@@ -125,8 +126,8 @@ func TestSuggestEmptyPerCPU(t *testing.T) {
 	}
 }
 
-// TestSuggestArrayOfTimes checks that an array with timestamps gets refresh, so that not every packet is replicated. It also
-// gets "deletes: newest", because a cleanup on another host may write zeros.
+// TestSuggestArrayOfTimes checks that an array with timestamps gets refresh, so that not every packet
+// is replicated. It also gets "deletes: newest", because a cleanup on another host may write zeros.
 func TestSuggestArrayOfTimes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
@@ -135,8 +136,8 @@ func TestSuggestArrayOfTimes(t *testing.T) {
 	}
 }
 
-// TestSuggestTimeout covers programs that delete a flow after 10 s without packets. refresh must be short enough for other
-// hosts to learn of packets before that.
+// TestSuggestTimeout covers programs that delete a flow after 10 s without packets. refresh must be
+// short enough for other hosts to learn of packets before that.
 func TestSuggestTimeout(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	after := func(d time.Duration) code.Use {
@@ -148,8 +149,8 @@ func TestSuggestTimeout(t *testing.T) {
 	}
 }
 
-// TestSuggestTimeoutOfDatagrams checks that a short timeout in the code does not become idle-timeout, because a daemon may keep
-// other flows for hours.
+// TestSuggestTimeoutOfDatagrams checks that a short timeout in the code does not become
+// idle-timeout, because a daemon may keep other flows for hours.
 func TestSuggestTimeoutOfDatagrams(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).
@@ -160,8 +161,8 @@ func TestSuggestTimeoutOfDatagrams(t *testing.T) {
 	}
 }
 
-// TestSuggestSameValues checks that an empty map gets the fields of a busy map with the same value struct, as when only one
-// direction of sessions has traffic.
+// TestSuggestSameValues checks that an empty map gets the fields of a busy map with the same value
+// struct, as when only one direction of sessions has traffic.
 func TestSuggestSameValues(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	for name, of := range map[string]string{"down": "struct session", "up": "struct session", "other": "struct rule"} {
@@ -178,7 +179,8 @@ func TestSuggestSameValues(t *testing.T) {
 	}
 }
 
-// TestSuggestIndex checks that the user is asked about an unshared table of servers whose indexes the connections store.
+// TestSuggestIndex checks that the user is asked about an unshared table of servers whose indexes
+// the connections store.
 func TestSuggestIndex(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	flows := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16})
@@ -191,8 +193,8 @@ func TestSuggestIndex(t *testing.T) {
 	}
 }
 
-// hostNumber returns the proposals for a NAT with one port counter for the whole host. The counter starts at first, and the
-// ports start at 20000.
+// hostNumber returns the proposals for a NAT with one port counter for the whole host. The counter
+// starts at first, and the ports start at 20000.
 func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 	number := sampledMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
 	flows := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
@@ -217,7 +219,8 @@ func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 	return next, reverse
 }
 
-// TestProposeRange checks that a counter's port range comes from the code, unless the counter was sampled outside that range.
+// TestProposeRange checks that a counter's port range comes from the code, unless the counter was
+// sampled outside that range.
 func TestProposeRange(t *testing.T) {
 	round := code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: 10000, Last: 60000}
 	adds := code.Use{Member: round.Member, Does: code.Adds, InPlace: true}
@@ -231,7 +234,8 @@ func TestProposeRange(t *testing.T) {
 	}
 }
 
-// TestProposeEndless checks that a counter that programs only add to gets the option free without an upper bound.
+// TestProposeEndless checks that a counter that programs only add to gets the option free without
+// an upper bound.
 func TestProposeEndless(t *testing.T) {
 	adds := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}
 	next, reverse := hostNumber(20000, adds)
@@ -243,7 +247,8 @@ func TestProposeEndless(t *testing.T) {
 	}
 }
 
-// TestDue checks that cheap maps are read in every interval and expensive maps less often, all within the CPU budget.
+// TestDue checks that cheap maps are read in every interval and expensive maps less often, all
+// within the CPU budget.
 func TestDue(t *testing.T) {
 	const intervals = 1000
 	all := []*watchedMap{{cost: 20 * readBudget}, {cost: readBudget / 100}, {cost: readBudget}, {}, {err: mapwatch.ErrGone}, {cost: readBudget}}
@@ -264,8 +269,8 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// TestSecondRead checks that a small map is read again at once, because its first read may have been disturbed. A large map
-// waits for the budget.
+// TestSecondRead checks that a small map is read again at once, because its first read may have
+// been disturbed. A large map waits for the budget.
 func TestSecondRead(t *testing.T) {
 	for took, want := range map[time.Duration]int{readBudget / 2: 1, 3 * readBudget: 0} {
 		m := &watchedMap{samples: &sample.Watched{}}
@@ -275,8 +280,8 @@ func TestSecondRead(t *testing.T) {
 	}
 }
 
-// TestProposeDistance checks that a port counter is recognized if the program adds its lowest port to the counter. A statistic
-// that counts new connections is not, because no program reads it.
+// TestProposeDistance checks that a port counter is recognized if the program adds its lowest port
+// to the counter. A statistic that counts new connections is not, because no program reads it.
 func TestProposeDistance(t *testing.T) {
 	adds, reads := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads}
 	if next, reverse := hostNumber(3_000_007, adds, reads); next.Shared || !next.Unconfirmed || reverse.Free != "" || strings.Contains(strings.Join(next.Questions, ""), "free:") {
@@ -287,8 +292,8 @@ func TestProposeDistance(t *testing.T) {
 	}
 }
 
-// twoTables returns the two tables of a NAT in which one connection begins before each read. element returns the key and value
-// of connection i in table 0 or 1, age reads after the connection began.
+// twoTables returns the two tables of a NAT in which one connection begins before each read. element
+// returns the key and value of connection i in table 0 or 1, age reads after the connection began.
 func twoTables(element func(table, i, age int) (key, value []byte)) []observation {
 	key, value := element(0, 0, 0)
 	var all []observation
@@ -310,8 +315,8 @@ func twoTables(element func(table, i, age int) (key, value []byte)) []observatio
 	return all
 }
 
-// TestProposeCopiedCounter checks that a packet counter in both tables of a NAT is not taken for a port counter, even if it
-// lies between two constants.
+// TestProposeCopiedCounter checks that a packet counter in both tables of a NAT is not taken for a
+// port counter, even if it lies between two constants.
 func TestProposeCopiedCounter(t *testing.T) {
 	all := twoTables(func(table, i, age int) (key, value []byte) {
 		if age < table { // The second table gets the element one read later.
@@ -328,8 +333,9 @@ func TestProposeCopiedCounter(t *testing.T) {
 	}
 }
 
-// TestProposeSamePorts covers separate tables for TCP and UDP that count through the same ports. Programs insert the elements
-// of one connection together, so elements that appeared at different times must not be linked.
+// TestProposeSamePorts covers separate tables for TCP and UDP that count through the same ports.
+// Programs insert the elements of one connection together, so elements that appeared at different
+// times must not be linked.
 func TestProposeSamePorts(t *testing.T) {
 	for ahead, keeps := range map[int]bool{0: true, 8: false} {
 		all := twoTables(func(table, i, age int) (key, value []byte) {
@@ -345,7 +351,8 @@ func TestProposeSamePorts(t *testing.T) {
 	}
 }
 
-// TestProposeNumberPerProtocol checks that an array with one port counter for TCP and one for UDP is recognized and withheld.
+// TestProposeNumberPerProtocol checks that an array with one port counter for TCP and one for UDP
+// is recognized and withheld.
 func TestProposeNumberPerProtocol(t *testing.T) {
 	all := twoTables(func(_, i, _ int) (key, value []byte) {
 		return binary.BigEndian.AppendUint16([]byte{[]byte{6, 17}[i%2], 0}, uint16(1024+i/2+i%2*5000)), make([]byte, 4)

@@ -13,14 +13,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// In every map of connections, only the host that owns an element may delete it. So a cleanup on another host cannot delete
-// what the active host uses, even if the fields are wrong. idle-timeout also lets entries expire once their owner is gone. Such
-// expiry would lift bans and end sessions, so a map gets idle-timeout only with evidence that its program deletes idle
-// elements.
+// In every map of connections, only the host that owns an element may delete it. So a cleanup on
+// another host cannot delete what the active host uses, even if the fields are wrong. idle-timeout
+// also lets entries expire once their owner is gone. Such expiry would lift bans and end sessions,
+// so a map gets idle-timeout only with evidence that its program deletes idle elements.
 
 const usualRefresh = 15 * time.Second // usualRefresh is a quarter of the shortest common idle timeouts.
 
-// proposeLifetime sets idle-timeout, or else deletes and refresh, from how elements are used and deleted.
+// proposeLifetime sets idle-timeout, or else deletes and refresh, from how elements are used and
+// deleted.
 func (c *candidate) proposeLifetime(life sample.Life) {
 	changing := life.Used > 0 || life.Refreshed // Packets update timestamps or counters.
 	if c.shape.IsArray() {                      // In an array, a cleanup deletes an element by writing zeros.
@@ -50,16 +51,18 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.explain("deletes", "only the host that last wrote or used an element may delete it. Elements outlive that host")
 	}
 	if changing && c.looksLikeBans() {
-		// Bans get no option refresh, which replicates counter updates periodically. With it, a host that still gets a banned
-		// client's packets would become the ban's owner, and would undo the delete by which the daemon lifts the ban.
+		// Bans get no option refresh, which replicates counter updates periodically. With it, a
+		// host that still gets a banned client's packets would become the ban's owner, and would
+		// undo the delete by which the daemon lifts the ban.
 		c.used = timer
 		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon deletes elements whose counters stop growing, add idle-timeout (docs/maps.md)")
 	} else if changing {
 		c.proposeRefresh(life)
 	}
 	if timer {
-		// Unlike idle-timeout, the timer trusts any timeout that was observed or is in the code. After a failover, a longer
-		// timer would delay the release of the ports of all connections that have moved.
+		// Unlike idle-timeout, the timer trusts any timeout that was observed or is in the code.
+		// After a failover, a longer timer would delay the release of the ports of all connections
+		// that have moved.
 		c.proposeTimer(longest)
 	}
 	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
@@ -67,8 +70,8 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	}
 }
 
-// endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. The parameter
-// "known" is true if the code or the samples show a timeout.
+// endsIdle reports whether there is evidence that the program deletes elements that packets no
+// longer use. The parameter "known" is true if the code or the samples show a timeout.
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
 	switch {
@@ -79,21 +82,23 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	case !c.used || !byPackets || hintsAtBans(c.Name):
 		return false
 	}
-	// A plain packet counter (a field of the kind local) does not show that idle elements are deleted, because bans have such
-	// counters too.
+	// A plain packet counter (a field of the kind local) does not show that idle elements are
+	// deleted, because bans have such counters too.
 	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
 }
 
-// isWrittenByPeople reports whether the map looks like a list of rules that never expire: the code shows that programs only
-// read it, its name or type suggests rules, and its values cannot hide an unrecognized timestamp.
+// isWrittenByPeople reports whether the map looks like a list of rules that never expire: the code
+// shows that programs only read it, its name or type suggests rules, and its values cannot hide an
+// unrecognized timestamp.
 func (c *candidate) isWrittenByPeople() bool {
 	return c.codeRead && !c.programsInsert() && !c.samples.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.samples.Value.Layout) &&
 		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
-// askLists adds a question for each map that may be either a list that operators edit, such as bans, or a table of logins. The
-// proposal stays at "deletes: newest", under which only the host that last wrote or used an element may delete it. That protects
-// logins from another host's cleanup, but also undoes an operator's delete of a ban on another host.
+// askLists adds a question for each map that may be either a list that operators edit, such as
+// bans, or a table of logins. The proposal stays at "deletes: newest", under which only the host
+// that last wrote or used an element may delete it. That protects logins from another host's
+// cleanup, but also undoes an operator's delete of a ban on another host.
 func askLists(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&
@@ -103,8 +108,8 @@ func askLists(all []*candidate) {
 	}
 }
 
-// looksLikeBans reports whether the map looks like a list of bans: a daemon inserts the elements, and packets change nothing
-// but counters in them.
+// looksLikeBans reports whether the map looks like a list of bans: a daemon inserts the elements,
+// and packets change nothing but counters in them.
 func (c *candidate) looksLikeBans() bool {
 	return c.IdleTimeout == 0 && len(c.samples.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
 }
@@ -118,8 +123,8 @@ func (c *candidate) explainTimeout(known bool) {
 	c.ask("idle-timeout is a guess: write your program's longest timeout, also in any line of timer. If the value is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long")
 }
 
-// proposeRefresh sets the option refresh for a map in which packets change fields, unless idle-timeout already implies a short
-// enough interval.
+// proposeRefresh sets the option refresh for a map in which packets change fields, unless
+// idle-timeout already implies a short enough interval.
 func (c *candidate) proposeRefresh(life sample.Life) {
 	refresh := usualRefresh
 	if life.Timeout > 0 {
@@ -141,8 +146,9 @@ func (o *observation) timerDeletes() bool {
 	return sample.HasTimer(o.samples.Value.Layout) && sample.Does(o.samples.Uses, code.DeletesByTimer)
 }
 
-// proposeTimer proposes the option timer for a map whose values have a bpf_timer. With that option, the agent installs its own
-// callback, which deletes the element. So the option needs evidence that the program's callback does the same.
+// proposeTimer proposes the option timer for a map whose values have a bpf_timer. With that option,
+// the agent installs its own callback, which deletes the element. So the option needs evidence that
+// the program's callback does the same.
 func (c *candidate) proposeTimer(timeout time.Duration) {
 	switch {
 	case option.HasInner(c.MapConfig):
@@ -155,8 +161,9 @@ func (c *candidate) proposeTimer(timeout time.Duration) {
 	}
 }
 
-// shareTimeouts raises the idle-timeout of each map to that of the maps that refer to it, because linked elements expire
-// together. Each map states the option itself, so that its elements stay protected even if a line of keeps is wrong.
+// shareTimeouts raises the idle-timeout of each map to that of the maps that refer to it, because
+// linked elements expire together. Each map states the option itself, so that its elements stay
+// protected even if a line of keeps is wrong.
 func shareTimeouts(all []*candidate) {
 	for changed := true; changed; {
 		changed = false
@@ -181,8 +188,8 @@ func hintsAtBans(name string) bool {
 	return sample.HasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
 }
 
-// withdrawTimer removes the option timer from a map that other maps refer to. The timer would delete elements that connections
-// in those maps still use.
+// withdrawTimer removes the option timer from a map that other maps refer to. The timer would
+// delete elements that connections in those maps still use.
 func (c *candidate) withdrawTimer() {
 	if delete(c.Withheld, "timer"); c.Timer != 0 {
 		c.Timer = 0

@@ -12,7 +12,8 @@ import (
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// TestSuggestLooksUpReferences checks that the maps are still open when Suggest looks up the keys that elements refer to.
+// TestSuggestLooksUpReferences checks that the maps are still open when Suggest looks up the keys
+// that elements refer to.
 func TestSuggestLooksUpReferences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kernel, booted := fake.NewKernel(nil), time.Now().Add(-time.Hour)

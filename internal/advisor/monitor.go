@@ -21,8 +21,9 @@ type TypedMap interface {
 	Layouts() (key, value layout.Layout)
 }
 
-// newSamples returns an empty set of samples for a map. types is the path of an object file with BTF, or "". If that file does
-// not describe the map, newSamples returns an error together with samples that use the map's own types.
+// newSamples returns an empty set of samples for a map. types is the path of an object file with
+// BTF, or "". If that file does not describe the map, newSamples returns an error together with
+// samples that use the map's own types.
 func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
 	shape := m.Shape()
 	key, value := m.Layouts()
@@ -70,9 +71,10 @@ func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
 	return err
 }
 
-// Compare checks the configured fields against the samples and against uses, which says what programs do with this map and
-// others. missing has the bytes that may be host-specific and have no field, or a doubtful one. wrong names the fields that are
-// declared as times although programs use them as durations.
+// Compare checks the configured fields against the samples and against uses, which says what
+// programs do with this map and others. missing has the bytes that may be host-specific and have no
+// field, or a doubtful one. wrong names the fields that are declared as times although programs use
+// them as durations.
 func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []string) {
 	if s.samples.Uses = sample.UsesOf(uses, s.ID); s.add(nil, nil, 0, 0) != nil {
 		return nil, nil
@@ -80,7 +82,8 @@ func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []st
 	return s.samples.Compare(s.fields)
 }
 
-// SurelyMissing returns the fields that Compare is sure the configuration lacks, in the format of FieldsText.
+// SurelyMissing returns the fields that Compare is sure the configuration lacks, in the format of
+// FieldsText.
 func (s *Sampler) SurelyMissing(uses []code.Use) string {
 	missing, _ := s.Compare(uses)
 	return FieldsText(slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure }))
@@ -91,17 +94,20 @@ func FieldsText(fields []sample.Advised) string { return fieldsText(fields, ", "
 
 const (
 	sampledElements = 64 // sampledElements is how many elements are sampled from each scan.
-	// SampledScans is the number of scans that an agent samples before it concludes that a map lacks no field.
+	// SampledScans is the number of scans that an agent samples before it concludes that a map
+	// lacks no field.
 	SampledScans = 5
 )
 
-// AddScan samples the first chunk of a scan. ago is the time since the read began. If SampledScans scans have shown no missing
-// field, AddScan analyzes the programs, which blocks for up to half a second.
+// AddScan samples the first chunk of a scan. ago is the time since the read began. If SampledScans
+// scans have shown no missing field, AddScan analyzes the programs, which blocks for up to half a
+// second.
 func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Chunk, ago time.Duration) {
 	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
 		return
 	}
-	// Ending the read lets the next scan recognize new elements, and test whether their numbers are timestamps of the insert.
+	// Ending the read lets the next scan recognize new elements, and test whether their numbers are
+	// timestamps of the insert.
 	s.samples.EndRead(c.Len <= sampledElements)
 	s.scans, s.missing = s.scans+1, ""
 	if len(s.fields) == 0 {
@@ -116,8 +122,9 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	}
 }
 
-// Monitor decides once whether a replicated map needs more fields, from its first scans or from its programs.
-// The zero Monitor is pending. It belongs to the event loop, and lends its Sampler to one scan at a time.
+// Monitor decides once whether a replicated map needs more fields, from its first scans or from its
+// programs. The zero Monitor is pending. It belongs to the event loop, and lends its Sampler to one
+// scan at a time.
 type Monitor struct {
 	idle    *Sampler // idle is nil before the first scan, during a scan, and after the decision.
 	decided bool
@@ -137,7 +144,8 @@ func (m *Monitor) Lend() *Sampler {
 	return s
 }
 
-// Return takes the Sampler back after a complete scan. It reports whether this call has found that fields are missing.
+// Return takes the Sampler back after a complete scan. It reports whether this call has found that
+// fields are missing.
 func (m *Monitor) Return(s *Sampler) (found bool) {
 	if s.missing != "" || s.scans == SampledScans {
 		return m.Decide(s.missing)
@@ -148,8 +156,8 @@ func (m *Monitor) Return(s *Sampler) (found bool) {
 	return false
 }
 
-// Decide ends the sampling with the given result, and reports whether fields are missing. After the first decision it does
-// nothing and returns false.
+// Decide ends the sampling with the given result, and reports whether fields are missing. After the
+// first decision it does nothing and returns false.
 func (m *Monitor) Decide(missing string) (found bool) {
 	if m.decided {
 		return false

@@ -9,8 +9,8 @@ import (
 
 const isNumbered = "each host numbers its rows, and the agent translates these numbers"
 
-// proposeNumbers proposes a field of the kind number for each struct member of a shared map that programs use as an index into
-// an unshared table.
+// proposeNumbers proposes a field of the kind number for each struct member of a shared map that
+// programs use as an index into an unshared table.
 func proposeNumbers(all []*candidate) {
 	for _, table := range all {
 		if table.Shared || table.Unconfirmed || table.allocates || table.samples == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.samples.Uses, table.ID) {

@@ -13,8 +13,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Programs allocate ports from a free list (a queue or a set), from one counter per host, or from one counter per subscriber.
-// Each allocator that is found becomes a line of the option free, in the map whose elements hold the ports.
+// Programs allocate ports from a free list (a queue or a set), from one counter per host, or from
+// one counter per subscriber. Each allocator that is found becomes a line of the option free, in
+// the map whose elements hold the ports.
 
 // proposeFree sets the option free from the allocators that were found.
 func proposeFree(all []*candidate) {
@@ -32,7 +33,8 @@ func proposeFree(all []*candidate) {
 	}
 }
 
-// proposeFreeLists finds, for each free list, the shared map whose new elements take their ports from that list.
+// proposeFreeLists finds, for each free list, the shared map whose new elements take their ports
+// from that list.
 func proposeFreeLists(all []*candidate) {
 	for _, list := range all {
 		if list.pool == nil {
@@ -68,8 +70,9 @@ func proposeFreeLists(all []*candidate) {
 	}
 }
 
-// takerByCode returns the shared map whose keys hold the ports of the queue c, judging by the programs' code alone. It returns
-// nil unless the code is unambiguous: the ports go to one struct member, and no other queue fills that member.
+// takerByCode returns the shared map whose keys hold the ports of the queue c, judging by the
+// programs' code alone. It returns nil unless the code is unambiguous: the ports go to one struct
+// member, and no other queue fills that member.
 func (c *candidate) takerByCode(all []*candidate) (user *candidate, t sample.Taken) {
 	for _, o := range all {
 		for _, u := range o.uses() {
@@ -110,8 +113,9 @@ func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 	return t, is
 }
 
-// markBeside looks for data that programs store next to the port when they return the port to a queue. It returns the byte
-// range of that data within a queue item, if t expects zeros there, and otherwise "".
+// markBeside looks for data that programs store next to the port when they return the port to a
+// queue. It returns the byte range of that data within a queue item, if t expects zeros there, and
+// otherwise "".
 func (o *observation) markBeside(t sample.Taken) string {
 	for _, u := range o.queueUses {
 		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
@@ -142,9 +146,10 @@ func (c *candidate) askQueue(all []*candidate) {
 	}
 }
 
-// proposeHostCounters finds arrays and global variables that hold a port counter for the whole host. If the code shows the
-// counter's range, or that it never wraps, the counter goes into the option free. Otherwise its map is withheld: if the counter
-// were shared, a loader that starts on any host would reset it on the active host.
+// proposeHostCounters finds arrays and global variables that hold a port counter for the whole
+// host. If the code shows the counter's range, or that it never wraps, the counter goes into the
+// option free. Otherwise its map is withheld: if the counter were shared, a loader that starts on
+// any host would reset it on the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.Advice.Fields) > 0 || c.samples == nil || !c.shape.IsArray() {
@@ -165,7 +170,8 @@ func proposeHostCounters(all []*candidate) {
 			continue
 		}
 		c.Why, c.Questions = "a port counter: new elements of "+user.Name+" allocate from it", nil
-		// An array element that changes from 0 looks like an insert, so classify may have marked the map as shared.
+		// An array element that changes from 0 looks like an insert, so classify may have marked
+		// the map as shared.
 		c.Shared, c.allocates = false, true
 		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
 			for _, r := range counters {
@@ -185,11 +191,13 @@ func proposeHostCounters(all []*candidate) {
 	}
 }
 
-// SuspectAllocator returns the evidence that a map with these uses may allocate ports or addresses, and a remedy with the
-// option free. Both are empty unless programs write bytes of its values that go into packets or keys.
+// SuspectAllocator returns the evidence that a map with these uses may allocate ports or addresses,
+// and a remedy with the option free. Both are empty unless programs write bytes of its values that
+// go into packets or keys.
 func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy string) {
 	for _, does := range []code.Doing{code.Adds, code.Subtracts, code.StoresOther} {
-		// The outer loop tries additions and subtractions first, because a counter is better evidence than a plain store.
+		// The outer loop tries additions and subtractions first, because a counter is better
+		// evidence than a plain store.
 		for _, u := range uses {
 			if u.Key || u.Does != does || !slices.ContainsFunc(uses, func(o code.Use) bool {
 				return !o.Key && (o.Does == code.Sends || o.Does == code.MakesKeys) && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
@@ -212,7 +220,8 @@ func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy
 	return "", ""
 }
 
-// counterText returns the line of the option free for a port counter, with a placeholder for each unknown part.
+// counterText returns the line of the option free for a port counter, with a placeholder for each
+// unknown part.
 func counterText(target string, r sample.Round) string {
 	if r.From != "" && r.To == "" {
 		return fmt.Sprintf("%s=%s from %s at %s", target, r.Port, r.From, r.At)
@@ -220,9 +229,10 @@ func counterText(target string, r sample.Round) string {
 	return fmt.Sprintf("%s=%s from %s to %s at %s", target, cmp.Or(r.Port, "PORT"), cmp.Or(r.From, "LOWEST"), cmp.Or(r.To, "HIGHEST"), r.At)
 }
 
-// proposeSubscriberCounters finds port counters that are stored in an element next to a port range, as a NAT does for each
-// subscriber. Each host keeps its own counter, and the agent advances it past the ports that other hosts use. A replicated
-// counter would be right only for the host that wrote it last, and two hosts that start separately have different counters.
+// proposeSubscriberCounters finds port counters that are stored in an element next to a port range,
+// as a NAT does for each subscriber. Each host keeps its own counter, and the agent advances it
+// past the ports that other hosts use. A replicated counter would be right only for the host that
+// wrote it last, and two hosts that start separately have different counters.
 func proposeSubscriberCounters(all []*candidate) {
 	for _, c := range all {
 		if !c.isTable() {

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// TestProposeNumbers covers a NAT that allocates ports in sequence from a block for each client. The agent must accept the
-// proposed option free, and the port counter must stay local to each host.
+// TestProposeNumbers covers a NAT that allocates ports in sequence from a block for each client. The
+// agent must accept the proposed option free, and the port counter must stay local to each host.
 func TestProposeNumbers(t *testing.T) {
 	const clients, ports = 10, 512
 	blocks := sampledMap("subscribers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
@@ -59,8 +59,8 @@ func TestProposeNumbers(t *testing.T) {
 	wantValid(t, shared)
 }
 
-// TestProposeQuietQueue checks that the code alone shows where the ports of a queue go if no connection begins, provided that
-// the code is unambiguous.
+// TestProposeQuietQueue checks that the code alone shows where the ports of a queue go if no
+// connection begins, provided that the code is unambiguous.
 func TestProposeQuietQueue(t *testing.T) {
 	takes := func(at int, queue uint32) code.Use {
 		return code.Use{Member: code.Member{Key: true, At: at, Bytes: 2}, Does: code.TakesPort, From: code.Member{Map: queue, Bytes: 2}, Swapped: true}
@@ -84,8 +84,8 @@ func TestProposeQuietQueue(t *testing.T) {
 	}
 }
 
-// TestProposeQuietCounter checks that the code alone raises a question about the option free for a global variable, if no
-// connection begins.
+// TestProposeQuietCounter checks that the code alone raises a question about the option free for a
+// global variable, if no connection begins.
 func TestProposeQuietCounter(t *testing.T) {
 	bss := sampledMap("bss", mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16, MaxEntries: 1}, nil)
 	bss.Globals, bss.samples.Uses = true, []code.Use{{Member: code.Member{At: 8, Bytes: 8}, Does: code.Adds}, {Member: code.Member{Bytes: 12}, Does: code.Sends}}

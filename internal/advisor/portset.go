@@ -14,9 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// A program can store its free ports as the keys of a map, here called a port set. Sampling the first elements of a port set
-// says little, because the program can allocate any of 60,000 ports. So Suggest reads the whole set before and after it samples
-// the other maps.
+// A program can store its free ports as the keys of a map, here called a port set. Sampling the
+// first elements of a port set says little, because the program can allocate any of 60,000 ports.
+// So Suggest reads the whole set before and after it samples the other maps.
 
 // portKeys is a snapshot of the keys of a map that may be a port set.
 type portKeys struct {
@@ -26,8 +26,8 @@ type portKeys struct {
 
 var errNoPorts = errors.New("these are no ports")
 
-// readPortKeys reads the keys of a port set. It returns the zero portKeys as soon as an element cannot belong to a port set. In
-// an array, every nonzero value must be 1, which marks an allocated port.
+// readPortKeys reads the keys of a port set. It returns the zero portKeys as soon as an element cannot
+// belong to a port set. In an array, every nonzero value must be 1, which marks an allocated port.
 func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys {
 	shape := m.Shape()
 	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.KeyBytes != 2 && shape.KeyBytes != 4 || shape.ValueBytes > 8 ||
@@ -57,8 +57,8 @@ func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys
 	return k
 }
 
-// takenSince returns the ports that were allocated since the snapshot k. It returns nil if there are none, or if the map is not
-// a port set.
+// takenSince returns the ports that were allocated since the snapshot k. It returns nil if there
+// are none, or if the map is not a port set.
 func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map, view *host.View) *sample.Pool {
 	if k.has == nil {
 		return nil

@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// ProposeProfiles revises proposals for the maps of programs that have a profile. A map with several profiles gets a
-// proposal for each. The other maps of such a program are not shared unless the user confirms them.
+// ProposeProfiles revises proposals for the maps of programs that have a profile. A map with
+// several profiles gets a proposal for each. The other maps of such a program are not shared unless
+// the user confirms them.
 func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal) {
 	types := func(target string) (key, value schema.Type, err error) {
 		if inner, _ := kernel.Inner(target); len(inner) > 0 {

@@ -31,8 +31,8 @@ func addFilled(kernel *fake.Kernel, name string, keyBytes, valueBytes int) *fake
 	return m
 }
 
-// TestProposeProfiles checks which profile each map gets. A result is NAME=PROFILE, with a leading # if the user must confirm
-// it.
+// TestProposeProfiles checks which profile each map gets. A result is NAME=PROFILE, with a leading #
+// if the user must confirm it.
 func TestProposeProfiles(t *testing.T) {
 	for want, sizes := range map[string]map[string][2]int{
 		"fallback_cache=katran-v2 #other=": {"fallback_cache": {40, 16}, "reals": {4, 20}, "fallback_glru": {40, 16}, "other": {8, 8}},
@@ -63,8 +63,8 @@ func TestProposeProfiles(t *testing.T) {
 	}
 }
 
-// TestProposeNumberFields checks that a row number gets a field of the kind number only if the samples show that the content
-// identifies each row.
+// TestProposeNumberFields checks that a row number gets a field of the kind number only if the
+// samples show that the content identifies each row.
 func TestProposeNumberFields(t *testing.T) {
 	numbers := func(names ...string) layout.Layout {
 		l := layout.Layout{Kind: layout.Struct, Bytes: 4 * len(names)}

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Proposal says whether and how to share a map. Package node has an alias of this type, so its exported fields and methods are
-// public API.
+// Proposal says whether and how to share a map. Package node has an alias of this type, so its
+// exported fields and methods are public API.
 type Proposal struct {
 	option.MapConfig                   // MapConfig is the proposed configuration, if Shared is true.
 	Shared           bool              // Shared is true if hosts should share the map.
@@ -25,10 +25,11 @@ type Proposal struct {
 	Because          map[string]string // Because says, by option name, why an option is set or withheld.
 	// Withheld has, by name, the options that the user must confirm because a wrong value can do harm.
 	Withheld map[string]string
-	// Unconfirmed means that sharing could do harm, so Shared is false, but MapConfig says how to share the map.
+	// Unconfirmed means that sharing could do harm, so Shared is false, but MapConfig says how to
+	// share the map.
 	Unconfirmed bool
-	// Later is always 0, and exists for compatibility. It belongs to the option expire, in whose place proposals set
-	// IdleTimeout.
+	// Later is always 0, and exists for compatibility. It belongs to the option expire, in whose
+	// place proposals set IdleTimeout.
 	Later     time.Duration
 	Questions []string // Questions say what could not be decided, and which observation would decide it.
 
@@ -78,8 +79,8 @@ type candidate struct {
 	allocators []string // allocators are the lines of the option free.
 }
 
-// propose decides which maps of a program to share, and how. It does no I/O except through observation.has. Each pass builds on
-// the earlier passes.
+// propose decides which maps of a program to share, and how. It does no I/O except through
+// observation.has. Each pass builds on the earlier passes.
 func propose(observed []observation) []Proposal {
 	var all []*candidate
 	for i := range observed {
@@ -118,8 +119,8 @@ func propose(observed []observation) []Proposal {
 	return proposals
 }
 
-// askUnreadCode tells the user why the programs could not be read. The reason is the same for all maps, so it is added only to
-// the first map that has a question.
+// askUnreadCode tells the user why the programs could not be read. The reason is the same for all
+// maps, so it is added only to the first map that has a question.
 func askUnreadCode(all []*candidate) {
 	for _, c := range all {
 		if c.codeErr != nil && len(c.Questions) > 0 {
@@ -129,8 +130,9 @@ func askUnreadCode(all []*candidate) {
 	}
 }
 
-// proposeRules finds maps of rules, such as port forwards: programs insert connections into other maps, and never insert into
-// these. A rule does not expire for lack of packets, and gets no links to other elements.
+// proposeRules finds maps of rules, such as port forwards: programs insert connections into other
+// maps, and never insert into these. A rule does not expire for lack of packets, and gets no links
+// to other elements.
 func proposeRules(all []*candidate) {
 	programsInsert := false
 	var rules []*candidate
@@ -140,8 +142,9 @@ func proposeRules(all []*candidate) {
 		case c.programsInsert():
 			programsInsert = true
 		case c.samples.Life(c.Advice).Born > 0:
-			// This map got new elements that no program inserts, so a daemon inserts connections. Then a map without inserts by
-			// programs may hold connections too, and cannot be taken for rules.
+			// This map got new elements that no program inserts, so a daemon inserts connections.
+			// Then a map without inserts by programs may hold connections too, and cannot be taken
+			// for rules.
 			return
 		case c.used && c.IdleTimeout == 0:
 			rules = append(rules, c)
@@ -176,7 +179,8 @@ func makeNamesUnique(all []*candidate) {
 	}
 }
 
-// askUnshared asks about maps that are not shared, although the code shows that connections depend on them.
+// askUnshared asks about maps that are not shared, although the code shows that connections depend
+// on them.
 func askUnshared(all []*candidate) {
 	named := func(id uint32) *candidate {
 		if at := slices.IndexFunc(all, func(o *candidate) bool { return o.ID == id }); at >= 0 {
@@ -210,7 +214,8 @@ func askUnshared(all []*candidate) {
 	}
 }
 
-// askSuspects adds one question per map about the bytes that may be host-specific, and would keep a rehearsal from saying yes.
+// askSuspects adds one question per map about the bytes that may be host-specific, and would keep a
+// rehearsal from saying yes.
 func askSuspects(all []*candidate) {
 	for _, c := range all {
 		if !c.Shared || c.samples == nil {
@@ -241,7 +246,8 @@ func askSuspects(all []*candidate) {
 	}
 }
 
-// inOrder sorts the maps so that each comes before the maps that refer to it. Maps that are not shared come last.
+// inOrder sorts the maps so that each comes before the maps that refer to it. Maps that are not
+// shared come last.
 func inOrder(all []*candidate) (sorted []*candidate) {
 	rest := slices.Clone(all)
 	for len(rest) > 0 {

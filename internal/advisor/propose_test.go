@@ -44,7 +44,8 @@ func sampledMap(name string, shape mapwatch.Shape, content func(now time.Duratio
 		Key: schema.Type{Bytes: shape.KeyBytes}, Value: schema.Type{Bytes: shape.ValueBytes}}}, content}
 }
 
-// TestPropose checks the proposals for a NAT with two tables, settings, statistics, a port counter and other maps.
+// TestPropose checks the proposals for a NAT with two tables, settings, statistics, a port counter
+// and other maps.
 func TestPropose(t *testing.T) {
 	const uptime = 10 * time.Hour
 	order := binary.BigEndian
@@ -187,7 +188,8 @@ func TestPropose(t *testing.T) {
 	}
 }
 
-// TestProposedNames checks that maps with the same name get unique names, as when a program is loaded once for each interface.
+// TestProposedNames checks that maps with the same name get unique names, as when a program is
+// loaded once for each interface.
 func TestProposedNames(t *testing.T) {
 	var all []observation
 	for _, target := range []string{"/sys/fs/bpf/eth0/maps/flows", "/sys/fs/bpf/eth1/maps/flows", "/sys/fs/bpf/eth2/maps/flows", "id:7", "id:8"} {
@@ -246,7 +248,8 @@ func TestProposedOptions(t *testing.T) {
 	}
 }
 
-// TestProposeLimits checks that the counters of a fixed-window rate limit are summed over all hosts and all CPUs.
+// TestProposeLimits checks that the counters of a fixed-window rate limit are summed over all hosts
+// and all CPUs.
 func TestProposeLimits(t *testing.T) {
 	for _, of := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash} {
 		shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 16, Type: of}
@@ -276,8 +279,8 @@ func TestProposeLimits(t *testing.T) {
 	}
 }
 
-// TestProposeRules covers the port forwards of a NAT whose program inserts its own connections. Rules must not expire, and
-// neither must elements that a daemon adds, unless some were seen to time out.
+// TestProposeRules covers the port forwards of a NAT whose program inserts its own connections. Rules
+// must not expire, and neither must elements that a daemon adds, unless some were seen to time out.
 func TestProposeRules(t *testing.T) {
 	for _, daemon := range []bool{false, true} {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
@@ -309,8 +312,8 @@ func TestProposeRules(t *testing.T) {
 	}
 }
 
-// TestProposeUnused covers elements with a timestamp that no packet was seen to update. The user is asked about that, unless
-// the code shows that packets do not update it.
+// TestProposeUnused covers elements with a timestamp that no packet was seen to update. The user is
+// asked about that, unless the code shows that packets do not update it.
 func TestProposeUnused(t *testing.T) {
 	m := sampledMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
 	var keys, values []byte

@@ -48,7 +48,8 @@ func (o *observation) uses() []code.Use {
 // programsInsert reports whether programs are known to insert elements.
 func (o *observation) programsInsert() bool { return sample.Inserts(o.samples.Uses) }
 
-// isScratch reports whether the map is a per-CPU array, a type that usually holds statistics or scratch space.
+// isScratch reports whether the map is a per-CPU array, a type that usually holds statistics or
+// scratch space.
 func (o *observation) isScratch() bool { return o.shape.IsPerCPU() && o.shape.IsArray() }
 
 // isTable reports whether the map was opened, and its keys are neither indexes nor prefixes.
@@ -56,8 +57,9 @@ func (o *observation) isTable() bool {
 	return o.samples != nil && o.has != nil && option.HasPlainKeys(o.shape)
 }
 
-// Sample reads a map repeatedly until duration has passed or ctx is done. The samples show which fields the map needs. view
-// supplies the host's clock and interfaces, and types has the meaning of option.MapOptions.Types.
+// Sample reads a map repeatedly until duration has passed or ctx is done. The samples show which
+// fields the map needs. view supplies the host's clock and interfaces, and types has the meaning of
+// option.MapOptions.Types.
 func Sample(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
 	m, err := kernel.Open(target)
 	if err != nil {
@@ -76,9 +78,9 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target
 	return m.Shape(), samples, nil
 }
 
-// Suggest samples all maps of a program, and proposes which of them hosts should share, and how. A target can be a directory of
-// pins (/sys/fs/bpf/nat/) or a pattern. In the result, each map comes before the maps that refer to it, and maps that are not
-// shared come last.
+// Suggest samples all maps of a program, and proposes which of them hosts should share, and how. A
+// target can be a directory of pins (/sys/fs/bpf/nat/) or a pattern. In the result, each map comes
+// before the maps that refer to it, and maps that are not shared come last.
 func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]Proposal, error) {
 	targets, err := expand(kernel, targets)
 	if err != nil {
@@ -112,7 +114,8 @@ func closeAll(all []observation) {
 	}
 }
 
-// observe samples each target into its element of all, and meanwhile reads the programs that use the maps. The maps stay open.
+// observe samples each target into its element of all, and meanwhile reads the programs that use
+// the maps. The maps stay open.
 func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all []observation, targets []string, types string, duration time.Duration) error {
 	w := newWatcher(view)
 	defer w.closeQueues()
@@ -203,7 +206,8 @@ func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err erro
 	return all, nil
 }
 
-// expand resolves directories and patterns to the targets of single maps, in order and without duplicates.
+// expand resolves directories and patterns to the targets of single maps, in order and without
+// duplicates.
 func expand(kernel mapwatch.Kernel, targets []string) (found []string, err error) {
 	known := make(map[uint32]bool)
 	for _, target := range targets {

@@ -26,7 +26,8 @@ func signOfPair() string {
 	return ""
 }
 
-// virtualRouter returns the name of an interface with a VRRP MAC address (RFC 9568, section 7.3), or "".
+// virtualRouter returns the name of an interface with a VRRP MAC address (RFC 9568, section 7.3),
+// or "".
 func virtualRouter(interfaces []net.Interface) string {
 	for _, i := range interfaces {
 		for _, version := range []byte{1, 2} { // 1 stands for IPv4, and 2 for IPv6.
@@ -41,8 +42,9 @@ func virtualRouter(interfaces []net.Interface) string {
 const ifOneActive = ". This configuration is right with one active host or with several. If only one at a time carries the traffic, " +
 	"run this again with --apply takeover: then the program on standby cannot delete what is in use (docs/failover.md)"
 
-// askTakeover asks the user whether only one host is active at a time, if there is evidence of an active/standby pair. The
-// evidence is no proof: with two virtual addresses, both hosts of a pair are active.
+// askTakeover asks the user whether only one host is active at a time, if there is evidence of an
+// active/standby pair. The evidence is no proof: with two virtual addresses, both hosts of a pair
+// are active.
 func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
 		if p := &all[i]; evidence != "" && p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0) && !option.HasInner(p.MapConfig) {
@@ -52,7 +54,8 @@ func askTakeover(all []Proposal, evidence string) {
 	}
 }
 
-// ProposeTakeover adapts the result of Suggest to a cluster in which only one host at a time carries the traffic.
+// ProposeTakeover adapts the result of Suggest to a cluster in which only one host at a time
+// carries the traffic.
 func ProposeTakeover(all []Proposal) {
 	for i := range all {
 		p := &all[i]

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// TestAskTakeover checks that the question about the option apply comes only with evidence of an active/standby pair.
+// TestAskTakeover checks that the question about the option apply comes only with evidence of an
+// active/standby pair.
 func TestAskTakeover(t *testing.T) {
 	plain := net.Interface{Name: "eth0", HardwareAddr: net.HardwareAddr{0, 0, 0x5e, 0, 0x53, 1}}
 	if name := virtualRouter([]net.Interface{{Name: "lo"}, plain}); name != "" {
@@ -26,7 +27,8 @@ func TestAskTakeover(t *testing.T) {
 	}
 }
 
-// TestProposeTakeover checks that each shared map that supports "apply: takeover" gets it, and loses the question about it.
+// TestProposeTakeover checks that each shared map that supports "apply: takeover" gets it, and
+// loses the question about it.
 func TestProposeTakeover(t *testing.T) {
 	proposal := func(target string, shared bool) Proposal {
 		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: option.MapConfig{Target: target, MapOptions: option.MapOptions{IdleTimeout: time.Hour}}}

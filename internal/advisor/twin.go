@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// proposeTwins gives each map without traffic the options of a busy twin. Twins are the IPv4 and IPv6 versions of a map, or
-// maps whose values have the same struct type.
+// proposeTwins gives each map without traffic the options of a busy twin. Twins are the IPv4 and
+// IPv6 versions of a map, or maps whose values have the same struct type.
 func proposeTwins(all []*candidate) {
 	for _, c := range all {
 		for _, busy := range all {
@@ -23,8 +23,8 @@ func proposeTwins(all []*candidate) {
 	}
 }
 
-// copyTwin gives c the options of the map busy if their names differ only in the IP version, or if c is empty and both have the
-// same value struct.
+// copyTwin gives c the options of the map busy if their names differ only in the IP version, or if
+// c is empty and both have the same value struct.
 func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if c.samples == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
 		return
@@ -57,8 +57,9 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	for _, f := range fields {
 		copied = append(copied, f.Field)
 	}
-	// The code can make bytes of the empty map look host-specific. If the busy twin's values show that they are not, the bytes
-	// are declared the same on all hosts. Otherwise a rehearsal, which finds no values to check, would ask about them.
+	// The code can make bytes of the empty map look host-specific. If the busy twin's values show
+	// that they are not, the bytes are declared the same on all hosts. Otherwise a rehearsal, which
+	// finds no values to check, would ask about them.
 	for _, f := range sample.Suspects(c.samples, copied) {
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name
@@ -72,7 +73,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 			fields = append(fields, f)
 		}
 	}
-	// A map with the same value struct can have another timeout, so c keeps the options that were derived from the code.
+	// A map with the same value struct can have another timeout, so c keeps the options that were
+	// derived from the code.
 	keepsOptions := c.Shared && !byVersion && len(c.Advice.Fields) > 0 && !busy.Advice.HasKind(schema.Count)
 	c.Advice = sample.Advice{Fields: fields}
 	defer c.takeFields()
@@ -100,8 +102,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	}
 }
 
-// hasKeyOrderOf reports whether the struct members that the keys of both maps have in common are in the same order. A line of
-// the option keeps lists the parts of a key in that order.
+// hasKeyOrderOf reports whether the struct members that the keys of both maps have in common are in
+// the same order. A line of the option keeps lists the parts of a key in that order.
 func (c *candidate) hasKeyOrderOf(twin *candidate) bool {
 	if c.samples == nil || twin.samples == nil {
 		return false
@@ -115,8 +117,8 @@ func (c *candidate) hasKeyOrderOf(twin *candidate) bool {
 	return slices.IsSorted(places)
 }
 
-// hasAlike reports whether the name of a field denotes the same data in c as in its twin. A byte range does so only if the keys
-// or values of both maps have the same size.
+// hasAlike reports whether the name of a field denotes the same data in c as in its twin. A byte
+// range does so only if the keys or values of both maps have the same size.
 func (c *candidate) hasAlike(twin *candidate, f sample.Advised) bool {
 	if strings.HasPrefix(f.Name, "key[") {
 		return c.samples.Key.Bytes == twin.samples.Key.Bytes
@@ -130,7 +132,8 @@ func (o *observation) isEmpty() bool {
 	return elements == 0 && o.err == nil
 }
 
-// isEmptyLike reports whether a map is empty, and its values are of the same named struct as those of another map.
+// isEmptyLike reports whether a map is empty, and its values are of the same named struct as those
+// of another map.
 func (o *observation) isEmptyLike(other *observation) bool {
 	l := o.samples.Value.Layout
 	return o.isEmpty() && HostLocalMember(o.samples.Key.Layout) == "" && !o.shape.IsArray() &&

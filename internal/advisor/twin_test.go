@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestSuggestPart checks that suggest tells the user if it has compared only part of a large map with the other maps.
+// TestSuggestPart checks that suggest tells the user if it has compared only part of a large map
+// with the other maps.
 func TestSuggestPart(t *testing.T) {
 	for elements, says := range map[int]bool{sample.MostRead / 2: false, 4 * sample.MostRead: true} {
 		kernel := fake.NewKernel(nil)
@@ -38,8 +39,8 @@ func TestSuggestPart(t *testing.T) {
 	}
 }
 
-// TestTwinOfGlobals checks that the global variables of two programs are never twins. Their offsets differ, even if their names
-// differ only in the IP version.
+// TestTwinOfGlobals checks that the global variables of two programs are never twins. Their offsets
+// differ, even if their names differ only in the IP version.
 func TestTwinOfGlobals(t *testing.T) {
 	shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}
 	four, six := sampledMap("nat4.bss", shape, nil), sampledMap("nat6.bss", shape, nil)
@@ -52,8 +53,9 @@ func TestTwinOfGlobals(t *testing.T) {
 	}
 }
 
-// TestTwinByStruct checks that an empty map gets the fields of a busy map with the same value struct. It does not get keeps,
-// which would lead into the wrong table. A map keyed by sockets, or an unreadable map, is not a twin.
+// TestTwinByStruct checks that an empty map gets the fields of a busy map with the same value
+// struct. It does not get keeps, which would lead into the wrong table. A map keyed by sockets, or
+// an unreadable map, is not a twin.
 func TestTwinByStruct(t *testing.T) {
 	member := func(name string) layout.Layout {
 		return layout.Layout{Kind: layout.Struct, Type: "struct " + name, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}}}
@@ -86,8 +88,8 @@ func TestTwinByStruct(t *testing.T) {
 	}
 }
 
-// TestProposeTypes checks that the option types is left out if no option names a struct member, because the agent would refuse
-// it.
+// TestProposeTypes checks that the option types is left out if no option names a struct member,
+// because the agent would refuse it.
 func TestProposeTypes(t *testing.T) {
 	m := sampledMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
 	m.typesFile, m.samples.Uses = "nat.o", []code.Use{inserts}
@@ -96,8 +98,8 @@ func TestProposeTypes(t *testing.T) {
 	}
 }
 
-// counting returns the observation of a map with 10 elements that was read 20 times. value returns an element's value at a
-// given time.
+// counting returns the observation of a map with 10 elements that was read 20 times. value returns
+// an element's value at a given time.
 func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) observation {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
 	m.samples.Uses = uses
@@ -113,8 +115,8 @@ func counting(name string, value func(now time.Duration) []byte, uses ...code.Us
 	return m.observation
 }
 
-// TestProposeBans checks that a daemon's bans get no refresh, although programs count their packets. With refresh, a host that
-// still gets such packets would undo the end of a ban.
+// TestProposeBans checks that a daemon's bans get no refresh, although programs count their
+// packets. With refresh, a host that still gets such packets would undo the end of a ban.
 func TestProposeBans(t *testing.T) {
 	counter := code.Member{Bytes: 8}
 	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
@@ -136,8 +138,8 @@ func TestProposeBans(t *testing.T) {
 	}
 }
 
-// TestTwinOfLimits checks that an empty IPv6 map gets the rate-limit window that the IPv4 traffic shows, although the code
-// shows only a timestamp.
+// TestTwinOfLimits checks that an empty IPv6 map gets the rate-limit window that the IPv4 traffic
+// shows, although the code shows only a timestamp.
 func TestTwinOfLimits(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}}
 	six := sampledMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
@@ -153,8 +155,8 @@ func TestTwinOfLimits(t *testing.T) {
 	}
 }
 
-// TestTwinWithoutFields checks that an empty IPv6 map that programs insert into gets a time field that only the IPv4 traffic
-// shows.
+// TestTwinWithoutFields checks that an empty IPv6 map that programs insert into gets a time field
+// that only the IPv4 traffic shows.
 func TestTwinWithoutFields(t *testing.T) {
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
 	six.samples.Uses = []code.Use{inserts}
@@ -167,8 +169,8 @@ func TestTwinWithoutFields(t *testing.T) {
 	}
 }
 
-// TestTwinGetsAllFields checks that an empty map gets its busy twin's time field beside the counter that the code shows. A
-// false interface gets the kind same, because the twin's values refute it.
+// TestTwinGetsAllFields checks that an empty map gets its busy twin's time field beside the counter
+// that the code shows. A false interface gets the kind same, because the twin's values refute it.
 func TestTwinGetsAllFields(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.IsInterface}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
@@ -183,8 +185,8 @@ func TestTwinGetsAllFields(t *testing.T) {
 	}
 }
 
-// TestTwinWithAnotherKeyOrder checks that keeps is not copied to a twin whose key has another order, because a link lists the
-// parts of a key in order.
+// TestTwinWithAnotherKeyOrder checks that keeps is not copied to a twin whose key has another
+// order, because a link lists the parts of a key in order.
 func TestTwinWithAnotherKeyOrder(t *testing.T) {
 	table := func(name, first, second string) *candidate {
 		number := layout.Layout{Kind: layout.Int, Bytes: 4}

@@ -19,17 +19,19 @@ import (
 )
 
 const (
-	// readInterval is the time between two reads of a map. Rate limits have windows of a second or more, and it takes two reads
-	// within one window to see a counter grow.
+	// readInterval is the time between two reads of a map. Rate limits have windows of a second or
+	// more, and it takes two reads within one window to see a counter grow.
 	readInterval = 700 * time.Millisecond
-	// readBudget is the CPU time for all reads of one interval. Beyond it, the most expensive maps are read less often.
+	// readBudget is the CPU time for all reads of one interval. Beyond it, the most expensive maps
+	// are read less often.
 	readBudget = readInterval / 50
-	// longArray is the length above which only the first elements of an array are read, because a scan would also read every
-	// unused element.
+	// longArray is the length above which only the first elements of an array are read, because a
+	// scan would also read every unused element.
 	longArray = 1 << 18
 )
 
-// watcher reads maps repeatedly. It reads them in sequence, so the order of the reads is known even if the process stalls.
+// watcher reads maps repeatedly. It reads them in sequence, so the order of the reads is known even
+// if the process stalls.
 type watcher struct {
 	view      *host.View
 	queues    []queue
@@ -69,7 +71,8 @@ type queue struct {
 	*sample.Pool
 }
 
-// addQueue starts sampling a queue, and returns its samples. It returns nil if the target is not a queue or stack.
+// addQueue starts sampling a queue, and returns its samples. It returns nil if the target is not a
+// queue or stack.
 func (w *watcher) addQueue(kernel mapwatch.Kernel, target string) *sample.Pool {
 	list, err := kernel.FreeList(target)
 	if err != nil {
@@ -80,7 +83,8 @@ func (w *watcher) addQueue(kernel mapwatch.Kernel, target string) *sample.Pool {
 	return q.Pool
 }
 
-// pollQueues samples the front of each queue. It runs before each read of a map, to show which ports were free at that time.
+// pollQueues samples the front of each queue. It runs before each read of a map, to show which
+// ports were free at that time.
 func (w *watcher) pollQueues() {
 	for _, q := range w.queues {
 		next, err := q.list.Next()
@@ -107,7 +111,8 @@ func (w *watcher) add(samples *sample.Watched, kernel ...mapwatch.Map) *watchedM
 	return m
 }
 
-// run reads the maps until duration has passed or ctx ends. It reads each map at least once, however busy the host is.
+// run reads the maps until duration has passed or ctx ends. It reads each map at least once,
+// however busy the host is.
 func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	if err := w.view.Begin(false); err != nil {
 		return err
@@ -131,8 +136,9 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	}
 }
 
-// took records the CPU time of a read. The cost is the shorter of the last two times, because the first read also allocates
-// memory and any read can be disturbed. A first read counts at once only if it exceeds the whole budget.
+// took records the CPU time of a read. The cost is the shorter of the last two times, because the
+// first read also allocates memory and any read can be disturbed. A first read counts at once only
+// if it exceeds the whole budget.
 func (m *watchedMap) took(d time.Duration) {
 	if m.reads == 0 && d > readBudget {
 		m.last = d
@@ -141,7 +147,8 @@ func (m *watchedMap) took(d time.Duration) {
 	m.reads++
 }
 
-// needs returns the CPU time that the map should get in each interval. A large map that has always been empty gets little.
+// needs returns the CPU time that the map should get in each interval. A large map that has always
+// been empty gets little.
 func (m *watchedMap) needs() time.Duration {
 	if elements, _ := m.samples.Len(); elements == 0 {
 		return min(m.cost, readBudget/20)
@@ -149,8 +156,8 @@ func (m *watchedMap) needs() time.Duration {
 	return m.cost
 }
 
-// due divides the CPU budget of one interval among the maps, and returns the maps that have enough credit for a read. The
-// shares are max-min fair: equal, but no more than a map needs.
+// due divides the CPU budget of one interval among the maps, and returns the maps that have enough
+// credit for a read. The shares are max-min fair: equal, but no more than a map needs.
 func due(all []*watchedMap) (now []*watchedMap) {
 	all = slices.DeleteFunc(slices.Clone(all), func(m *watchedMap) bool { return m.err != nil })
 	left := readBudget
@@ -176,7 +183,8 @@ func threadTime() time.Duration {
 
 var errEnough = errors.New("these elements are enough")
 
-// read samples the first elements of the map once. If several inner maps have the same key, the first inner map counts.
+// read samples the first elements of the map once. If several inner maps have the same key, the
+// first inner map counts.
 func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 	facts := view.Host()
 	began, err := view.Monotonic()

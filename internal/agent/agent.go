@@ -21,20 +21,21 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// exitStuck is the exit code of an agent that hangs. Service managers restart the agent after this code.
+// exitStuck is the exit code of an agent that hangs. Service managers restart the agent after this
+// code.
 const exitStuck = 1
 
 // stackDumpTimeout limits how long a hung agent tries to print its goroutine stacks.
 const stackDumpTimeout = 5 * time.Second
 
-// Run replicates until ctx ends or the agent is told to leave, and logs to stderr. SIGHUP reloads the
-// options from source. If the node hangs, Run exits the process. With o.Check, Run only prints to stdout
-// whether the agent could start.
+// Run replicates until ctx ends or the agent is told to leave, and logs to stderr. SIGHUP reloads
+// the options from source. If the node hangs, Run exits the process. With o.Check, Run only prints
+// to stdout whether the agent could start.
 func Run(ctx context.Context, o config.Options, source *config.Source, stdout, stderr io.Writer) error {
 	// A closed log pipe must not kill the agent.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Child processes would inherit signal.Ignore.
-	// A panic must end in SIGABRT. Go's default, exit code 2, is also our code for an invalid configuration,
-	// after which the service manager does not restart the agent.
+	// A panic must end in SIGABRT. Go's default, exit code 2, is also our code for an invalid
+	// configuration, after which the service manager does not restart the agent.
 	debug.SetTraceback("crash")
 	level := new(slog.LevelVar)
 	level.Set(o.LogLevel)
@@ -164,8 +165,8 @@ func startHTTP(server *api.Server, o config.Options) (stop func(), err error) {
 	return stop, nil
 }
 
-// listen binds the endpoint of a flag. An unusable socket path is a configuration error, because a restart
-// cannot fix it.
+// listen binds the endpoint of a flag. An unusable socket path is a configuration error, because a
+// restart cannot fix it.
 func listen(flag string, e api.Endpoint) (net.Listener, error) {
 	listener, err := e.Listen(flag)
 	for _, path := range []error{syscall.ENOENT, syscall.ENOTDIR, syscall.ENOTSOCK, syscall.EROFS} {

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// configReadWait is how long a status waits for the configuration file. Health checks query the status, and a
-// stalled disk must not fail them.
+// configReadWait is how long a status waits for the configuration file. Health checks query the
+// status, and a stalled disk must not fail them.
 const configReadWait = 100 * time.Millisecond
 
 // configFile tracks whether the configuration file is in force. Safe for concurrent use.
@@ -28,7 +28,8 @@ type configFile struct {
 	refused bool           // refused means that the last reload has failed.
 	present config.FileSum // present identifies the text that the last complete read has found.
 	missing bool           // missing means that the last complete read has found no file.
-	// reading is nil unless a read is in progress. It is closed when that read ends, or after configReadWait.
+	// reading is nil unless a read is in progress. It is closed when that read ends, or after
+	// configReadWait.
 	reading <-chan struct{}
 }
 
@@ -50,8 +51,9 @@ func (f *configFile) noteRefusal() {
 	f.refused = true
 }
 
-// ConfigAdvice says how to put the file in force, or returns nil if it is in force. While the disk stalls, the
-// advice rests on the last complete read. It quotes nothing from the file, because every user may read the status.
+// ConfigAdvice says how to put the file in force, or returns nil if it is in force. While the disk
+// stalls, the advice rests on the last complete read. It quotes nothing from the file, because
+// every user may read the status.
 func (f *configFile) ConfigAdvice() []string {
 	if f.path == "" {
 		return nil
@@ -75,7 +77,8 @@ func (f *configFile) ConfigAdvice() []string {
 	return []string{"the configuration file " + f.path + " " + text}
 }
 
-// startRead reads the file in the background, unless a read is in progress. It returns configFile.reading.
+// startRead reads the file in the background, unless a read is in progress. It returns
+// configFile.reading.
 func (f *configFile) startRead() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -100,7 +103,8 @@ func (f *configFile) startRead() <-chan struct{} {
 	return f.reading
 }
 
-// advisedNode is the Node that the HTTP server gets. The server adds ConfigAdvice to the advice in /v1/status.
+// advisedNode is the Node that the HTTP server gets. The server adds ConfigAdvice to the advice in
+// /v1/status.
 type advisedNode struct {
 	*node.Node
 	*configFile

@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/config"
 )
 
-// keyringInterval is the time between two reads of the keyring file. New keys apply once two reads in a row agree, so
-// that a half-written file does not count. Polling also follows the symbolic links that Kubernetes swaps.
+// keyringInterval is the time between two reads of the keyring file. New keys apply once two reads
+// in a row agree, so that a half-written file does not count. Polling also follows the symbolic
+// links that Kubernetes swaps.
 const keyringInterval = 5 * time.Second
 
 type keys [][]byte
@@ -26,8 +27,8 @@ type keyringFile struct {
 
 	mu   sync.Mutex // mu is never held during a read or write of the file, whose disk may hang.
 	path string
-	// known has the keys that the agent last read from the file or wrote to it. The keys in force differ from known
-	// if 'mapgossip keys' could not write the file.
+	// known has the keys that the agent last read from the file or wrote to it. The keys in force
+	// differ from known if 'mapgossip keys' could not write the file.
 	known   keys
 	pending keys   // pending has the keys of the last read, which the next read must confirm.
 	fault   string // fault is the error of the last read.
@@ -53,7 +54,8 @@ func (f *keyringFile) knows(content keys) bool {
 	return content.equal(f.known)
 }
 
-// write saves rotated keys, as node.Config.KeepKeyring. It does not overwrite an edit that the agent has yet to apply.
+// write saves rotated keys, as node.Config.KeepKeyring. It does not overwrite an edit that the
+// agent has yet to apply.
 func (f *keyringFile) write(content [][]byte) error {
 	path := f.name()
 	if present, err := config.ReadKeyring(path); err == nil && !f.knows(present) {
@@ -66,8 +68,8 @@ func (f *keyringFile) write(content [][]byte) error {
 	return err
 }
 
-// watch calls apply with each new, stable content of the file, until ctx ends. pause adjusts the polling
-// interval, so that each read coincides with another wakeup of the process.
+// watch calls apply with each new, stable content of the file, until ctx ends. pause adjusts the
+// polling interval, so that each read coincides with another wakeup of the process.
 func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.Duration, apply func(keys) error) {
 	for {
 		select {
@@ -89,8 +91,8 @@ func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.
 	}
 }
 
-// isNew records the result of a read, and reports whether two reads in a row have found the same new keys. It warns
-// once if two reads in a row fail alike.
+// isNew records the result of a read, and reports whether two reads in a row have found the same
+// new keys. It warns once if two reads in a row fail alike.
 func (f *keyringFile) isNew(content keys, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

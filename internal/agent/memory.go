@@ -25,8 +25,8 @@ const (
 // In cgroup version 1, a limit above unlimited means that there is none.
 const unlimited = 1 << 60
 
-// memoryLimit returns the lowest memory limit of this process's cgroup and its ancestors in bytes, or 0 if there is
-// none. root is the root of the file system.
+// memoryLimit returns the lowest memory limit of this process's cgroup and its ancestors in bytes,
+// or 0 if there is none. root is the root of the file system.
 func memoryLimit(root fs.FS) (limit int64) {
 	cgroups, _ := fs.ReadFile(root, "proc/self/cgroup") // Without cgroups, there is no limit.
 	for line := range strings.Lines(string(cgroups)) {
@@ -38,7 +38,8 @@ func memoryLimit(root fs.FS) (limit int64) {
 		case len(fields) != 3 || fields[1] != "":
 			continue
 		}
-		// A container may see its own cgroup at the mount point, under another path than the one in the line.
+		// A container may see its own cgroup at the mount point, under another path than the one in
+		// the line.
 		for dir := path.Join("/", fields[2]); ; dir = path.Dir(dir) {
 			text, _ := fs.ReadFile(root, path.Join(mount, dir, file))
 			if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n < unlimited && (limit == 0 || n < limit) {
@@ -65,14 +66,16 @@ func memoryWarning(limit int64, shapes []mapwatch.Shape) string {
 		"raise the limit (Kubernetes: resources.limits.memory; systemd: MemoryMax=), or replicate smaller maps", need>>20, limit>>20)
 }
 
-// memoryWatch warns before the maps outgrow the memory limit, because a killed agent cannot say why it ended.
+// memoryWatch warns before the maps outgrow the memory limit, because a killed agent cannot say why
+// it ended.
 type memoryWatch struct {
 	limit  int64
 	log    *slog.Logger
 	warned string
 }
 
-// checkTargets compares the limit with the maps that exist at the start, because restoring their state may already exceed it.
+// checkTargets compares the limit with the maps that exist at the start, because restoring their
+// state may already exceed it.
 func (w *memoryWatch) checkTargets(c node.Config) {
 	if w.limit == 0 {
 		return
@@ -100,7 +103,8 @@ func (w *memoryWatch) checkTargets(c node.Config) {
 	w.check(shapes)
 }
 
-// checkStatus compares the limit with the maps in a status, which include maps that appeared after the start.
+// checkStatus compares the limit with the maps in a status, which include maps that appeared after
+// the start.
 func (w *memoryWatch) checkStatus(s node.Status) {
 	var shapes []mapwatch.Shape
 	for _, m := range s.Maps {

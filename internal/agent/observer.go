@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// checkNode creates a Node and closes it without running it. It returns the recorded kernel calls even if
-// node.New fails.
+// checkNode creates a Node and closes it without running it. It returns the recorded kernel calls
+// even if node.New fails.
 func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	seen := &observer{maps: make(map[string]mapwatch.Shape), missing: make(map[string]error), matched: make(map[string][]string), inner: make(map[string][]string)}
 	host, err := mapwatch.OpenHost()
@@ -55,8 +55,8 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	return seen, n.Close()
 }
 
-// observer wraps the kernel, and records the results of a Node's calls for the report of --check. It is not
-// safe for concurrent use.
+// observer wraps the kernel, and records the results of a Node's calls for the report of --check.
+// It is not safe for concurrent use.
 type observer struct {
 	mapwatch.Kernel
 	host          *mapwatch.Host

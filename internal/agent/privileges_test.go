@@ -106,7 +106,8 @@ func TestClosedFiles(t *testing.T) {
 	}
 }
 
-// A program that the agent executes regains none of the dropped capabilities, even if the agent runs as root.
+// A program that the agent executes regains none of the dropped capabilities, even if the agent
+// runs as root.
 func TestNoPrivilegesByExecuting(t *testing.T) {
 	const inChild = "MAPGOSSIP_TEST_EXECUTE"
 	if os.Getenv(inChild) == "1" {

@@ -29,9 +29,9 @@ func awaitsDirectory(e api.Endpoint, dir string) bool {
 	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
 }
 
-// restrictToUnit drops the capabilities that the systemd unit does not grant, so that --check predicts what
-// the service can do. It returns the names of the remaining capabilities, or "" if the unit is not
-// installed. It searches for systemctl in path, which has the form of $PATH.
+// restrictToUnit drops the capabilities that the systemd unit does not grant, so that --check
+// predicts what the service can do. It returns the names of the remaining capabilities, or "" if
+// the unit is not installed. It searches for systemctl in path, which has the form of $PATH.
 func restrictToUnit(ctx context.Context, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()

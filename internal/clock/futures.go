@@ -11,8 +11,8 @@ import (
 // network, so there must be a limit.
 const maxFutures = 16
 
-// Futures has the members, by ID, whose entries a map refused because their timestamps lie too far in the future. The zero
-// value is empty.
+// Futures has the members, by ID, whose entries a map refused because their timestamps lie too far
+// in the future. The zero value is empty.
 type Futures map[string]future
 
 // future records the latest refusal of one member's entries.
@@ -31,9 +31,10 @@ func (f *Futures) Add(member string, refused, wall int64) {
 	}
 }
 
-// Forget drops the members whose refusals are over. These are the members whose last refusal was before the parameter "since"
-// (boot clock), and those whose refused timestamps do not exceed "latest", the highest wall time that the map accepts by now.
-// Anti-entropy offers the refused entries again, and the map then accepts them.
+// Forget drops the members whose refusals are over. These are the members whose last refusal was
+// before the parameter "since" (boot clock), and those whose refused timestamps do not exceed
+// "latest", the highest wall time that the map accepts by now. Anti-entropy offers the refused
+// entries again, and the map then accepts them.
 func (f Futures) Forget(since, latest int64) {
 	for member, last := range f {
 		if last.refused < since || last.wall <= latest {
@@ -42,8 +43,8 @@ func (f Futures) Forget(since, latest int64) {
 	}
 }
 
-// Describe returns a message that names the members whose entries are refused, or "" if there are none. wall is the current
-// time.
+// Describe returns a message that names the members whose entries are refused, or "" if there are
+// none. wall is the current time.
 func (f Futures) Describe(wall int64, skew time.Duration) string {
 	if len(f) == 0 {
 		return ""

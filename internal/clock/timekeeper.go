@@ -8,18 +8,20 @@ import (
 	"time"
 )
 
-// Timekeeper gives the time for the timestamps of local changes, and for deciding whether another member's timestamp lies in
-// the future. That time is normally the host's wall clock. If the host is ahead of more than half of the other members by more
-// than the allowed skew, it is the median of their clocks, so that no timestamp lies in their future. A clock that is behind is
-// not corrected, because its timestamps harm no other member.
+// Timekeeper gives the time for the timestamps of local changes, and for deciding whether another
+// member's timestamp lies in the future. That time is normally the host's wall clock. If the host
+// is ahead of more than half of the other members by more than the allowed skew, it is the median
+// of their clocks, so that no timestamp lies in their future. A clock that is behind is not
+// corrected, because its timestamps harm no other member.
 //
 // A Timekeeper stores each clock as its difference to this host's boot clock, which runs while
 // the host sleeps and which no program sets. So it does not matter when a clock was measured.
 // If this host's wall clock is set, the next Read takes that into account.
 //
-// Wall uses the latest known offset, even for a moment before the wall clock was set. Setting a clock usually corrects it, and
-// otherwise the other clocks reveal the error. So no timestamp lies in the future, unless the key's previous entry does. If
-// Wall used the offset of that earlier moment, timestamps would lie in the future whenever the clock was set back.
+// Wall uses the latest known offset, even for a moment before the wall clock was set. Setting a
+// clock usually corrects it, and otherwise the other clocks reveal the error. So no timestamp lies
+// in the future, unless the key's previous entry does. If Wall used the offset of that earlier
+// moment, timestamps would lie in the future whenever the clock was set back.
 type Timekeeper struct {
 	skew   int64      // skew is the allowed difference between clocks, in nanoseconds.
 	own    int64      // own is this host's wall clock minus its boot clock.
@@ -29,8 +31,9 @@ type Timekeeper struct {
 	logged relation   // logged is the relation that was last logged.
 }
 
-// comparison is the result of comparing this host's clock with those of the other members. A disagreement ends only at a
-// smaller difference than it begins (see steadyShare), so that a clock at the limit does not flap.
+// comparison is the result of comparing this host's clock with those of the other members. A
+// disagreement ends only at a smaller difference than it begins (see steadyShare), so that a clock
+// at the limit does not flap.
 type comparison struct {
 	relation relation
 	ahead    int // ahead counts the clocks that this host leads by more than the skew.
@@ -55,16 +58,18 @@ const (
 // NewTimekeeper returns a Timekeeper that allows clocks to differ by skew.
 func NewTimekeeper(skew time.Duration) *Timekeeper { return &Timekeeper{skew: int64(skew)} }
 
-// Read records one reading of this host's wall clock, made between two readings of its boot clock, all in nanoseconds. The
-// offset between the two clocks is adjusted only as far as these readings prove, so a stall between them does no harm.
+// Read records one reading of this host's wall clock, made between two readings of its boot clock,
+// all in nanoseconds. The offset between the two clocks is adjusted only as far as these readings
+// prove, so a stall between them does no harm.
 func (k *Timekeeper) Read(wall, before, after int64) {
 	k.own = min(max(k.own, wall-after), wall-before)
 	k.compare()
 }
 
-// SetOthers records the wall clocks of the other live members, each minus this host's boot clock. Call it once a tick. unknown
-// is how many live members have an unknown clock. If very few clocks are known, SetOthers keeps the previous set for some
-// ticks, because those few may be wrong. The Timekeeper takes ownership of the slice.
+// SetOthers records the wall clocks of the other live members, each minus this host's boot clock.
+// Call it once a tick. unknown is how many live members have an unknown clock. If very few clocks
+// are known, SetOthers keeps the previous set for some ticks, because those few may be wrong. The
+// Timekeeper takes ownership of the slice.
 func (k *Timekeeper) SetOthers(others []int64, unknown int) {
 	if len(others) < min(fewClocks, len(others)+unknown) && k.waited < fewPatience {
 		k.waited++
@@ -84,7 +89,8 @@ func (k *Timekeeper) compare() {
 	k.state = s
 }
 
-// compareBy compares the clocks for a given skew. It never adds the skew to a clock, so a huge skew cannot overflow.
+// compareBy compares the clocks for a given skew. It never adds the skew to a clock, so a huge skew
+// cannot overflow.
 func (k *Timekeeper) compareBy(skew int64) (s comparison) {
 	n := len(k.others)
 	s.ahead = sort.Search(n, func(i int) bool { return k.own-k.others[i] <= skew })
@@ -103,8 +109,8 @@ func (k *Timekeeper) compareBy(skew int64) (s comparison) {
 // median returns the lower median of the other clocks. At least one clock must be known.
 func (k *Timekeeper) median() int64 { return k.others[(len(k.others)-1)/2] }
 
-// Wall converts a time of the boot clock to the wall time for timestamps, in nanoseconds since 1970. It preserves the order of
-// times until the next Read or SetOthers.
+// Wall converts a time of the boot clock to the wall time for timestamps, in nanoseconds since 1970.
+// It preserves the order of times until the next Read or SetOthers.
 func (k *Timekeeper) Wall(boot int64) int64 {
 	if k.state.relation == clockAhead {
 		return boot + k.median()
@@ -126,8 +132,8 @@ func (k *Timekeeper) Offset() time.Duration {
 	return time.Duration(k.own - k.median())
 }
 
-// Describe returns a message that says how this host's clock disagrees with most others, with the consequence and the remedy.
-// It returns "" if the clock agrees.
+// Describe returns a message that says how this host's clock disagrees with most others, with the
+// consequence and the remedy. It returns "" if the clock agrees.
 func (k *Timekeeper) Describe() string {
 	those, fix := fmt.Sprintf("those of %d of %d other members", max(k.state.ahead, k.state.behind), len(k.others)), "fix this host's clock (NTP)"
 	if len(k.others) == 1 {
@@ -149,7 +155,8 @@ func (k *Timekeeper) Describe() string {
 // Others returns how many clocks of other members are known.
 func (k *Timekeeper) Others() int { return len(k.others) }
 
-// LogChange logs if this host's clock has begun or ceased to disagree with most others since the last call.
+// LogChange logs if this host's clock has begun or ceased to disagree with most others since the
+// last call.
 func (k *Timekeeper) LogChange(log *slog.Logger) {
 	s := k.state
 	if s.relation == k.logged {

@@ -28,8 +28,8 @@ func (c *Source) separateEndpoint(flag string, http api.Endpoint) api.Endpoint {
 	return e
 }
 
-// bind parses a flag as the address to listen on for members. It returns byDefault if the flag is empty or
-// invalid.
+// bind parses a flag as the address to listen on for members. It returns byDefault if the flag is
+// empty or invalid.
 func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	text := c.Text(flag)
 	if text == "" {
@@ -43,8 +43,8 @@ func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	return bind
 }
 
-// advertise parses a flag as the address that other members dial. It returns the zero address if the flag
-// is empty or invalid.
+// advertise parses a flag as the address that other members dial. It returns the zero address if
+// the flag is empty or invalid.
 func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
 	text := c.Text(flag)
 	if text == "" {
@@ -85,7 +85,8 @@ func splitSeeds(text string) []string {
 	return seeds
 }
 
-// parseAddress parses IP, IP:PORT, [IP] or [IP]:PORT. The argument port applies if the text has no port.
+// parseAddress parses IP, IP:PORT, [IP] or [IP]:PORT. The argument port applies if the text has no
+// port.
 func parseAddress(text string, port uint16) (netip.AddrPort, error) {
 	if host, digits, err := net.SplitHostPort(text); err == nil {
 		text = net.JoinHostPort(host, digits) // Joining again removes brackets around an IPv4 address.

@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// LoadNode reads the agent's configuration file for a program that embeds a Node. The file need not have maps, and the
-// environment is ignored. Settings that only the daemon has, such as http, are validated and have no effect.
-// mapgossip.LoadConfig states the whole contract.
+// LoadNode reads the agent's configuration file for a program that embeds a Node. The file need not
+// have maps, and the environment is ignored. Settings that only the daemon has, such as http, are
+// validated and have no effect. mapgossip.LoadConfig states the whole contract.
 func LoadNode(path string) (node.Config, error) {
 	if path == "" {
 		return node.Config{}, Usage(errors.New("read configuration: the path is empty: name a file, such as /etc/mapgossip/agent.yaml"))

@@ -15,8 +15,8 @@ import (
 
 const environmentPrefix = "MAPGOSSIP_"
 
-// trailingComment matches a comment after a value. systemd and docker pass it on as part of the value; after
-// a closing quote, systemd drops the blank before the #.
+// trailingComment matches a comment after a value. systemd and docker pass it on as part of the
+// value; after a closing quote, systemd drops the blank before the #.
 var trailingComment = regexp.MustCompile(`(?s)(^|\s+)#.*|#\s.*`)
 
 // readEnvironment sets each flag that the command line lacks from its environment variable, and splits
@@ -29,8 +29,9 @@ func (c *Source) readEnvironment() {
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
 			return
 		}
-		// The flags --members and --map of 'status' ignore the environment, because their variables mean something else:
-		// MAPGOSSIP_MEMBERS is the switch 'get --members' and not a number, and MAPGOSSIP_MAP configures the agent.
+		// The flags --members and --map of 'status' ignore the environment, because their variables
+		// mean something else: MAPGOSSIP_MEMBERS is the switch 'get --members' and not a number,
+		// and MAPGOSSIP_MAP configures the agent.
 		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
@@ -64,8 +65,9 @@ func (c *Source) readEnvironment() {
 	})
 }
 
-// warnUnknownVariables warns of variables that look like misspelled settings. They are not errors, because
-// Kubernetes sets variables such as MAPGOSSIP_PORT. The warnings omit the values, which may be secret.
+// warnUnknownVariables warns of variables that look like misspelled settings. They are not errors,
+// because Kubernetes sets variables such as MAPGOSSIP_PORT. The warnings omit the values, which may
+// be secret.
 func (c *Source) warnUnknownVariables() {
 	var known, short, unknown []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
@@ -122,7 +124,8 @@ func EnvironmentOf(lines []string) Environment {
 	return env
 }
 
-// environmentName returns the environment variable of a flag, such as MAPGOSSIP_STATE_DIR for state-dir.
+// environmentName returns the environment variable of a flag, such as MAPGOSSIP_STATE_DIR for
+// state-dir.
 func environmentName(flag string) string {
 	return environmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }

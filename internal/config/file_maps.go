@@ -82,8 +82,9 @@ func (f *File) readMap(n *yaml.Node) {
 			m.Types = text
 		default:
 			values := []string{text}
-			// Commas separate the values of a repeatable option, except for the option "only". A user who writes a comma there
-			// may mean that both conditions must hold, and separate values would replicate more than that.
+			// Commas separate the values of a repeatable option, except for the option "only". A
+			// user who writes a comma there may mean that both conditions must hold, and separate
+			// values would replicate more than that.
 			if options[key.Value].Several && key.Value != "only" {
 				values = strings.Split(text, ",") // No valid value contains a comma.
 			}

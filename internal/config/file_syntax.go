@@ -28,7 +28,8 @@ func (f *File) fault(line int, format string, args ...any) {
 	f.Faults = append(f.Faults, fileFault{f.path, min(max(line, 1), f.lines), fmt.Errorf(format, args...)})
 }
 
-// checkPastedText records a fault for each line that is indented with a tab or is a Markdown code fence.
+// checkPastedText records a fault for each line that is indented with a tab or is a Markdown code
+// fence.
 func (f *File) checkPastedText(text []byte) {
 	number := 0
 	for line := range bytes.Lines(text) {
@@ -95,8 +96,8 @@ func opensBracket(text []byte, at yaml.Mark) bool {
 	return at.Index < len(runes) && (runes[at.Index] == '[' || runes[at.Index] == '{')
 }
 
-// missingColonAbove returns the number of the last content line before the given line, if that content line
-// lacks a colon. Otherwise it returns 0. Comments and blank lines are skipped.
+// missingColonAbove returns the number of the last content line before the given line, if that
+// content line lacks a colon. Otherwise it returns 0. Comments and blank lines are skipped.
 func missingColonAbove(text []byte, number int) int {
 	lines := bytes.Split(text, []byte("\n"))
 	for i := number - 2; i >= 0; i-- {

@@ -158,7 +158,8 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
-// The encodings and invisible characters that editors and web pages leave in a file do not change its meaning.
+// The encodings and invisible characters that editors and web pages leave in a file do not change
+// its meaning.
 func TestFilesAsSaved(t *testing.T) {
 	const config = "log-level: warn\nmaps:\n  - target: /sys/fs/bpf/flows\n"
 	const key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="

@@ -115,7 +115,8 @@ func TestKeepKeyringFaults(t *testing.T) {
 	}
 }
 
-// A comment after a key is not part of the key, and stays on the key's line when the agent rewrites the file.
+// A comment after a key is not part of the key, and stays on the key's line when the agent rewrites
+// the file.
 func TestCommentAfterKey(t *testing.T) {
 	const one, two = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
 	path := writeFile(t, "\ufeff# old\r\n\""+one+"\"  # since May\r\n"+two+"#new\r\n", 0o600)

@@ -38,9 +38,9 @@ type Options struct {
 	LogFormat   string // LogFormat is "text" or "json".
 }
 
-// Options converts and validates the agent's settings. Call it once, after ParseAgent. The error lists all
-// faults, in the order of their lines. Options reads the keyring file and the host name, and opens no map
-// or socket.
+// Options converts and validates the agent's settings. Call it once, after ParseAgent. The error
+// lists all faults, in the order of their lines. Options reads the keyring file and the host name,
+// and opens no map or socket.
 func (c *Source) Options() (Options, error) {
 	o := Options{Config: node.DefaultConfig()}
 	if c.file != nil {
@@ -81,8 +81,8 @@ func (c *Source) Options() (Options, error) {
 	return o, Usage(c.Err())
 }
 
-// locateFault adds the file and line to an error of node.Config.Validate, if the invalid value came from
-// the configuration file.
+// locateFault adds the file and line to an error of node.Config.Validate, if the invalid value came
+// from the configuration file.
 func (c *Source) locateFault(err error) error {
 	var f node.Fault
 	if !errors.As(err, &f) {
@@ -204,8 +204,8 @@ func Describe(o Options) (c api.Config) {
 	return c
 }
 
-// OptionText formats one option of a map as a user would write it, with one value on each line. It returns
-// "" if the option has its default.
+// OptionText formats one option of a map as a user would write it, with one value on each line. It
+// returns "" if the option has its default.
 func OptionText(m node.MapConfig, name string) string {
 	value := m.Get(name)
 	isDuration := func(o node.Option) bool { return o.Name == name && o.Value == "DURATION" }
@@ -215,7 +215,8 @@ func OptionText(m node.MapConfig, name string) string {
 	return value
 }
 
-// checkExecutable returns an error unless path is absolute and names a file that this process may execute.
+// checkExecutable returns an error unless path is absolute and names a file that this process may
+// execute.
 func checkExecutable(path string) error {
 	if !filepath.IsAbs(path) {
 		return errors.New("want the path of a program, such as /etc/mapgossip/on-event")
@@ -248,8 +249,8 @@ func (c *Source) operators(flag string) (names []string) {
 	return names
 }
 
-// NeedRestart returns the sorted names of the settings that differ in next and that a reload cannot apply.
-// It compares parsed values, so 60s equals 1m.
+// NeedRestart returns the sorted names of the settings that differ in next and that a reload cannot
+// apply. It compares parsed values, so 60s equals 1m.
 func (o Options) NeedRestart(next Options) (names []string) {
 	before := o.settings()
 	for i, s := range next.settings() {

@@ -33,8 +33,8 @@ type setting struct {
 
 	text     *string        // text, if not nil, receives the value as a string.
 	duration *time.Duration // duration, if not nil, receives the value as a duration.
-	// read converts a value that needs its own parser, or that depends on a file or another setting. It runs
-	// after all plain strings and durations have been stored.
+	// read converts a value that needs its own parser, or that depends on a file or another
+	// setting. It runs after all plain strings and durations have been stored.
 	read func(*Source, setting)
 	// show copies the current value into the response of /v1/config.
 	show func(*api.Config)
@@ -325,7 +325,8 @@ func AgentFlags(flags *pflag.FlagSet) {
 	}
 }
 
-// Completions returns what a shell can offer as the value of an agent's flag: fixed choices, or file names.
+// Completions returns what a shell can offer as the value of an agent's flag: fixed choices, or
+// file names.
 func Completions(flag string) (choices []string, files bool) {
 	for _, s := range new(Options).settings() {
 		if s.name == flag {

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// help/agent.txt and deploy/agent.yaml have each setting as the table has it. The text before and after the
-// settings in these files is written by hand.
+// help/agent.txt and deploy/agent.yaml have each setting as the table has it. The text before and
+// after the settings in these files is written by hand.
 func TestSettings(t *testing.T) {
 	var common, rare, file strings.Builder
 	heading := "" // heading waits for the first common setting of its section.
@@ -97,8 +97,8 @@ func optionsInFile() string {
 	return strings.Join(append(lines, others...), "\n")
 }
 
-// between compares want with the part of a file from the first begin to the next end. An empty end means the
-// end of the file. If UPDATE_GOLDEN is 1, between rewrites that part instead.
+// between compares want with the part of a file from the first begin to the next end. An empty end
+// means the end of the file. If UPDATE_GOLDEN is 1, between rewrites that part instead.
 func between(t *testing.T, path, begin, end, want string) {
 	t.Helper()
 	text, err := os.ReadFile(path)

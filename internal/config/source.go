@@ -37,7 +37,8 @@ type Source struct {
 	checkByDefault string // checkByDefault is the file that --check reads if it has nothing else to check.
 }
 
-// NewSource returns a Source for a flag set that is named after its command. It silences the flag set's own output.
+// NewSource returns a Source for a flag set that is named after its command. It silences the flag
+// set's own output.
 func NewSource(flags *pflag.FlagSet, env Environment) *Source {
 	flags.SetOutput(io.Discard)
 	flags.Usage = func() {}
@@ -59,10 +60,12 @@ func Load(args []string, env Environment) (Options, error) {
 	return c.Options()
 }
 
-// Reload returns the agent's options for the original command line and environment, and the current content of the files.
+// Reload returns the agent's options for the original command line and environment, and the current
+// content of the files.
 func (c *Source) Reload() (Options, error) { return Load(c.args, c.env) }
 
-// Parse reads the command line, and then the environment for the remaining flags. It returns pflag.ErrHelp for --help.
+// Parse reads the command line, and then the environment for the remaining flags. It returns
+// pflag.ErrHelp for --help.
 func (c *Source) Parse(args []string) error {
 	c.args = args
 	if err := c.flags.Parse(args); err != nil {
@@ -106,8 +109,8 @@ func (c *Source) Warnings() []error { return c.warnings }
 // Getenv returns the value of an environment variable, or "" if the variable is not set.
 func (c *Source) Getenv(name string) string { return c.env[name] }
 
-// readFile reads the file of --config, and sets the flags that neither the command line nor the environment
-// has set.
+// readFile reads the file of --config, and sets the flags that neither the command line nor the
+// environment has set.
 func (c *Source) readFile() (err error) {
 	path := c.Text("config")
 	if path == "" {
@@ -138,8 +141,8 @@ func (c *Source) readFile() (err error) {
 	return err
 }
 
-// Overrides returns the names of all settings that come from the environment, and the subset that hides a
-// value in the configuration file. Both are nil without a configuration file.
+// Overrides returns the names of all settings that come from the environment, and the subset that
+// hides a value in the configuration file. Both are nil without a configuration file.
 func (c *Source) Overrides() (all, inFile []string) {
 	if c.file == nil {
 		return nil, nil

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// Mark is a flag that says that the saved state is behind the kernel maps. Like those maps, it lasts until the host reboots.
-// Its methods never wait for a disk.
+// Mark is a flag that says that the saved state is behind the kernel maps. Like those maps, it
+// lasts until the host reboots. Its methods never wait for a disk.
 type Mark interface {
 	// ReadMark returns the text of the Mark, or "" if it is not set.
 	ReadMark() string
@@ -23,12 +23,12 @@ type Mark interface {
 	SetMark(text string) error
 }
 
-// linkMark is a Mark in a BPF file system, given by its possible paths. The Mark is a symbolic link, because no other kind of
-// file in bpffs can hold text, and creating a link needs no capability.
+// linkMark is a Mark in a BPF file system, given by its possible paths. The Mark is a symbolic link,
+// because no other kind of file in bpffs can hold text, and creating a link needs no capability.
 type linkMark []string
 
-// MarkBeside returns the Mark of a member's state directory. The Mark lies in the directory "mapgossip" of the first writable
-// BPF file system that contains one of the paths. The paths need not exist.
+// MarkBeside returns the Mark of a member's state directory. The Mark lies in the directory "mapgossip"
+// of the first writable BPF file system that contains one of the paths. The paths need not exist.
 func MarkBeside(paths []string, stateDir string, id state.Identity) Mark {
 	if whole, err := filepath.Abs(stateDir); err == nil {
 		stateDir = whole

@@ -31,8 +31,8 @@ type Config struct {
 // Open opens the state directory. If the directory has become unusable, Open returns what it can
 // read, and a Writer that reports the fault until a snapshot succeeds.
 //
-// Open fails if the directory is locked or was written by a later version. It also fails if the path seems wrong, which means
-// that the directory is unwritable and has no state of this member.
+// Open fails if the directory is locked or was written by a later version. It also fails if the
+// path seems wrong, which means that the directory is unwritable and has no state of this member.
 func Open(c Config) (*Writer, *state.Saved, error) {
 	w := &Writer{config: c, opened: make(chan struct{}), next: new(Batch), timer: time.NewTimer(0), note: c.Mark.ReadMark(), due: true}
 	var calls sync.WaitGroup
@@ -75,8 +75,9 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 // Opened returns a channel that is closed once every call that Open made to the disk has returned.
 func (w *Writer) Opened() <-chan struct{} { return w.opened }
 
-// OpenedBehind reports whether the state that Open returned may be out of date, because the Mark was set or the directory was
-// unwritable. In the second case, the previous process may have failed to write both the state and the Mark.
+// OpenedBehind reports whether the state that Open returned may be out of date, because the Mark
+// was set or the directory was unwritable. In the second case, the previous process may have failed
+// to write both the state and the Mark.
 func (w *Writer) OpenedBehind() bool { return w.behind }
 
 // Behind returns the text of the Mark, or "" if the Mark is not set.
@@ -89,7 +90,8 @@ func (c Config) read(files state.FS) (r result) {
 		r.saved, r.err = state.Read(files, c.Identity, c.Log, c.Check)
 		r.foreign = r.err == nil && r.saved.Meta == nil
 	case errors.Is(r.err, fs.ErrPermission):
-		// The state cannot be read, so it counts as this agent's only if the agent's user owns the directory.
+		// The state cannot be read, so it counts as this agent's only if the agent's user owns the
+		// directory.
 		var stat syscall.Stat_t
 		r.foreign = syscall.Stat(c.Path, &stat) != nil || int(stat.Uid) != os.Geteuid()
 	default:
@@ -113,7 +115,8 @@ func Check(path string) error {
 	}).err
 }
 
-// Tolerates reports whether a member can start even though Check has returned the given error for its directory.
+// Tolerates reports whether a member can start even though Check has returned the given error for
+// its directory.
 func Tolerates(fault error, path, cluster, member string) bool {
 	if errors.Is(fault, state.ErrLocked) {
 		return false
@@ -131,8 +134,9 @@ type result struct {
 	err     error
 }
 
-// attempt runs f on a goroutine of the given WaitGroup, and gives up when the disk makes no progress for openWait. It counts
-// polls instead of reading the clock, so that time in which the process was stopped does not count as a stall.
+// attempt runs f on a goroutine of the given WaitGroup, and gives up when the disk makes no
+// progress for openWait. It counts polls instead of reading the clock, so that time in which the
+// process was stopped does not count as a stall.
 func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) result {
 	const polls = 10
 	watched := &watchedFS{FS: files}
@@ -158,9 +162,10 @@ func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) res
 	return result{err: errStalled}
 }
 
-// watchedFS records the progress of a load, so that a long load is not taken for a stalled disk. The time after a call to a
-// Reader returns does not count as a stall, because package state spends it decoding. That period ends with the next call to a
-// Reader, or with List, which package state calls before it writes.
+// watchedFS records the progress of a load, so that a long load is not taken for a stalled disk.
+// The time after a call to a Reader returns does not count as a stall, because package state spends
+// it decoding. That period ends with the next call to a Reader, or with List, which package state
+// calls before it writes.
 type watchedFS struct {
 	state.FS
 	idlePolls atomic.Int32

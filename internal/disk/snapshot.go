@@ -6,15 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// Source supplies the content of a snapshot. It first passes the latest metadata to Writer.Meta and calls Flush or Post. Then
-// it adds all entries to b, and calls write after each chunk; write blocks and empties b. A Source returns false if the agent
-// is stopping.
+// Source supplies the content of a snapshot. It first passes the latest metadata to Writer.Meta and
+// calls Flush or Post. Then it adds all entries to b, and calls write after each chunk; write
+// blocks and empties b. A Source returns false if the agent is stopping.
 type Source func(b *Batch, write func()) (complete bool)
 
 // Due reports whether it is time for a snapshot, which also repairs an incomplete state.
 func (w *Writer) Due() bool {
 	if errors.Is(w.Err(), errStalled) && w.isComplete() {
-		// While the disk stalls, the queue of records may overflow, and that would invalidate a snapshot in progress.
+		// While the disk stalls, the queue of records may overflow, and that would invalidate a
+		// snapshot in progress.
 		return false
 	}
 	w.mu.Lock()
@@ -94,7 +95,8 @@ func (w *Writer) reopen() error {
 
 func (w *Writer) replace(broken error) (*state.Dir, error) {
 	c := w.config
-	// Open could not read the files. They may be of a later release, so they must pass a read before they are replaced.
+	// Open could not read the files. They may be of a later release, so they must pass a read
+	// before they are replaced.
 	if w.unread {
 		if _, err := state.Read(c.FS, c.Identity, c.Log, c.Check); err != nil {
 			return nil, err

@@ -30,8 +30,8 @@ func unusable(cause error) error {
 	return fmt.Errorf("keep state: %w; repair the disk or the directory, and the state catches up", cause)
 }
 
-// Writer writes to a state directory, and never waits long for the disk. Err and Opened are safe for concurrent use. Only the
-// event loop calls the other methods.
+// Writer writes to a state directory, and never waits long for the disk. Err and Opened are safe
+// for concurrent use. Only the event loop calls the other methods.
 type Writer struct {
 	config Config
 	opened chan struct{}
@@ -47,8 +47,8 @@ type Writer struct {
 
 	mu  sync.Mutex
 	dir *state.Dir // dir is nil while records are discarded.
-	// retired is a directory whose journal has missed records, and so gets no more. It stays open only to hold the lock until
-	// reopen.
+	// retired is a directory whose journal has missed records, and so gets no more. It stays open
+	// only to hold the lock until reopen.
 	retired  *state.Dir
 	broken   error // broken says why the saved state is incomplete. Only a snapshot repairs it.
 	unmarked error // unmarked says why the Mark could not be set although the state is behind.
@@ -60,8 +60,8 @@ type Writer struct {
 	snapshots   bool      // snapshots means that a snapshot is in progress.
 }
 
-// Append queues an entry for the journal, and flushes first if the current batch is full. standing says what the kernel map
-// holds for the entry.
+// Append queues an entry for the journal, and flushes first if the current batch is full. standing
+// says what the kernel map holds for the entry.
 func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	if len(w.next.data) >= batchBytes {
 		w.Flush()
@@ -69,8 +69,8 @@ func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 	w.next.Add(mapName, e, standing)
 }
 
-// AllApplied queues a record which says that the kernel maps hold all entries appended so far, except those whose standing says
-// otherwise; see state.Dir.AllApplied.
+// AllApplied queues a record which says that the kernel maps hold all entries appended so far,
+// except those whose standing says otherwise; see state.Dir.AllApplied.
 func (w *Writer) AllApplied() { w.next.records = append(w.next.records, record{kind: kindAllApplied}) }
 
 // Meta queues a copy of the agent's metadata for the journal. A restart gets the latest such text back.
@@ -78,8 +78,8 @@ func (w *Writer) Meta(text []byte) {
 	w.next.records = append(w.next.records, record{kind: kindMeta, entry: crdt.Entry{Value: w.next.clone(text)}})
 }
 
-// Flush returns when the journal has all records, or else when the Mark is set. During a stall, all calls together wait at most
-// writeWait.
+// Flush returns when the journal has all records, or else when the Mark is set. During a stall, all
+// calls together wait at most writeWait.
 func (w *Writer) Flush() {
 	b := w.next
 	if oldest := w.enqueue(b); w.await(b.done, writeWait-b.queued.Sub(oldest)) {
@@ -154,7 +154,8 @@ func (w *Writer) writeQueue() {
 	}
 }
 
-// drain blocks until the records that are queued now are written or discarded, and broken and due are up to date.
+// drain blocks until the records that are queued now are written or discarded, and broken and due
+// are up to date.
 func (w *Writer) drain() {
 	b := new(Batch)
 	w.enqueue(b)

@@ -72,7 +72,8 @@ func (r *rig) takeSnapshot(complete bool) {
 	})
 }
 
-// want checks the number of saved entries. Err and the Mark must report a fault exactly if some entries are unsaved.
+// want checks the number of saved entries. Err and the Mark must report a fault exactly if some
+// entries are unsaved.
 func (r *rig) want(entries int) {
 	r.t.Helper()
 	time.Sleep(writeStall)

@@ -114,7 +114,8 @@ func (f *Format) exceptions(text string) (prefixSet, error) {
 	return newPrefixSet(prefixes), nil
 }
 
-// addPrefix adds an address or a prefix, and leaves out the addresses of --except. text is the input, for warnings.
+// addPrefix adds an address or a prefix, and leaves out the addresses of --except. text is the
+// input, for warnings.
 func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line int) error {
 	f, masked := l.format, prefix.Masked()
 	if hostBits := masked.Addr().BitLen() - masked.Bits(); f.Shape.Type != mapwatch.TypeLPMTrie && hostBits > maxExpandedBits {
@@ -130,8 +131,8 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 	return l.addCut(masked, value, line)
 }
 
-// addCut adds the parts of a prefix that --except does not cover. It is separate from addPrefix, where its range-over-func loop
-// would allocate for every line.
+// addCut adds the parts of a prefix that --except does not cover. It is separate from addPrefix,
+// where its range-over-func loop would allocate for every line.
 func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	l.excepted++
 	for part := range l.except.cut(p) {
@@ -142,7 +143,8 @@ func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	return nil
 }
 
-// addPart adds the key of a prefix. If the map is not an LPM trie, it adds one key for each address in the prefix.
+// addPart adds the key of a prefix. If the map is not an LPM trie, it adds one key for each address
+// in the prefix.
 func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 	f := l.format
 	if _, covers := l.members.overlap(p); covers && value != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// These are the warnings about ambiguous input, which is accepted for compatibility. Package keytext has the warnings about
-// single keys.
+// These are the warnings about ambiguous input, which is accepted for compatibility. Package
+// keytext has the warnings about single keys.
 const (
 	doubtHostBits keytext.Doubt = "the prefix has host bits, which are cleared: check its length, and whether the file is cut off"
 	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: use 'load --except members'"
@@ -18,7 +18,8 @@ const (
 	doubtReplace  keytext.Doubt = "check whether the file is complete"
 )
 
-// doubts collects warnings about ambiguous input. It keeps the first case of each kind, and counts the rest.
+// doubts collects warnings about ambiguous input. It keeps the first case of each kind, and counts
+// the rest.
 type doubts []doubtCase
 
 type doubtCase struct {

@@ -23,8 +23,8 @@ type dumpedEntry struct {
 	SharedFields string `json:"shared_fields"`
 }
 
-// isDump reports whether a file begins with an entry in JSON. A brace alone is not enough, because a key in a list may be in
-// braces too.
+// isDump reports whether a file begins with an entry in JSON. A brace alone is not enough, because
+// a key in a list may be in braces too.
 func isDump(head string) bool {
 	return regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"`).MatchString(head)
 }
@@ -73,8 +73,9 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	sameFields := e.SharedFields == fingerprint
 	switch {
 	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil):
-		// The dump has the map's current fields, so its replicated bytes are used as they are. addHost would refuse an element
-		// that the option "only" excludes, even if it is replicated as the dependent of another element.
+		// The dump has the map's current fields, so its replicated bytes are used as they are.
+		// addHost would refuse an element that the option "only" excludes, even if it is replicated
+		// as the dependent of another element.
 		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
 		if err != nil {
 			return err

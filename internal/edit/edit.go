@@ -12,14 +12,16 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// ErrInput means that a key, a value or a file is malformed or does not fit the map. No content has changed.
+// ErrInput means that a key, a value or a file is malformed or does not fit the map. No content has
+// changed.
 var ErrInput = errors.New("nothing was written")
 
-// chunkKeys is how many keys one iteration of the event loop handles, which takes less than a millisecond.
+// chunkKeys is how many keys one iteration of the event loop handles, which takes less than a
+// millisecond.
 const chunkKeys = 512
 
-// Options say how a load reads its file and applies it, for example whether it also deletes the entries that the file lacks
-// (Replace). node.LoadOptions documents each field.
+// Options say how a load reads its file and applies it, for example whether it also deletes the
+// entries that the file lacks (Replace). node.LoadOptions documents each field.
 type Options struct {
 	Value                  string
 	Replace, Force, DryRun bool
@@ -50,12 +52,14 @@ type Map struct {
 	Format       Format
 	Options      option.MapOptions
 	DeletesCount bool // DeletesCount is false if the active host would ignore this standby's deletes.
-	// Renews is true if entries expire unless they are renewed, and have no owners. A load that refuses its file then
-	// still renews the listed entries that exist, so that one bad line does not let a whole list expire.
+	// Renews is true if entries expire unless they are renewed, and have no owners. A load that
+	// refuses its file then still renews the listed entries that exist, so that one bad line does
+	// not let a whole list expire.
 	Renews   bool
 	Unfilled string // Unfilled says why this member may still lack entries of other members, or is empty.
 
-	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.
+	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since
+	// the operation began.
 	Call func(ctx context.Context, f func(Iteration)) error
 }
 
@@ -79,7 +83,8 @@ func (m *Map) Put(ctx context.Context, key, value string) (Report, error) {
 	return m.writeOne(ctx, l, key, parsed)
 }
 
-// Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on its way.
+// Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on
+// its way.
 func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
 	return m.writeOne(ctx, newList(&m.Format), key, nil)
 }
@@ -91,7 +96,8 @@ func (m *Map) writeOne(ctx context.Context, l *list, key string, value []byte) (
 	return m.write(ctx, l, Options{})
 }
 
-// Load writes the entries of a list of keys or of a dump. If it is interrupted, the Report has the counts so far.
+// Load writes the entries of a list of keys or of a dump. If it is interrupted, the Report has the
+// counts so far.
 func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, error) {
 	if o.Replace && m.Unfilled != "" {
 		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
@@ -128,10 +134,12 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	return renewer.report, &refusal{m.Name, fault, renewer.report.Renewed}
 }
 
-// mostOf is the number of entries that a map must have before --replace warns about deleting most of them.
+// mostOf is the number of entries that a map must have before --replace warns about deleting most
+// of them.
 const mostOf = 10
 
-// checkReplace refuses a list that would empty the map, and warns about a list that would delete most entries.
+// checkReplace refuses a list that would empty the map, and warns about a list that would delete
+// most entries.
 func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
 	if force {
 		return nil
@@ -216,8 +224,8 @@ func (m *Map) checkOptions(updates, deletes bool) error {
 	return fmt.Errorf("map %s has %s: change that option, or run the command on a host without it", m.Name, cause)
 }
 
-// checkCapacity returns an error if the list's new keys do not fit beside the map's entries. An LRU map always passes, because
-// it evicts old entries.
+// checkCapacity returns an error if the list's new keys do not fit beside the map's entries. An LRU
+// map always passes, because it evicts old entries.
 func (m *Map) checkCapacity(ctx context.Context, l *list) error {
 	if !l.hasValues || m.Format.Shape.Evicts() {
 		return nil

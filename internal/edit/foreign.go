@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
-// This file reads the output of other tools, such as bpftool and ipset, and recognizes formats that cannot be loaded.
+// This file reads the output of other tools, such as bpftool and ipset, and recognizes formats that
+// cannot be loaded.
 
 var (
 	bpftoolDump = regexp.MustCompile(`^\[\s*(\{\s*"key"\s*:\s*\[\s*"0x|\]$)`)
@@ -23,8 +24,8 @@ var (
 	ipsetSave   = regexp.MustCompile(`^(create \S+ (hash|bitmap|list):|add \S+ \S)`)
 )
 
-// explainFile returns an error that names the file's format if it is recognizably not a list of keys, or else nil. head is the
-// start of the file.
+// explainFile returns an error that names the file's format if it is recognizably not a list of
+// keys, or else nil. head is the start of the file.
 func explainFile(head string) error {
 	switch {
 	case strings.HasPrefix(head, "<"):

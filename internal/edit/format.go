@@ -21,11 +21,12 @@ type Format struct {
 	Key, Value layout.Layout // Key and Value are the BTF layouts, which may be unknown.
 	Declared   keytext.Declaration
 	Members    []Member // Members are needed to warn about a key that covers a member's address.
-	// Fields converts elements to the shared form, which members exchange. It is nil if that form equals the host form.
+	// Fields converts elements to the shared form, which members exchange. It is nil if that form
+	// equals the host form.
 	Fields   *hostmap.Translated
 	Capacity int // Capacity is how many shared elements the agent can write into the kernel map.
-	// DefaultValue replaces a missing value. Without it, the error names ValueExample. Both come from the map's profile, and
-	// may be empty.
+	// DefaultValue replaces a missing value. Without it, the error names ValueExample. Both come
+	// from the map's profile, and may be empty.
 	DefaultValue, ValueExample string
 }
 
@@ -53,9 +54,9 @@ func (l *list) value(text string) ([]byte, error) {
 	return value, nil
 }
 
-// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read continues after the first error in a
-// list, so that the entries on the valid lines can still be kept from expiring. It then calls renew whenever the list has
-// filled up to the map's capacity.
+// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read continues
+// after the first error in a list, so that the entries on the valid lines can still be kept from
+// expiring. It then calls renew whenever the list has filled up to the map's capacity.
 func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
 	var value []byte
 	if o.Value != "" {

@@ -156,8 +156,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that an accepted file yields distinct keys that the kernel accepts, and that these keys parse back from their
-// hex.
+// FuzzRead checks that an accepted file yields distinct keys that the kernel accepts, and that
+// these keys parse back from their hex.
 func FuzzRead(f *testing.F) {
 	formats := []*Format{trie, hash4, hash6, array, ports, pairs}
 	for i, file := range []string{cleanList, inUTF16("10.0.0.1 # x\r\n", binary.LittleEndian), "::1\n", "7\r8", "443;", "a=1,b=2"} {

@@ -25,7 +25,8 @@ const (
 // ErrTooLarge means that a file exceeds a limit.
 var ErrTooLarge = errors.New("a file may have at most 4 GiB, 20 million lines, and 1 MiB in a line: check that it is the right file, or split it")
 
-// lines reads a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark, and with any kind of line break.
+// lines reads a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark, and
+// with any kind of line break.
 type lines struct {
 	ctx   context.Context
 	file  *bufio.Reader
@@ -72,7 +73,8 @@ func (in *lines) fill() {
 	if in.err != nil {
 		return
 	}
-	// io.ReadFull is unsuitable, because it returns ErrUnexpectedEOF both for a short file and for a broken upload.
+	// io.ReadFull is unsuitable, because it returns ErrUnexpectedEOF both for a short file and for
+	// a broken upload.
 	n, err := 0, in.ctx.Err()
 	for n < len(in.block) && err == nil {
 		var read int
@@ -96,7 +98,8 @@ func (in *lines) fill() {
 	}
 }
 
-// decode converts a block from UTF-16. It completes a surrogate pair that the end of the block has split.
+// decode converts a block from UTF-16. It completes a surrogate pair that the end of the block has
+// split.
 func (in *lines) decode(block []byte) string {
 	units := make([]uint16, len(block)/2)
 	for i := range units {
@@ -110,7 +113,8 @@ func (in *lines) decode(block []byte) string {
 	return string(utf16.Decode(units))
 }
 
-// next returns a line without the invisible characters around it. It returns false at the end, and after a failure.
+// next returns a line without the invisible characters around it. It returns false at the end, and
+// after a failure.
 func (in *lines) next() (line string, more bool) {
 	end := 0
 	for {
@@ -134,7 +138,8 @@ func (in *lines) next() (line string, more bool) {
 	return trimInvisible(line), true
 }
 
-// Read implements io.Reader. It returns at most one line at a time, so that number tells where a decoder has failed.
+// Read implements io.Reader. It returns at most one line at a time, so that number tells where a
+// decoder has failed.
 func (in *lines) Read(p []byte) (int, error) {
 	if in.unread == "" {
 		line, more := in.next()
@@ -148,7 +153,8 @@ func (in *lines) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// trimInvisible trims white space, byte order marks, zero-width characters and the end-of-file mark of DOS.
+// trimInvisible trims white space, byte order marks, zero-width characters and the end-of-file mark
+// of DOS.
 func trimInvisible(text string) string {
 	visible := func(c byte) bool { return ' ' < c && c < utf8.RuneSelf }
 	if text == "" || visible(text[0]) && visible(text[len(text)-1]) {

@@ -13,8 +13,9 @@ import (
 
 var errFull = errors.New("it does not fit")
 
-// list holds distinct keys and their values in shared form, in the order of the input. It uses flat slices without pointers,
-// because filling a Go map with a million keys takes as long as inserting them into the kernel map.
+// list holds distinct keys and their values in shared form, in the order of the input. It uses flat
+// slices without pointers, because filling a Go map with a million keys takes as long as inserting
+// them into the kernel map.
 type list struct {
 	format               *Format
 	keyBytes, valueBytes int
@@ -29,8 +30,9 @@ type list struct {
 	hasValues, hasDeletes bool
 	isDump                bool
 	otherFamily, excepted int
-	// realKeys counts the keys that were addresses or parsed without a warning. If the map declares what its keys are and none
-	// is real, the file is probably the wrong one, and --replace refuses it without --force.
+	// realKeys counts the keys that were addresses or parsed without a warning. If the map declares
+	// what its keys are and none is real, the file is probably the wrong one, and --replace refuses
+	// it without --force.
 	realKeys int
 
 	members, except prefixSet
@@ -125,7 +127,8 @@ func (l *list) addHost(key, value []byte, line int) (err error) {
 	return l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line)
 }
 
-// add adds an entry in shared form. An empty value is a delete. If a key is repeated, the last value wins.
+// add adds an entry in shared form. An empty value is a delete. If a key is repeated, the last
+// value wins.
 func (l *list) add(key, value []byte, line int) error {
 	c, hash := l.find(key)
 	if c.number != 0 {
@@ -143,7 +146,8 @@ func (l *list) add(key, value []byte, line int) error {
 	return nil
 }
 
-// addValue stores a value, and returns its index for valueOf. In an array map, an all-zero value is a delete.
+// addValue stores a value, and returns its index for valueOf. In an array map, an all-zero value is
+// a delete.
 func (l *list) addValue(value []byte) uint32 {
 	if len(value) == 0 || l.format.Shape.IsArray() && l.format.Fields.IsZero(value) {
 		l.hasDeletes = true

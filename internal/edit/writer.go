@@ -42,7 +42,8 @@ func (w *writer) writeListed(ctx context.Context) error {
 	})
 }
 
-// each calls f on the event loop with the numbers below n. After each chunk, it carries the writes out and releases the event loop.
+// each calls f on the event loop with the numbers below n. After each chunk, it carries the writes
+// out and releases the event loop.
 func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) error {
 	for first := 0; first < n; first += chunkKeys {
 		if ctx.Err() != nil { // Call may succeed even though ctx is done.

@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Advice returns what an operator can do about the findings of a status, the most urgent first. If the member
-// is not ready or not in sync and no finding has a remedy, a line says whether waiting is enough.
+// Advice returns what an operator can do about the findings of a status, the most urgent first. If
+// the member is not ready or not in sync and no finding has a remedy, a line says whether waiting
+// is enough.
 func Advice(s status.Status, now time.Time) []string {
 	var advice, later []string // later has the advice that does not explain why this member is not ready.
 	list := OfStatus(s, now)

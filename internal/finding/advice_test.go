@@ -12,8 +12,8 @@ import (
 
 var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// TestAdviseOfClocks checks that the advice blames the clock that differs from most. With only one other member, it blames
-// neither clock.
+// TestAdviseOfClocks checks that the advice blames the clock that differs from most. With only one
+// other member, it blames neither clock.
 func TestAdviseOfClocks(t *testing.T) {
 	other := func(name string, offsetMS float64) status.Member {
 		return status.Member{Node: name, State: "alive", InSync: true, LastSync: now, ClockOffsetMS: offsetMS, RTTMS: 1}
@@ -36,8 +36,8 @@ func TestAdviseOfClocks(t *testing.T) {
 	}
 }
 
-// TestAdviseNothingHeldBack checks that removing a dead member that is not expected back is advised only if tombstones wait for
-// that member.
+// TestAdviseNothingHeldBack checks that removing a dead member that is not expected back is advised
+// only if tombstones wait for that member.
 func TestAdviseNothingHeldBack(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true,
 		Members: []status.Member{{Node: "lb-2", State: "dead", Addr: "127.0.0.2:7946"}},
@@ -52,7 +52,8 @@ func TestAdviseNothingHeldBack(t *testing.T) {
 	}
 }
 
-// TestAdviseOfRenamedHost checks that a host's old name is not reported as down if a live member has the same address.
+// TestAdviseOfRenamedHost checks that a host's old name is not reported as down if a live member
+// has the same address.
 func TestAdviseOfRenamedHost(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
 		{Node: "fw-1", State: "alive", Self: true, InSync: true, Addr: "127.0.0.1:7946"},
@@ -64,8 +65,8 @@ func TestAdviseOfRenamedHost(t *testing.T) {
 	}
 }
 
-// TestAdviseOfAnotherCluster checks that a seed that leads to another cluster gets the advice to merge, and no advice about the
-// network.
+// TestAdviseOfAnotherCluster checks that a seed that leads to another cluster gets the advice to
+// merge, and no advice about the network.
 func TestAdviseOfAnotherCluster(t *testing.T) {
 	s := status.Status{Encrypted: true, NotReady: []string{"no member reached yet of the seeds lb-9"}, Splits: []string{"seed lb-9 leads to …"}}
 	if got := Advice(s, now); len(got) != 1 || !strings.Contains(got[0], "mapgossip merge") {
@@ -73,8 +74,8 @@ func TestAdviseOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestAdviseOfFullMap checks that a full map is reported although the members are in sync, because programs cannot add
-// connections.
+// TestAdviseOfFullMap checks that a full map is reported although the members are in sync, because
+// programs cannot add connections.
 func TestAdviseOfFullMap(t *testing.T) {
 	for _, test := range []struct {
 		m    status.MapStatus
@@ -97,8 +98,8 @@ func TestAdviseOfFullMap(t *testing.T) {
 	}
 }
 
-// TestAdviseOfRefusingMember checks that waiting is not advised if another host's kernel refuses entries, because
-// anti-entropy cannot repair that.
+// TestAdviseOfRefusingMember checks that waiting is not advised if another host's kernel refuses
+// entries, because anti-entropy cannot repair that.
 func TestAdviseOfRefusingMember(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
 		{Node: "fw-1", State: "alive", Self: true, InSync: true},
@@ -113,8 +114,8 @@ func TestAdviseOfRefusingMember(t *testing.T) {
 	}
 }
 
-// TestAdviseFailover checks that each reason why no other host could carry the traffic has a remedy that names the map and the
-// host.
+// TestAdviseFailover checks that each reason why no other host could carry the traffic has a remedy
+// that names the map and the host.
 func TestAdviseFailover(t *testing.T) {
 	for want, m := range map[string]status.Member{
 		"map flows: lb-2 has no map of this name":                                {State: "alive", Lacks: []string{"flows"}, Without: []string{"flows"}},
@@ -131,8 +132,8 @@ func TestAdviseFailover(t *testing.T) {
 	}
 }
 
-// TestAdviseOfReturned checks that the user is not told to start an agent that is running again, but whose messages are
-// refused.
+// TestAdviseOfReturned checks that the user is not told to start an agent that is running again,
+// but whose messages are refused.
 func TestAdviseOfReturned(t *testing.T) {
 	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{{Node: "lb-2", State: "left", Absent: true}},
 		Ways: []status.Way{{Member: "lb-2", Fault: "key", Advice: "lb-2 does not talk to lb-1: …"}}}

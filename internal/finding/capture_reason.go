@@ -7,12 +7,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// aside matches the parts of a capture reason that never state its cause. A capture reason is the message that explains why a
-// method of capturing map changes is unavailable.
+// aside matches the parts of a capture reason that never state its cause. A capture reason is the
+// message that explains why a method of capturing map changes is unavailable.
 var aside = regexp.MustCompile(`^capture by [^:]*: | \([^)]*\)|: ` + mapwatch.ErrPermission.Error() + `|: ` + mapwatch.ErrUnsupported.Error())
 
-// CaptureCause returns the cause in a capture reason, which has the form "action: action: cause; remedy"
-// in all releases. A cause as short as an errno keeps the action before it.
+// CaptureCause returns the cause in a capture reason, which has the form "action: action: cause;
+// remedy" in all releases. A cause as short as an errno keeps the action before it.
 func CaptureCause(reason string) string {
 	const fewestWords = 4
 	clause, _, _ := strings.Cut(aside.ReplaceAllString(reason, ""), "; ")
@@ -24,7 +24,8 @@ func CaptureCause(reason string) string {
 	return strings.Join(parts[from:], ": ")
 }
 
-// BriefCaptureReason shortens the reason why no hook works to its cause and remedy. Other capture reasons keep their details.
+// BriefCaptureReason shortens the reason why no hook works to its cause and remedy. Other capture
+// reasons keep their details.
 func BriefCaptureReason(reason string) string {
 	reason = WithoutScanAdvice(reason)
 	_, remedy, found := strings.Cut(aside.ReplaceAllString(reason, ""), "; ")
@@ -34,8 +35,9 @@ func BriefCaptureReason(reason string) string {
 	return CaptureCause(reason) + "; " + remedy + " (details: --capture fexit)"
 }
 
-// WithoutScanAdvice removes the advice to use scans from the message that says why a capture method is unavailable. The message
-// is the error that --capture fexit would give. The advice is right there, but pointless for an agent that already scans.
+// WithoutScanAdvice removes the advice to use scans from the message that says why a capture method
+// is unavailable. The message is the error that --capture fexit would give. The advice is right
+// there, but pointless for an agent that already scans.
 func WithoutScanAdvice(reason string) string {
 	return strings.NewReplacer(
 		"; use capture mode scan or ", "; use ",
@@ -48,6 +50,7 @@ func WithoutScanAdvice(reason string) string {
 	).Replace(reason)
 }
 
-// Attaching is the reason in Status.NotReady while the kernel attaches the capture programs. Status.Capture is
-// empty meanwhile. Commands recognize that state by this text, which released agents send too.
+// Attaching is the reason in Status.NotReady while the kernel attaches the capture programs.
+// Status.Capture is empty meanwhile. Commands recognize that state by this text, which released
+// agents send too.
 const Attaching = "the kernel has not attached the capture yet"

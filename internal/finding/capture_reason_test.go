@@ -4,7 +4,8 @@ import (
 	"testing"
 )
 
-// TestCheckScanReason checks that --check says why a map is scanned and gives the remedy, without the chain of wrapped errors.
+// TestCheckScanReason checks that --check says why a map is scanned and gives the remedy, without
+// the chain of wrapped errors.
 func TestCheckScanReason(t *testing.T) {
 	const hooks = "capture by fexit and fentry: load the capture programs: the kernel answered EPERM "
 	for _, test := range []struct{ reason, want string }{

@@ -1,8 +1,8 @@
-// Package finding computes the single list of a host's known problems. Each Finding has a subject, a kind, a severity, the
-// evidence and the remedy.
+// Package finding computes the single list of a host's known problems. Each Finding has a subject,
+// a kind, a severity, the evidence and the remedy.
 //
-// Of computes the findings about the agent and the cluster, and package audit computes those about the configuration and the
-// programs. Every view that a user sees selects from the list and renders it:
+// Of computes the findings about the agent and the cluster, and package audit computes those about the
+// configuration and the programs. Every view that a user sees selects from the list and renders it:
 //
 //	view                           selects                            renders
 //	/healthz, /readyz, /fitz       one Severity                       Evidence, see List.Verdict
@@ -12,8 +12,10 @@
 //	                               Unhealthy and NotReady             a question for each, unless there are obstacles
 //	suggest                        Question                           a comment for each
 //
-// The severity of a finding says which verdicts it turns to no. Findings about programs have no severity other than Harmful or
-// Suspect, so they fail no health probe. StaleMap is the exception, because it is certain.
+// The severity of a finding says which verdicts it turns to no. Findings about programs have no
+// severity other than Harmful or Suspect, so they fail no health probe. StaleMap is the exception,
+// because it is certain.
 //
-// The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in facts.go.
+// The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in
+// facts.go.
 package finding

@@ -22,8 +22,8 @@ const (
 	unready = NotReady | BlocksRollout | Unfit | OutOfSync
 )
 
-// Facts are the input from which Of computes findings. Of ignores the verdicts in Status. A health probe may leave out the
-// members, which affect only Unfit and OutOfSync.
+// Facts are the input from which Of computes findings. Of ignores the verdicts in Status. A health
+// probe may leave out the members, which affect only Unfit and OutOfSync.
 type Facts struct {
 	status.Status
 	Now time.Time
@@ -34,18 +34,20 @@ type Facts struct {
 	Reloading  []string // Reloading names the maps that a ready member still binds or fills after a reload.
 	OwnSplits  []string // OwnSplits are the items of Status.Splits that a seed of this host causes.
 	ClockFault string   // ClockFault says how this host's clock disagrees with most others.
-	// Readiness has, by map name, the further verdicts that fail while the map has an error or has not been read yet, such as
-	// NotReady. An error always fails the verdict Unhealthy as well.
+	// Readiness has, by map name, the further verdicts that fail while the map has an error or has
+	// not been read yet, such as NotReady. An error always fails the verdict Unhealthy as well.
 	Readiness map[string]Severity
 }
 
-// OfStatus returns the findings that a status shows. The status may come from another release or implementation.
+// OfStatus returns the findings that a status shows. The status may come from another release or
+// implementation.
 func OfStatus(s status.Status, now time.Time) List {
 	return Of(Facts{Status: s, Now: now, Waits: s.NotReady})
 }
 
-// AgainstHandover returns the reasons not to hand traffic over to a host. It is stricter than Fit, because a planned move can
-// wait: it also counts missing table rows that may be out of use, and an unsuitable option direction.
+// AgainstHandover returns the reasons not to hand traffic over to a host. It is stricter than Fit,
+// because a planned move can wait: it also counts missing table rows that may be out of use, and an
+// unsuitable option direction.
 func AgainstHandover(s status.Status) []string {
 	_, reasons := OfStatus(s, time.Time{}).Verdict(Unfit)
 	for _, member := range s.Members {
@@ -66,10 +68,11 @@ func AgainstHandover(s status.Status) []string {
 	return reasons
 }
 
-// activeMayWrite reports whether another, active member may send entries of a map that this host does not receive
-// (direction=send). A status does not show the directions of other members, so this is inferred. In a pair, a member that sends
-// is reported as UnbackedDeaf, because nobody applies its entries. A third member may apply them and so hide that sign. With
-// more than two members, any active member therefore counts.
+// activeMayWrite reports whether another, active member may send entries of a map that this host
+// does not receive (direction=send). A status does not show the directions of other members, so
+// this is inferred. In a pair, a member that sends is reported as UnbackedDeaf, because nobody
+// applies its entries. A third member may apply them and so hide that sign. With more than two
+// members, any active member therefore counts.
 func activeMayWrite(s status.Status, m status.MapStatus) bool {
 	return slices.ContainsFunc(s.Members, func(o status.Member) bool {
 		return !o.Self && o.Role == status.RoleActive && (m.Members > 2 || slices.Contains(o.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}))
@@ -179,8 +182,8 @@ func (c *collector) localMap(m status.MapStatus) {
 			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
 		}
 	}
-	// This note only explains why entries stay out of the kernel map. The method fitness adds the finding that affects a
-	// verdict.
+	// This note only explains why entries stay out of the kernel map. The method fitness adds the
+	// finding that affects a verdict.
 	if m.Held > 0 && m.Role != status.RoleStandby {
 		note(Divergence, ": the agent keeps "+phrase.Count(m.Held, "old element")+" of a host without traffic out of this map, because ports may conflict",
 			"this ends when that host uses or deletes the connections; if they are over, delete them there")
@@ -198,8 +201,8 @@ func (c *collector) localMap(m status.MapStatus) {
 	}
 }
 
-// LimitedCapacity returns the finding for a map into which the agent can insert fewer elements than its max_entries. reason
-// gives the cause and the remedy, as in status.MapStatus.CapacityReason.
+// LimitedCapacity returns the finding for a map into which the agent can insert fewer elements than
+// its max_entries. reason gives the cause and the remedy, as in status.MapStatus.CapacityReason.
 func LimitedCapacity(mapName, reason string) Finding {
 	return Finding{Map: mapName, Kind: Capacity, Remedy: "map " + mapName + ": " + reason}
 }
@@ -266,8 +269,8 @@ func (c *collector) memberMaps(m status.Member) {
 	note := func(name string, kind Kind, evidence, remedy string) {
 		c.add(Finding{Map: name, Member: m.Node, Kind: kind, Evidence: "map " + name + ": " + evidence, Remedy: remedy})
 	}
-	// The causes of missing entries are reported here only for other live members. The method localMap reports those of this
-	// host.
+	// The causes of missing entries are reported here only for other live members. The method
+	// localMap reports those of this host.
 	remote := !m.Self && m.State == gossip.StateAlive
 	for _, name := range m.Alone {
 		note(name, Divergence, "only "+m.Node+" has it, so it is not replicated", "give it the same name in --map on all members")
@@ -284,8 +287,8 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 	for _, name := range m.Lacks {
 		layouts := slices.ContainsFunc(c.Maps, func(o status.MapStatus) bool { return o.Name == name && o.Layouts != "" })
-		// A map with differing layouts, and a map that the member's configuration does not name, each have a finding of their
-		// own.
+		// A map with differing layouts, and a map that the member's configuration does not name,
+		// each have a finding of their own.
 		if remote && !layouts && !slices.Contains(m.Without, name) {
 			note(name, Divergence, m.Node+" has none, or one of another shape", "'mapgossip status' there says which; start the program that makes it there")
 		}
@@ -297,11 +300,12 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 }
 
-// fitness adds the findings that make this host unfit to take over, based on a comparison with the other members.
+// fitness adds the findings that make this host unfit to take over, based on a comparison with the
+// other members.
 //
-// A host is not unfit merely because no other member could take over from it: the last live host, and each of two standbys,
-// must be able to take over. A map that only this host has does not count either, unless the others probably have it under
-// another name.
+// A host is not unfit merely because no other member could take over from it: the last live host,
+// and each of two standbys, must be able to take over. A map that only this host has does not count
+// either, unless the others probably have it under another name.
 func (c *collector) fitness() {
 	misnamed := slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool { return m.Similar != "" })
 	standby := slices.ContainsFunc(c.Members, func(m status.Member) bool { return m.Self && m.Role == status.RoleStandby })
@@ -336,8 +340,8 @@ func (c *collector) fitness() {
 	}
 }
 
-// redundancy adds the findings that leave some host without a replacement: absent members, maps that only some members have,
-// and missing or conflicting active roles.
+// redundancy adds the findings that leave some host without a replacement: absent members, maps
+// that only some members have, and missing or conflicting active roles.
 func (c *collector) redundancy() {
 	without, unkept := make(map[string][]string), make(map[string][]string) // Both list members by map name.
 	inactive := make(map[string]bool)                                       // inactive marks the maps for which no host is active.
@@ -400,8 +404,8 @@ func isSilent(m status.Member) bool {
 	return m.State == gossip.StateDead || m.State == gossip.StateSuspect
 }
 
-// isFull reports whether a map has reached its capacity, so that programs cannot insert, while no replicated entry is waiting
-// for it.
+// isFull reports whether a map has reached its capacity, so that programs cannot insert, while no
+// replicated entry is waiting for it.
 func isFull(m status.MapStatus) bool {
 	shape := mapwatch.Shape{Type: m.Type}
 	return !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 0 && m.Entries >= m.MaxEntries

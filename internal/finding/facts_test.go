@@ -10,7 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// TestSeverities checks which verdicts each fact turns to no. Findings about programs must fail no health probe.
+// TestSeverities checks which verdicts each fact turns to no. Findings about programs must fail no
+// health probe.
 func TestSeverities(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*Facts)
@@ -49,7 +50,8 @@ func TestSeverities(t *testing.T) {
 	}
 }
 
-// TestVerdict checks that a verdict lists the evidence of its findings in order, and that the advice has each remedy once.
+// TestVerdict checks that a verdict lists the evidence of its findings in order, and that the
+// advice has each remedy once.
 func TestVerdict(t *testing.T) {
 	s := status.Status{Ready: true, InSync: true, Encrypted: true, Conflicts: []string{"one", "two"}, StateError: "disk"}
 	if ok, reasons := OfStatus(s, now).Verdict(Unhealthy); ok || !slices.Equal(reasons, []string{"one", "two", "disk"}) {
@@ -63,8 +65,8 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// TestHandoverWithFrozenMap checks that a frozen map blocks a handover only if it misses entries. It leaves the active host
-// unbacked, as direction=send does, but its missing entries are counted.
+// TestHandoverWithFrozenMap checks that a frozen map blocks a handover only if it misses entries.
+// It leaves the active host unbacked, as direction=send does, but its missing entries are counted.
 func TestHandoverWithFrozenMap(t *testing.T) {
 	for name, test := range map[string]struct {
 		direction option.Direction

@@ -25,16 +25,16 @@ func (f Finding) String() string {
 	case f.Evidence == "" || f.Remedy == "":
 		return f.Evidence + f.Remedy
 	case f.Kind == UnnamedAllocator:
-		// The words about the option free are added here, and are not part of Evidence, because a rehearsal appends other words
-		// to the same Evidence.
+		// The words about the option free are added here, and are not part of Evidence, because a
+		// rehearsal appends other words to the same Evidence.
 		return f.Evidence + ", and no map names it in free: " + f.Remedy
 	}
 	return f.Evidence + ": " + f.Remedy
 }
 
-// Severity is the set of verdicts that a finding turns to no. It is a set and not a scale, because the verdicts are
-// independent: a host in its initial sync is healthy but not ready, and a host with a wrong clock is the reverse. A finding
-// without a severity is only displayed.
+// Severity is the set of verdicts that a finding turns to no. It is a set and not a scale, because
+// the verdicts are independent: a host in its initial sync is healthy but not ready, and a host
+// with a wrong clock is the reverse. A finding without a severity is only displayed.
 type Severity uint8
 
 const (
@@ -74,7 +74,8 @@ const (
 	Redundancy                    // No other member could take over.
 )
 
-// These are the kinds of findings about the configuration and the programs. Package audit computes them.
+// These are the kinds of findings about the configuration and the programs. Package audit computes
+// them.
 const (
 	MissingField     Kind = iota + Redundancy + 1 // A timestamp or an interface index is copied without translation.
 	WrongField                                    // A duration is translated as if it were a timestamp.
@@ -89,8 +90,8 @@ const (
 	Unanswered                                    // A member does not report what its maps hold.
 )
 
-// These are the kinds of findings about the targets and contents of maps. The function Of computes them. They come last,
-// because the numbers above are part of a release and must not change.
+// These are the kinds of findings about the targets and contents of maps. The function Of computes
+// them. They come last, because the numbers above are part of a release and must not change.
 const (
 	EmptyPattern Kind = iota + Unanswered + 1 // A pattern matches no replicated map.
 	StaleMap                                  // Programs use another kernel map than the replicated one.

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those maps and the host as a
-// whole count, so that one program's map does not keep another program waiting.
+// Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those
+// maps and the host as a whole count, so that one program's map does not keep another program waiting.
 func Fit(s status.Status, names []string) (fit bool, reasons []string) {
 	if len(names) > 0 {
 		s = restrict(s, names)

@@ -17,9 +17,10 @@ var (
 	quantity  = regexp.MustCompile(`^[+-]?\d[\d.µnmshd]*$`) // A quantity is a count or a duration.
 )
 
-// GroupByCause shortens the lines about the members of a large cluster. Lines that differ only in members, addresses and
-// quantities are merged into the first such line, which then names some of the other members. GroupByCause compares text,
-// because the status of every release has its reasons and advice only as text.
+// GroupByCause shortens the lines about the members of a large cluster. Lines that differ only in
+// members, addresses and quantities are merged into the first such line, which then names some of
+// the other members. GroupByCause compares text, because the status of every release has its
+// reasons and advice only as text.
 //
 // The page does the same in api/page/groups.js.
 func GroupByCause(lines []string, members []status.Member) []string {
@@ -52,8 +53,8 @@ func GroupByCause(lines []string, members []status.Member) []string {
 	return kept
 }
 
-// splitCause returns the first member that a line names, and the words that would be the same for another member.
-// A line that names no member is its own cause.
+// splitCause returns the first member that a line names, and the words that would be the same for
+// another member. A line that names no member is its own cause.
 func splitCause(line string, nodes, addrs map[string]bool) (subject, cause string) {
 	reason, _, _ := strings.Cut(line, ", last exchange ")
 	words := separator.Split(reason, -1)

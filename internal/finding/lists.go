@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// lossRisks adds the findings about entries or deletes that can get lost although the agent works as configured. These findings
-// have no severity.
+// lossRisks adds the findings about entries or deletes that can get lost although the agent works
+// as configured. These findings have no severity.
 func (c *collector) lossRisks() {
 	for _, m := range c.Maps {
 		if m.Purged > 0 {
@@ -25,15 +25,16 @@ func (c *collector) lossRisks() {
 	}
 }
 
-// Purged returns the finding that a program on a member has deleted, at once, most of the entries that other hosts wrote.
+// Purged returns the finding that a program on a member has deleted, at once, most of the entries
+// that other hosts wrote.
 func Purged(mapName, member string, deleted int) Finding {
 	return Finding{Map: mapName, Member: member, Kind: LossRisk,
 		Evidence: fmt.Sprintf("map %s: a program on %s deleted most of the entries that other hosts wrote (%d), and all hosts apply these deletes", mapName, member, deleted),
 		Remedy:   "if that was a mistake, restore them with 'mapgossip load'; deletes=newest lets a program delete only its own host's entries"}
 }
 
-// MissedRenewals returns the finding that the agent cannot see a program write the same value again, so that the option expire
-// deletes entries which the program renews that way.
+// MissedRenewals returns the finding that the agent cannot see a program write the same value
+// again, so that the option expire deletes entries which the program renews that way.
 func MissedRenewals(mapName string) Finding {
 	return Finding{Map: mapName, Kind: LossRisk,
 		Evidence: "map " + mapName + ": this agent cannot see a program write the same value again, so expire deletes entries that are renewed that way",

@@ -7,8 +7,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// roles adds the findings about a host with apply=takeover: it has no second host, or a handover is incomplete. None affects a
-// verdict: a handover is a planned state, and the first host of a pair must become ready and fit before the second one starts.
+// roles adds the findings about a host with apply=takeover: it has no second host, or a handover is
+// incomplete. None affects a verdict: a handover is a planned state, and the first host of a pair
+// must become ready and fit before the second one starts.
 func (c *collector) roles() {
 	if c.Unjoined && slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool { return m.Role != "" }) {
 		c.add(Finding{Kind: Redundancy, Evidence: "apply=takeover needs a second host, but this host has no seed and no other host has joined it",

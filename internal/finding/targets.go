@@ -20,8 +20,8 @@ func StaleRemedyFor(target string) string {
 	return StaleRemedy
 }
 
-// RolloutRemedy says how to continue a roll-out that waits because the configuration has switched to a target that no member
-// has found. status.Status.RolloutHold has the reason.
+// RolloutRemedy says how to continue a roll-out that waits because the configuration has switched
+// to a target that no member has found. status.Status.RolloutHold has the reason.
 const RolloutRemedy = "correct the target, or roll back. If the change is meant, pin the new map on this host, or add the new map in one roll-out and remove the old one in the next"
 
 // rolloutHold adds a finding if this host's configuration must not be rolled out to further hosts.
@@ -31,8 +31,9 @@ func (c *collector) rolloutHold() {
 	}
 }
 
-// patterns adds a finding for each pattern that matches no replicated map. If other maps are replicated, the pattern may be
-// meant for a program that is loaded later. It never affects readiness, because agents often start before loaders.
+// patterns adds a finding for each pattern that matches no replicated map. If other maps are
+// replicated, the pattern may be meant for a program that is loaded later. It never affects
+// readiness, because agents often start before loaders.
 func (c *collector) patterns() {
 	for _, pattern := range c.Unmatched {
 		f := UnmatchedPattern(pattern)
@@ -49,8 +50,9 @@ func UnmatchedPattern(pattern string) Finding {
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
 }
 
-// staleMaps adds a finding for each map that a member replicates although its programs have replaced the map. Readiness is not
-// affected, because a roll-out of the program can cause this on all hosts while they still carry traffic.
+// staleMaps adds a finding for each map that a member replicates although its programs have
+// replaced the map. Readiness is not affected, because a roll-out of the program can cause this on
+// all hosts while they still carry traffic.
 func (c *collector) staleMaps() {
 	for _, member := range c.Members {
 		for _, u := range member.Unbacked {

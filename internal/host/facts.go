@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Facts describes a host as its BPF programs see it. Host-specific fields of maps are translated with these values.
+// Facts describes a host as its BPF programs see it. Host-specific fields of maps are translated
+// with these values.
 type Facts struct {
 	Monotonic         time.Duration     // CLOCK_MONOTONIC now: bpf_ktime_get_ns
 	Interfaces        map[string]int    // the index of each network interface, by name
@@ -47,7 +48,8 @@ func Read(jiffies bool) (f Facts, err error) {
 	return f, err
 }
 
-// ethernet maps each Ethernet address to the name of its interface, as schema.Host.HardwareAddresses requires.
+// ethernet maps each Ethernet address to the name of its interface, as
+// schema.Host.HardwareAddresses requires.
 func (f Facts) ethernet() map[string]string {
 	names := make(map[string]string)
 	for name, address := range f.HardwareAddresses {

@@ -10,23 +10,25 @@ import (
 )
 
 const (
-	// The process can stall between two clock readings. So the offset between the clocks is measured up to clockReadings times,
-	// until a measurement takes at most clockReading, and the quickest measurement is used.
+	// The process can stall between two clock readings. So the offset between the clocks is
+	// measured up to clockReadings times, until a measurement takes at most clockReading, and the
+	// quickest measurement is used.
 	clockReadings = 5
 	clockReading  = 10 * time.Microsecond
-	// A change of more than clocksApart in the offset between wall clock and monotonic clock is a clock jump. Each jump causes
-	// work for all members, so smaller changes are ignored. NTP changes the rate of both clocks alike.
+	// A change of more than clocksApart in the offset between wall clock and monotonic clock is a
+	// clock jump. Each jump causes work for all members, so smaller changes are ignored. NTP
+	// changes the rate of both clocks alike.
 	clocksApart = time.Second
 	// MaxEarlier is how many clock jumps a View remembers.
 	MaxEarlier = 50
-	// ReadAgain limits how often the agent reloads the network interfaces or a lookup table because an element has an interface
-	// index or row number that the agent does not know. Between reloads the number stays unknown, and the next scan corrects
-	// that.
+	// ReadAgain limits how often the agent reloads the network interfaces or a lookup table because
+	// an element has an interface index or row number that the agent does not know. Between reloads
+	// the number stays unknown, and the next scan corrects that.
 	ReadAgain = 100 * time.Millisecond
 )
 
-// View holds the host facts that translation currently uses. It is safe for concurrent use, except that only the event loop may
-// call FollowClocks, Earlier, ForgetEarlier, Save and Resume.
+// View holds the host facts that translation currently uses. It is safe for concurrent use, except
+// that only the event loop may call FollowClocks, Earlier, ForgetEarlier, Save and Resume.
 type View struct {
 	read      func(jiffies bool) (Facts, error)
 	monotonic func() (time.Duration, error)
@@ -39,7 +41,8 @@ type View struct {
 	readAt time.Time // when the interfaces were last read
 }
 
-// NewView returns a View of the facts that read returns, or of this host if read is nil. now is the wall clock.
+// NewView returns a View of the facts that read returns, or of this host if read is nil. now is the
+// wall clock.
 func NewView(read func(jiffies bool) (Facts, error), now func() time.Time) *View {
 	if read == nil {
 		return &View{read: Read, monotonic: Monotonic, now: now}
@@ -59,17 +62,19 @@ func (v *View) Now() time.Time { return v.now() }
 // Monotonic returns the host's monotonic clock.
 func (v *View) Monotonic() (time.Duration, error) { return v.monotonic() }
 
-// Moved reports whether a network interface has changed its index while translation still uses the old one. TakeMoved switches to
-// the new index.
+// Moved reports whether a network interface has changed its index while translation still uses the
+// old one. TakeMoved switches to the new index.
 func (v *View) Moved() bool { return v.moved.Load() }
 
 // Earlier returns the facts that applied before each clock jump, oldest first.
 func (v *View) Earlier() []*schema.Host { return v.earlier }
 
-// ForgetEarlier discards the facts from before past clock jumps. Call it once no element holds a time from before a jump.
+// ForgetEarlier discards the facts from before past clock jumps. Call it once no element holds a
+// time from before a jump.
 func (v *View) ForgetEarlier() { v.earlier = nil }
 
-// booted returns the wall time at which the monotonic clock was 0. The result is too late by at most took.
+// booted returns the wall time at which the monotonic clock was 0. The result is too late by at
+// most took.
 func (v *View) booted() (booted int64, took time.Duration, err error) {
 	took = math.MaxInt64
 	for range clockReadings {
@@ -92,10 +97,10 @@ func (v *View) booted() (booted int64, took time.Duration, err error) {
 	return booted, took, nil
 }
 
-// FollowClocks detects a jump between wall clock and monotonic clock, which happens when the host was suspended, a virtual
-// machine was paused or restored, or the clock was set. After a jump, it adopts the new offset and returns the previous facts;
-// otherwise it returns nil. The caller must then call reconcile.Map.ClocksMoved for all maps with time fields, in the same
-// iteration of the event loop.
+// FollowClocks detects a jump between wall clock and monotonic clock, which happens when the host was
+// suspended, a virtual machine was paused or restored, or the clock was set. After a jump, it adopts
+// the new offset and returns the previous facts; otherwise it returns nil. The caller must then call
+// reconcile.Map.ClocksMoved for all maps with time fields, in the same iteration of the event loop.
 func (v *View) FollowClocks() (was *schema.Host) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -115,8 +120,8 @@ func (v *View) FollowClocks() (was *schema.Host) {
 	return was
 }
 
-// Begin reads the host's facts for the first time. If jiffies is true, it also measures the kernel's jiffies counter. A later
-// call does nothing, unless it is the first to request the jiffies.
+// Begin reads the host's facts for the first time. If jiffies is true, it also measures the kernel's
+// jiffies counter. A later call does nothing, unless it is the first to request the jiffies.
 func (v *View) Begin(jiffies bool) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -144,8 +149,8 @@ func (v *View) Begin(jiffies bool) error {
 	return nil
 }
 
-// ReadInterfaces reloads the network interfaces. Call it only after Begin. The View keeps the old list if the read fails. If an
-// interface has a new index, the View keeps the old list until TakeMoved.
+// ReadInterfaces reloads the network interfaces. Call it only after Begin. The View keeps the old list
+// if the read fails. If an interface has a new index, the View keeps the old list until TakeMoved.
 func (v *View) ReadInterfaces() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -170,8 +175,8 @@ func (v *View) HardwareAddresses() (map[string][]byte, error) {
 	return f.HardwareAddresses, err
 }
 
-// ReadUnknown reloads the network interfaces, unless they were read within ReadAgain. Call it when an element has an interface
-// index that the View does not know.
+// ReadUnknown reloads the network interfaces, unless they were read within ReadAgain. Call it when
+// an element has an interface index that the View does not know.
 func (v *View) ReadUnknown() {
 	v.mu.Lock()
 	since := v.now().Sub(v.readAt)
@@ -200,7 +205,8 @@ func (v *View) TakeMoved() bool {
 	return true
 }
 
-// Saved holds the host facts that are stored in the state directory. They are valid until the host reboots.
+// Saved holds the host facts that are stored in the state directory. They are valid until the host
+// reboots.
 type Saved struct {
 	Boot       string         `json:"boot"`
 	Booted     int64          `json:"booted"`            // the wall time (ns since 1970) at which the monotonic clock was 0
@@ -211,7 +217,8 @@ type Saved struct {
 	Jiffies    uint64         `json:"jiffies,omitempty"` // the jiffies counter when the monotonic clock was 0
 }
 
-// Save returns the facts to restore after a restart of the agent, or nil before Begin. boot is the kernel's boot ID.
+// Save returns the facts to restore after a restart of the agent, or nil before Begin. boot is the
+// kernel's boot ID.
 func (v *View) Save(boot string) *Saved {
 	host := v.host.Load()
 	if host == nil {
@@ -225,8 +232,8 @@ func (v *View) Save(boot string) *Saved {
 	return saved
 }
 
-// Resume restores the facts that a previous agent process saved. Call it after Begin. If an interface has a new index by now, the
-// old index applies until TakeMoved.
+// Resume restores the facts that a previous agent process saved. Call it after Begin. If an
+// interface has a new index by now, the old index applies until TakeMoved.
 func (v *View) Resume(saved Saved) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -6,8 +6,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// ContentsOf returns what the kernel holds for each key, reading the keys in one batch. Where the result for a key is nil, for
-// example because the map does not support batch reads, the caller must call Map.Contents.
+// ContentsOf returns what the kernel holds for each key, reading the keys in one batch. Where the
+// result for a key is nil, for example because the map does not support batch reads, the caller
+// must call Map.Contents.
 func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 	all := make([][]reconcile.Content, len(keys))
 	var scratch []byte
@@ -27,8 +28,8 @@ func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 	return all
 }
 
-// lookupAll reads n keys, given in shared form, in one batch. It returns values in host form, or nil if the keys would need
-// translation or if the map does not support batch reads.
+// lookupAll reads n keys, given in shared form, in one batch. It returns values in host form, or
+// nil if the keys would need translation or if the map does not support batch reads.
 func (m *Translated) lookupAll(n int, key func(i int) []byte) [][]byte {
 	if m.schema.Key.Has() {
 		return nil

@@ -6,16 +6,18 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Capacity is how many elements a map can hold on this host. That can be less than max_entries: with BPF_F_NO_COMMON_LRU, the
-// kernel divides the elements among all possible CPUs, and a writer can fill only the shares of the CPUs that it runs on. Some
-// CPUs may be offline, or outside the agent's cpuset.
+// Capacity is how many elements a map can hold on this host. That can be less than max_entries:
+// with BPF_F_NO_COMMON_LRU, the kernel divides the elements among all possible CPUs, and a writer
+// can fill only the shares of the CPUs that it runs on. Some CPUs may be offline, or outside the
+// agent's cpuset.
 type Capacity struct {
 	Elements int    // how many elements programs can insert
 	Writable int    // how many elements the agent can insert; at most Elements
 	Reason   string // why Writable is below max_entries, and the remedy; otherwise empty
 }
 
-// CapacityOf returns the present capacity of a map. It makes system calls only for maps with per-CPU lists.
+// CapacityOf returns the present capacity of a map. It makes system calls only for maps with
+// per-CPU lists.
 func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	c := Capacity{Elements: s.MaxEntries, Writable: s.MaxEntries}
 	host, counts := kernel.(interface{ CPUs() mapwatch.CPUs })
@@ -26,7 +28,8 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	if cpus.Reachable >= cpus.Possible {
 		return c
 	}
-	// The shares of the CPUs add up to MaxEntries, unless s describes several kernel maps of different sizes as one.
+	// The shares of the CPUs add up to MaxEntries, unless s describes several kernel maps of
+	// different sizes as one.
 	if s.ListEntries*cpus.Possible == s.MaxEntries {
 		c.Elements = s.ListEntries * cpus.Online
 	}
@@ -45,8 +48,9 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	return c
 }
 
-// Within limits c to the size of m's smallest fallback map, if m has any. Every entry is written to each fallback map, so the
-// smallest one limits how many remote entries programs can find. m may be nil.
+// Within limits c to the size of m's smallest fallback map, if m has any. Every entry is written to
+// each fallback map, so the smallest one limits how many remote entries programs can find. m may be
+// nil.
 func (c Capacity) Within(m Map) Capacity {
 	copies, several := m.(*Copies)
 	if !several || copies.fallback == 0 || c.Writable < copies.fallback {
@@ -60,8 +64,8 @@ func (c Capacity) Within(m Map) Capacity {
 	return c
 }
 
-// MaxEntries returns the max_entries to show users for m. If m has fallback maps, into which the agent writes the entries of all
-// members (option "into"), that is the size of the smallest one.
+// MaxEntries returns the max_entries to show users for m. If m has fallback maps, into which the
+// agent writes the entries of all members (option "into"), that is the size of the smallest one.
 func MaxEntries(m Map) int {
 	if copies, several := m.(*Copies); several && copies.fallback > 0 {
 		return copies.fallback

@@ -7,15 +7,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Changes finds the elements that programs have changed in place, from one read of a kernel map to the next.
+// Changes finds the elements that programs have changed in place, from one read of a kernel map to
+// the next.
 type Changes struct {
 	of     *Translated // nil if the map needs no translation
 	last   contents
 	shared sharedChunk
 }
 
-// NewChanges returns a change detector for one of the kernel maps that programs write. The detector ignores time and local
-// fields, which can change with every packet. Its first read reports every element as changed.
+// NewChanges returns a change detector for one of the kernel maps that programs write. The detector
+// ignores time and local fields, which can change with every packet. Its first read reports every
+// element as changed.
 func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	var state []byte
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte {
@@ -27,8 +29,9 @@ func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	}}}
 }
 
-// NewUses returns a detector of the elements that packets use: it compares every byte, including time and local fields. After an
-// element has changed, the detector also reports it in as many further reads as repeats says.
+// NewUses returns a detector of the elements that packets use: it compares every byte, including
+// time and local fields. After an element has changed, the detector also reports it in as many
+// further reads as repeats says.
 func (m *Translated) NewUses(repeats uint8) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
@@ -36,7 +39,8 @@ func (m *Translated) NewUses(repeats uint8) *Changes {
 // Begin starts a new pass over the map.
 func (c *Changes) Begin() { c.last.begin() }
 
-// In returns the changed elements of the next chunk, in shared form. They are valid until the next call.
+// In returns the changed elements of the next chunk, in shared form. They are valid until the next
+// call.
 func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 	s := &c.shared
 	if c.of != nil {
@@ -52,11 +56,11 @@ func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 	return s.keys, s.values, n
 }
 
-// contents remembers hashes of the elements from the previous read of a map, in 32 bytes per element. If a hash collision hides a
-// change, the next scan finds it.
+// contents remembers hashes of the elements from the previous read of a map, in 32 bytes per
+// element. If a hash collision hides a change, the next scan finds it.
 //
-// The kernel returns elements in the same order each time, except within a bucket. So the hashes are kept in a slice and searched
-// in order, which is several times as fast as a Go map.
+// The kernel returns elements in the same order each time, except within a bucket. So the hashes
+// are kept in a slice and searched in order, which is several times as fast as a Go map.
 type contents struct {
 	seed        maphash.Seed
 	counted     func(value []byte) []byte // counted returns the bytes of a value to compare. If it is nil, only keys are compared.
@@ -65,15 +69,17 @@ type contents struct {
 	next        int                       // the index in before at which the next element is expected
 }
 
-// content has hashes of an element and of its key, and the number of reads that still report the element.
+// content has hashes of an element and of its key, and the number of reads that still report the
+// element.
 type content struct {
 	element uint64
 	key     uint32
 	repeats uint8
 }
 
-// contentsNear is how far from its expected position an element is searched for. An element that is not found counts as changed
-// and is compared with the store. That happens to many elements after a mass deletion.
+// contentsNear is how far from its expected position an element is searched for. An element that is
+// not found counts as changed and is compared with the store. That happens to many elements after a
+// mass deletion.
 const contentsNear = 32
 
 // begin starts to read the map again.
@@ -95,7 +101,8 @@ func (c *contents) changed(key, value []byte) bool {
 	return changed
 }
 
-// find returns the previous read's record for a key hash, or nil if there is none near the expected position.
+// find returns the previous read's record for a key hash, or nil if there is none near the expected
+// position.
 func (c *contents) find(key uint32) *content {
 	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
 		if c.before[i].key == key {

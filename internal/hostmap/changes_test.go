@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// TestContents inserts, deletes and reorders elements between two reads of a map. Each changed element must be reported, and none
-// if the map is unchanged.
+// TestContents inserts, deletes and reorders elements between two reads of a map. Each changed
+// element must be reported, and none if the map is unchanged.
 func TestContents(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed.Base(), 0))
 	s, err := schema.Compile([]schema.Field{{Name: "value[8:16]", Kind: schema.Local}}, schema.Type{Bytes: 8}, schema.Type{Bytes: 16})

@@ -25,7 +25,8 @@ func checkCounters(c option.MapConfig, counters int, shape mapwatch.Shape) error
 	return nil
 }
 
-// openTally returns the mapwatch.Tally that reads a map's counters and adds the counts of other hosts to them.
+// openTally returns the mapwatch.Tally that reads a map's counters and adds the counts of other
+// hosts to them.
 func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, error) {
 	if t.noInPlace != nil { // Without in-place writes, the agent would overwrite the counters with stale values.
 		return nil, fmt.Errorf("count fields: %w", t.noInPlace)
@@ -51,8 +52,8 @@ func (m *Translated) Numbers() int {
 	return len(m.counters)
 }
 
-// HasSum reports whether the count fields of a kernel element hold the totals in sum, one for each field. In a per-CPU map, the
-// values of all CPUs are added first. A nil sum stands for zeros.
+// HasSum reports whether the count fields of a kernel element hold the totals in sum, one for each
+// field. In a per-CPU map, the values of all CPUs are added first. A nil sum stands for zeros.
 func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	shape := m.Map.Shape()
 	for i, c := range m.counters {
@@ -70,8 +71,8 @@ func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	return true
 }
 
-// Exchange adds the counts of other hosts to the kernel element of each op, and reads what this host's programs have counted. It
-// sets each Err. The keys are in shared form, as the store has them.
+// Exchange adds the counts of other hosts to the kernel element of each op, and reads what this host's
+// programs have counted. It sets each Err. The keys are in shared form, as the store has them.
 func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
 	for i, op := range ops {
@@ -89,20 +90,23 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 	}
 }
 
-// Forget discards the record of how much of an element's counts came from other hosts, so that a new element with this key starts
-// afresh. Call it when the element is deleted. The key is in shared form.
+// Forget discards the record of how much of an element's counts came from other hosts, so that a new
+// element with this key starts afresh. Call it when the element is deleted. The key is in shared form.
 func (m *Translated) Forget(key []byte) {
 	if key, err := m.HostKey(key); err == nil {
 		_ = m.tally.Forget(key) // After a failure, the key's bookkeeping is freed with the kernel map.
 	}
 }
 
-// Author returns the random ID under which this host publishes what its programs have counted. The map must have count fields.
+// Author returns the random ID under which this host publishes what its programs have counted. The
+// map must have count fields.
 func (m *Translated) Author() uint64 { return m.tally.Author() }
 
-// StoreSum writes the cluster-wide sums into the count fields of a value in shared form. A nil sum writes zeros.
+// StoreSum writes the cluster-wide sums into the count fields of a value in shared form. A nil sum
+// writes zeros.
 func (m *Translated) StoreSum(value []byte, sum []uint64) {
-	// A rate limiter resets its counters at different times on each host, so the hosts have no common sum.
+	// A rate limiter resets its counters at different times on each host, so the hosts have no
+	// common sum.
 	if m.Windows() != nil {
 		sum = nil
 	}

@@ -4,9 +4,10 @@
 // programs see (package schema). There are three kinds of Map, and Opener.Open chooses:
 //
 //   - A plain map has bytes that mean the same on all hosts.
-//   - Translated has fields, a Subset, or a value for each CPU. It also holds what its fields need in the
-//     kernel: counters, windows, timers and reference counts.
-//   - Copies makes several kernel maps one: the inner maps of an outer map, and fallback maps (option Into).
+//   - Translated has fields, a Subset, or a value for each CPU. It also holds what its fields need
+//     in the kernel: counters, windows, timers and reference counts.
+//   - Copies makes several kernel maps one: the inner maps of an outer map, and fallback maps
+//     (option Into).
 //
 // A Map promises what mapwatch.Map does, and its writes keep local fields. Scans may run on any
 // goroutine; everything that writes belongs to the caller's event loop. The package starts no

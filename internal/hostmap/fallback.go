@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// otherMap is a fallback map: the agent writes it, but never reads its values. It accepts values of the watched map and truncates
-// them to its own value size.
+// otherMap is a fallback map: the agent writes it, but never reads its values. It accepts values of
+// the watched map and truncates them to its own value size.
 type otherMap struct {
 	mapwatch.Map
 	watched mapwatch.Map
@@ -66,8 +66,8 @@ func (m *Copies) NeverEvictsInto() bool {
 	return slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() })
 }
 
-// Evict deletes from the fallback maps the entries that the store has discarded to stay within its size. It skips LRU maps, in
-// which the kernel frees capacity itself.
+// Evict deletes from the fallback maps the entries that the store has discarded to stay within its
+// size. It skips LRU maps, in which the kernel frees capacity itself.
 func (m *Copies) Evict(dropped []crdt.Entry) {
 	for i, one := range m.into.maps {
 		if one.Shape().Evicts() {
@@ -83,7 +83,8 @@ func (m *Copies) Evict(dropped []crdt.Entry) {
 	}
 }
 
-// Into yields each fallback map, in shared form, and whether it evicts. Scans of these maps report all-zero values.
+// Into yields each fallback map, in shared form, and whether it evicts. Scans of these maps report
+// all-zero values.
 func (m *Copies) Into() iter.Seq2[mapwatch.Map, bool] {
 	return func(yield func(mapwatch.Map, bool) bool) {
 		for i, one := range m.others {

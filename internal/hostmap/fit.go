@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Tables returns the IDs of the kernel maps that serve as lookup tables for number fields. These maps must not be replicated:
-// each host assigns its own numbers, so another host's row would redirect this host's connections.
+// Tables returns the IDs of the kernel maps that serve as lookup tables for number fields. These
+// maps must not be replicated: each host assigns its own numbers, so another host's row would
+// redirect this host's connections.
 func (o *Opener) Tables(configured option.Set) map[uint32]bool {
 	ids := make(map[uint32]bool)
 	for _, target := range configured.Tables() {

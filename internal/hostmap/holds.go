@@ -7,23 +7,25 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Holder decides which elements of a Subset are shared although they do not match its condition. Such an element is called a
-// partner: it is shared because an entry refers to it, and a "hold" on its key records that. Holds are derived from the entries
-// of one map, so nothing is saved. There are two kinds of Holder:
+// Holder decides which elements of a Subset are shared although they do not match its condition.
+// Such an element is called a partner: it is shared because an entry refers to it, and a "hold" on
+// its key records that. Holds are derived from the entries of one map, so nothing is saved. There
+// are two kinds of Holder:
 //
-//   - With a Link, each entry of this member holds the key of its partner. An entry of another member does not, because
-//     that member shares its own partners.
-//   - Without a Link, From is To. An entry that does not match was shared as a partner by some member. It holds its own
-//     key from when it is in the kernel map until the element is deleted or evicted. The hold remains if the store drops
-//     the entry, or the agent would mistake its own copy for a private element.
+//   - With a Link, each entry of this member holds the key of its partner. An entry of another
+//     member does not, because that member shares its own partners.
+//   - Without a Link, From is To. An entry that does not match was shared as a partner by some
+//     member. It holds its own key from when it is in the kernel map until the element is deleted
+//     or evicted. The hold remains if the store drops the entry, or the agent would mistake its own
+//     copy for a private element.
 //
 // Only the event loop may use a Holder.
 type Holder struct {
 	From, To Bound
 	Link     *schema.Reference
-	// Back is set if the Link closes a cycle, such as from a NAT's reverse element back to its forward element. An entry that
-	// does not itself match the option "only" then keeps no other element shared. Otherwise two elements could keep each other
-	// shared after both have stopped matching.
+	// Back is set if the Link closes a cycle, such as from a NAT's reverse element back to its forward
+	// element. An entry that does not itself match the option "only" then keeps no other element
+	// shared. Otherwise two elements could keep each other shared after both have stopped matching.
 	Back   bool
 	Member string // this member's node ID
 
@@ -33,20 +35,23 @@ type Holder struct {
 	partners []crdt.Entry       // keys that have just become shared, each with the version of the referring entry
 }
 
-// Bound pairs a Map with its replication state, which has the store and the queue of writes to the kernel.
+// Bound pairs a Map with its replication state, which has the store and the queue of writes to the
+// kernel.
 type Bound struct {
 	Map
 	State *reconcile.Map
 }
 
-// Begin marks as shared the keys that the entries already in the store need. The next scan then reads their elements.
+// Begin marks as shared the keys that the entries already in the store need. The next scan then
+// reads their elements.
 func (h *Holder) Begin() {
 	h.subset, h.ending = h.To.Fields().subset, make(map[crdt.Slot]bool)
 	for slot := range h.From.State.Store.Slots() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
 			h.follow(slot)
-		// If the agent has not written the entry, an element with its key is the host's own, and must stay unshared.
+		// If the agent has not written the entry, an element with its key is the host's own, and
+		// must stay unshared.
 		case known && h.isPartner(e) && !h.From.State.HasNoCopy(slot):
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
@@ -57,9 +62,10 @@ func (h *Holder) Begin() {
 	h.partners = nil
 }
 
-// holdEnded keeps a tombstone's key shared until the delete is applied, because the agent never deletes an unshared element. It
-// does not do so if a program has replaced the replicated element with one of its own. If the store discarded the entry for lack
-// of capacity, the old value is unknown, so any element with the key counts as the replicated one.
+// holdEnded keeps a tombstone's key shared until the delete is applied, because the agent never
+// deletes an unshared element. It does not do so if a program has replaced the replicated element
+// with one of its own. If the store discarded the entry for lack of capacity, the old value is
+// unknown, so any element with the key counts as the replicated one.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
 	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.IsCopy(slot, value) {
@@ -77,8 +83,8 @@ func (h *Holder) End() {
 	}
 }
 
-// Saved updates which keys stay shared after the entries in these slots have changed in the store. Call it before the entries are
-// written to the kernel map.
+// Saved updates which keys stay shared after the entries in these slots have changed in the store.
+// Call it before the entries are written to the kernel map.
 func (h *Holder) Saved(slots []crdt.Slot) {
 	for _, slot := range slots {
 		h.follow(slot)
@@ -94,16 +100,17 @@ func (h *Holder) Written(ops []mapwatch.Op) {
 	}
 }
 
-// Maintain stops sharing the keys that stayed shared only for a queued write, if that write turned out to be unnecessary. Call it
-// each second.
+// Maintain stops sharing the keys that stayed shared only for a queued write, if that write turned
+// out to be unnecessary. Call it each second.
 func (h *Holder) Maintain() {
 	for slot := range h.ending {
 		h.follow(slot)
 	}
 }
 
-// Reveal starts the replication of the elements in To that have just become shared because an entry refers to them. Until then
-// the agent ignored them, because they do not match the option "only". Reveal reports whether it found such an element.
+// Reveal starts the replication of the elements in To that have just become shared because an entry
+// refers to them. Until then the agent ignored them, because they do not match the option "only".
+// Reveal reports whether it found such an element.
 func (h *Holder) Reveal(now func() int64) (some bool) {
 	for _, p := range h.partners {
 		if value, err := h.To.Lookup(p.Key); err == nil && !h.subset.Holds(p.Key, value) {
@@ -125,7 +132,8 @@ func (h *Holder) follow(slot crdt.Slot) {
 	case !known:
 	case h.Link != nil:
 		next = h.holdPartner(e)
-	// The kernel map does not reflect this entry yet, so the key that was shared for the old element stays shared.
+	// The kernel map does not reflect this entry yet, so the key that was shared for the old
+	// element stays shared.
 	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.MayHaveCopy(slot):
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
@@ -137,8 +145,8 @@ func (h *Holder) follow(slot crdt.Slot) {
 	h.set(slot, next)
 }
 
-// holdPartner marks the key that e refers to as shared, and returns that mark. It returns 0 if e keeps no key shared, for example
-// because e is a tombstone or belongs to another member.
+// holdPartner marks the key that e refers to as shared, and returns that mark. It returns 0 if e
+// keeps no key shared, for example because e is a tombstone or belongs to another member.
 func (h *Holder) holdPartner(e crdt.Entry) hold {
 	if e.Deleted || e.Version.Member != h.Member || h.Back && h.isPartner(e) {
 		return 0
@@ -154,8 +162,8 @@ func (h *Holder) holdPartner(e crdt.Entry) hold {
 	return next
 }
 
-// isPartner reports whether e, an entry of From, is shared only because another entry refers to it: e is no tombstone, and does
-// not match the option "only".
+// isPartner reports whether e, an entry of From, is shared only because another entry refers to it:
+// e is no tombstone, and does not match the option "only".
 func (h *Holder) isPartner(e crdt.Entry) bool {
 	s := h.From.Fields().Subset()
 	return s != nil && !e.Deleted && !s.Holds(e.Key, e.Value)
@@ -163,7 +171,8 @@ func (h *Holder) isPartner(e crdt.Entry) bool {
 
 func (h *Holder) has(slot crdt.Slot) bool { return int(slot) < len(h.holds) && h.holds[slot] != 0 }
 
-// set records next as the key that the slot's entry keeps shared, and releases the previous key. 0 means none.
+// set records next as the key that the slot's entry keeps shared, and releases the previous key. 0
+// means none.
 func (h *Holder) set(slot crdt.Slot, next hold) {
 	if h.has(slot) {
 		h.subset.release(h.holds[slot])
@@ -174,8 +183,8 @@ func (h *Holder) set(slot crdt.Slot, next hold) {
 	h.holds[slot] = next
 }
 
-// Refer follows the link r from the entry e of one map, and returns the key of the dependent element in the other map, in shared
-// form. fits is false if the link builds keys of the wrong size for that map.
+// Refer follows the link r from the entry e of one map, and returns the key of the dependent element in
+// the other map, in shared form. fits is false if the link builds keys of the wrong size for that map.
 func Refer(r *schema.Reference, from Map, e crdt.Entry, to Map) (key []byte, fits bool) {
 	t := from.Fields()
 	key = r.Append(make([]byte, 0, r.Bytes()), t.ShowKey(e.Key), t.ShowValue(e.Value))

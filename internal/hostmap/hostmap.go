@@ -12,19 +12,21 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Map is one configured map on this host, backed by one or more kernel maps. It reads and writes the shared form.
+// Map is one configured map on this host, backed by one or more kernel maps. It reads and writes
+// the shared form.
 type Map interface {
 	mapwatch.Map // in shared form
 
-	// Contents returns what the kernel holds for a key: a single Content, or one per CPU if the CPUs differ. It fails like
-	// Lookup, except that a missing key is not an error.
+	// Contents returns what the kernel holds for a key: a single Content, or one per CPU if the
+	// CPUs differ. It fails like Lookup, except that a missing key is not an error.
 	Contents(key []byte) ([]reconcile.Content, error)
-	// Unlisted returns what programs still find for a key that Contents reports as absent, for example in a fallback map. entry
-	// is the store's value for the key, or empty if there is none.
+	// Unlisted returns what programs still find for a key that Contents reports as absent, for
+	// example in a fallback map. entry is the store's value for the key, or empty if there is none.
 	Unlisted(key, entry []byte) reconcile.Content
 	// Instruct tells package reconcile how to compare this map's values on this host.
 	Instruct(*reconcile.Map)
-	// Fields returns the translator of keys and values, or nil if their bytes are the same on all hosts.
+	// Fields returns the translator of keys and values, or nil if their bytes are the same on all
+	// hosts.
 	Fields() *Translated
 	// Watched returns the kernel maps that programs write, in host form. All have the same fields.
 	Watched() []mapwatch.Map
@@ -48,8 +50,9 @@ func (o *Opener) Open(c option.Parsed) (Map, error) {
 	return o.translate(c, m.(plain).Map, nil)
 }
 
-// OpenUntranslated is like Open, but does not compile the fields of c. It is for a map that a glob target has matched: the caller
-// must learn the map's type first, because the type decides which of the glob's options apply.
+// OpenUntranslated is like Open, but does not compile the fields of c. It is for a map that a glob
+// target has matched: the caller must learn the map's type first, because the type decides which of
+// the glob's options apply.
 func (o *Opener) OpenUntranslated(c option.Parsed) (Map, error) {
 	if option.HasCopies(c.MapConfig) {
 		return o.openCopies(c)
@@ -72,8 +75,8 @@ func (o *Opener) openOne(target string) (mapwatch.Map, error) {
 	return m, err
 }
 
-// Successor opens the kernel map that has replaced old at the target of c, or returns nil if there is none. The error says why
-// the target does not lead to old.
+// Successor opens the kernel map that has replaced old at the target of c, or returns nil if there
+// is none. The error says why the target does not lead to old.
 func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	gone := old.Current()
 	if !errors.Is(gone, mapwatch.ErrGone) {
@@ -100,8 +103,9 @@ func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	return m, gone
 }
 
-// prefers reports whether to keep the map own rather than switch to other, a kernel map of the same name. A map that a program
-// uses wins over an unused one. Otherwise the newer map wins, which has the higher ID.
+// prefers reports whether to keep the map own rather than switch to other, a kernel map of the same
+// name. A map that a program uses wins over an unused one. Otherwise the newer map wins, which has
+// the higher ID.
 func (o *Opener) prefers(own, other uint32) bool {
 	programs, _ := o.Kernel.Programs() // Without the list, no map is known to be in use.
 	used := func(id uint32) bool {
@@ -118,8 +122,8 @@ func (o *Opener) prefers(own, other uint32) bool {
 // plain is a kernel map whose bytes mean the same on all hosts.
 type plain struct{ mapwatch.Map }
 
-// IsPlain reports whether m is a single kernel map without translated fields and without port allocators, so that a write touches
-// nothing but that map. It is false for nil.
+// IsPlain reports whether m is a single kernel map without translated fields and without port
+// allocators, so that a write touches nothing but that map. It is false for nil.
 func IsPlain(m Map) bool {
 	_, is := m.(plain)
 	return is && Allocators(m) == nil
@@ -142,8 +146,8 @@ func (plain) Fields() *Translated       { return nil }
 func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32           { return []uint32{m.Shape().ID} }
 
-// PinnedAt returns the time on the boot clock since which m is known to be pinned at its configured path. It returns 0 if that is
-// unknown, or if programs write several kernel maps. m may be nil.
+// PinnedAt returns the time on the boot clock since which m is known to be pinned at its configured
+// path. It returns 0 if that is unknown, or if programs write several kernel maps. m may be nil.
 func PinnedAt(m Map) int64 {
 	if m != nil && len(m.Watched()) == 1 {
 		if pinned, knows := m.Watched()[0].(interface{ PinnedAt() int64 }); knows {
@@ -153,8 +157,8 @@ func PinnedAt(m Map) int64 {
 	return 0
 }
 
-// Allocators returns the wrapper that keeps a program from allocating the ports of the elements written to m (option "free"), or
-// nil if m has none. m may be nil.
+// Allocators returns the wrapper that keeps a program from allocating the ports of the elements
+// written to m (option "free"), or nil if m has none. m may be nil.
 func Allocators(m Map) (a *ports.Allocators) {
 	switch m := m.(type) {
 	case plain:
@@ -165,8 +169,8 @@ func Allocators(m Map) (a *ports.Allocators) {
 	return a
 }
 
-// withAllocators wraps m with the port allocators of c, if it has any. timers is whether the agent may manage
-// timers in m. After an error, m is closed.
+// withAllocators wraps m with the port allocators of c, if it has any. timers is whether the agent
+// may manage timers in m. After an error, m is closed.
 func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map, timers bool) (mapwatch.Map, error) {
 	if len(c.Allocators) == 0 {
 		return m, nil

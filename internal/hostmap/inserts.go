@@ -8,11 +8,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Inserts has a detector of new keys for each kernel map that programs write, in the order of Map.Watched.
+// Inserts has a detector of new keys for each kernel map that programs write, in the order of
+// Map.Watched.
 type Inserts []InsertDetector
 
-// InsertDetector finds the new keys of one kernel map: read Source, and pass its chunks through Changes. The detector ignores
-// values, and may also report some old keys.
+// InsertDetector finds the new keys of one kernel map: read Source, and pass its chunks through
+// Changes. The detector ignores values, and may also report some old keys.
 type InsertDetector struct {
 	Source  scan.Map
 	Changes *Changes
@@ -32,8 +33,8 @@ func NewInserts(m Map) (inserts Inserts) {
 	return inserts
 }
 
-// Searches reports whether all detectors search in the kernel at present, instead of copying their maps. It does not block, and
-// may be called during a read.
+// Searches reports whether all detectors search in the kernel at present, instead of copying their
+// maps. It does not block, and may be called during a read.
 func (in Inserts) Searches() bool {
 	return !slices.ContainsFunc(in, func(d InsertDetector) bool { return d.searcher == nil || !d.searcher.SearchesInserts() })
 }

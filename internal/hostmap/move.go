@@ -12,12 +12,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Move repairs the elements of m after an interface or a row of a lookup table has got a new number on this host. was is the
-// result of Translated.Host before the change. Move reads all of m and passes each element whose meaning has changed to state,
-// which queues the entry to be rewritten. Move deletes the elements that these writes would not replace.
+// Move repairs the elements of m after an interface or a row of a lookup table has got a new number
+// on this host. was is the result of Translated.Host before the change. Move reads all of m and
+// passes each element whose meaning has changed to state, which queues the entry to be rewritten.
+// Move deletes the elements that these writes would not replace.
 //
-// The caller must abort any running scan. since is the last wall time at which the numbers had their old meaning. step is called
-// after each chunk.
+// The caller must abort any running scan. since is the last wall time at which the numbers had
+// their old meaning. step is called after each chunk.
 func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func()) error {
 	m.Fields().tables.move()
 	copies, several := m.(*Copies)
@@ -73,7 +74,8 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 	return err
 }
 
-// renumbering translates an element under the old and the new numbering, and compares it with its entry in the store.
+// renumbering translates an element under the old and the new numbering, and compares it with its
+// entry in the store.
 func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
 	r.Key, _ = m.schema.Key.Shared(nil, key, was)
 	r.Value, _ = schema.SharedValue(m.schema, nil, key, value, was)

@@ -7,15 +7,17 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// These values give the Bloom filter two bytes per element, and about 0.5% false positives when the map is full.
+// These values give the Bloom filter two bytes per element, and about 0.5% false positives when the
+// map is full.
 const keysPerWord, bitsPerKey = 4, 5
 
-// sightings remembers in which watched maps a key has been seen, by a change record or a scan. A connection is usually in the map
-// of one core, and a lookup in each other map would cost a system call. A BPF program could search faster, but the kernel would
-// then mark the element as used. Each map has a Bloom filter, which a scan rebuilds after many inserts.
+// sightings remembers in which watched maps a key has been seen, by a change record or a scan. A
+// connection is usually in the map of one core, and a lookup in each other map would cost a system
+// call. A BPF program could search faster, but the kernel would then mark the element as used. Each
+// map has a Bloom filter, which a scan rebuilds after many inserts.
 //
-// HAZARD: an entry does not overwrite a copy that has not been seen yet. The copy's change record corrects that. Without a
-// record, the copy counts as written when a scan finds it, and wins.
+// HAZARD: an entry does not overwrite a copy that has not been seen yet. The copy's change record
+// corrects that. Without a record, the copy counts as written when a scan finds it, and wins.
 //
 // sightings is safe for concurrent use. A nil *sightings remembers nothing.
 type sightings struct {
@@ -28,11 +30,13 @@ type sightings struct {
 	added   int      // added counts the keys since the filters were renewed.
 }
 
-// newSightings returns the record of which kernel maps may have a key, or nil if each lookup must visit all maps:
+// newSightings returns the record of which kernel maps may have a key, or nil if each lookup must
+// visit all maps:
 //
 //   - Without fallback maps, every kernel map has every key.
 //   - With translated keys, the bytes of a key can change their meaning.
-//   - With expiry, the agent must find even a just inserted element before it deletes a connection as idle.
+//   - With expiry, the agent must find even a just inserted element before it deletes a connection
+//     as idle.
 func newSightings(c option.Parsed, m *Copies) *sightings {
 	t, maps := m.Fields(), len(m.shared)
 	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {
@@ -41,8 +45,8 @@ func newSightings(c option.Parsed, m *Copies) *sightings {
 	return &sightings{seed: maphash.MakeSeed(), maps: maps, rows: (m.shape.MaxEntries-m.fallback)/maps/keysPerWord + 1}
 }
 
-// Sighted records that n concatenated keys were seen in m.Watched()[index]. Call it before passing the keys to package reconcile.
-// Map.Scan does so by itself. m may be nil.
+// Sighted records that n concatenated keys were seen in m.Watched()[index]. Call it before passing
+// the keys to package reconcile. Map.Scan does so by itself. m may be nil.
 func Sighted(m Map, index int, keys []byte, n int) {
 	if copies, several := m.(*Copies); several {
 		copies.sightings.add(index, keys, n)
@@ -77,7 +81,8 @@ func (s *sightings) add(index int, keys []byte, n int) {
 	}
 }
 
-// narrow returns the indexes of the maps that may have a key. all has every index, and is the result if nothing is known.
+// narrow returns the indexes of the maps that may have a key. all has every index, and is the
+// result if nothing is known.
 func (s *sightings) narrow(all []int, key []byte) (some []int) {
 	if s == nil {
 		return all
@@ -96,7 +101,8 @@ func (s *sightings) narrow(all []int, key []byte) (some []int) {
 	return some
 }
 
-// beginRenewal reports whether the starting scan should rebuild the filters. If so, the scan must call endRenewal.
+// beginRenewal reports whether the starting scan should rebuild the filters. If so, the scan must
+// call endRenewal.
 func (s *sightings) beginRenewal() bool {
 	if s == nil {
 		return false

@@ -76,7 +76,8 @@ func (c *cores) wantOverwritten(flow int) {
 	}
 }
 
-// A write finds the older copy of its key without a lookup in every map, however often the maps overflow.
+// A write finds the older copy of its key without a lookup in every map, however often the maps
+// overflow.
 func TestWritesVisitFewMaps(t *testing.T) {
 	const flows = coreMaps * coreEntries / 2
 	c := newCores(t)
@@ -95,7 +96,8 @@ func TestWritesVisitFewMaps(t *testing.T) {
 	}
 }
 
-// A copy must still be found after an aborted scan, and when it is inserted into a map that the scan has already read.
+// A copy must still be found after an aborted scan, and when it is inserted into a map that the
+// scan has already read.
 func TestSightingsLoseNoCopy(t *testing.T) {
 	c := newCores(t)
 	c.insert(1)

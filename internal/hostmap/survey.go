@@ -10,8 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Connections outlive their backend server. So if an entry refers to a server that is missing from this host's lookup table, the
-// host is not always at fault. These durations decide only whether the host is reported as healthy, never what an element holds.
+// Connections outlive their backend server. So if an entry refers to a server that is missing from
+// this host's lookup table, the host is not always at fault. These durations decide only whether
+// the host is reported as healthy, never what an element holds.
 const (
 	reloadTime  = 10 * time.Second // A row that returns within this time was only reloaded, not removed.
 	removalTime = 2 * reloadTime   // Within this time, all hosts should remove a row and owners should flag its entries.
@@ -20,10 +21,11 @@ const (
 
 const surveySlots = 8 << 10 // surveySlots is how many store slots one Step visits, in a few milliseconds.
 
-// Survey walks the entries of one map repeatedly and counts those that cannot be written to the kernel. This also works on
-// standby, where no failed write reveals them. If this member's own entry refers to a row of a lookup table that was removed
-// here, such as a backend server, Survey marks the entry until the row returns. The mark tells other hosts that they need not
-// have the row. A host that has the row ignores it.
+// Survey walks the entries of one map repeatedly and counts those that cannot be written to the
+// kernel. This also works on standby, where no failed write reveals them. If this member's own
+// entry refers to a row of a lookup table that was removed here, such as a backend server, Survey
+// marks the entry until the row returns. The mark tells other hosts that they need not have the
+// row. A host that has the row ignores it.
 //
 // Only the event loop may use a Survey. The zero value is ready.
 type Survey struct {
@@ -31,16 +33,17 @@ type Survey struct {
 	running, last Obstacles
 }
 
-// Obstacles counts the entries that cannot be written to the kernel map, by cause. Most refer to a row, such as a backend server,
-// that is missing from this host's lookup table. Failed writes that count as faults are in reconcile.Backlog.Refused instead.
+// Obstacles counts the entries that cannot be written to the kernel map, by cause. Most refer to a
+// row, such as a backend server, that is missing from this host's lookup table. Failed writes that
+// count as faults are in reconcile.Backlog.Refused instead.
 type Obstacles struct {
 	Blocked Count // A takeover could not write these entries, so the host is unfit to take traffic.
 	Excused Count // No traffic seems to use the missing row, so the host may take traffic, but is not in sync.
 	Removed Count // These entries lack a row that their owner has removed too.
 }
 
-// Unresolved returns how many entries wait for a missing table row that does not keep the host from taking traffic. row describes
-// one of the missing rows.
+// Unresolved returns how many entries wait for a missing table row that does not keep the host from
+// taking traffic. row describes one of the missing rows.
 func (o Obstacles) Unresolved() (entries int, row string) {
 	if entries = o.Excused.Entries + o.Removed.Entries; entries > 0 {
 		row = cmp.Or(o.Excused.Why, o.Removed.Why, errors.New("'mapgossip rehearse' names the rows")).Error()
@@ -56,8 +59,8 @@ type Count struct {
 
 func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
 
-// Obstacles returns the unwritable entries that the last complete walk over the store found. Blocked is set only on standby,
-// because an active host learns of those entries from its failed writes.
+// Obstacles returns the unwritable entries that the last complete walk over the store found. Blocked is
+// set only on standby, because an active host learns of those entries from its failed writes.
 func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 	o := s.last
 	// The walk of a large map takes minutes, so the failed writes may already show more such entries.
@@ -92,9 +95,9 @@ func (s *Survey) Step(b Bound, now int64) {
 	}
 }
 
-// count adds e to the running totals if e cannot be written: it refers to a missing table row, or an element that is excluded
-// from replication has its key. A missing interface is not counted, because it may appear only when the service's IP address
-// fails over to this host.
+// count adds e to the running totals if e cannot be written: it refers to a missing table row, or
+// an element that is excluded from replication has its key. A missing interface is not counted,
+// because it may appear only when the service's IP address fails over to this host.
 func (s *Survey) count(b Bound, e crdt.Entry) {
 	held := b.State.Standby.On() && b.State.Backlog.HoldsBack(s.next)
 	if pending, _ := b.State.Backlog.Lacks(s.next); !pending && !held {
@@ -125,8 +128,8 @@ func missingRow(err error) (row *schema.MissingRow) {
 	return row
 }
 
-// names implements reconcile.Names: it answers questions about the interface names and table rows that entries carry in place of
-// this host's numbers.
+// names implements reconcile.Names: it answers questions about the interface names and table rows
+// that entries carry in place of this host's numbers.
 type names struct{ m *Translated }
 
 func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, before, n.m.Host()) }

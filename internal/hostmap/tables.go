@@ -20,9 +20,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// tables caches the lookup tables of one map: other kernel maps that say what a number in an element means on this host, such as
-// which server has backend ID 7. It reopens a table for each read, so it follows a table that is replaced. It is safe for
-// concurrent use. A nil *tables has no tables.
+// tables caches the lookup tables of one map: other kernel maps that say what a number in an element
+// means on this host, such as which server has backend ID 7. It reopens a table for each read, so it
+// follows a table that is replaced. It is safe for concurrent use. A nil *tables has no tables.
 type tables struct {
 	kernel  mapwatch.Kernel
 	view    *host.View
@@ -48,7 +48,8 @@ type TableChanges struct {
 	Moved   bool // A number has changed its meaning, so the caller must call Move.
 }
 
-// tableTypes returns a function that reads the key and value types of a table. id is the map that uses the table.
+// tableTypes returns a function that reads the key and value types of a table. id is the map that
+// uses the table.
 func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
 	return func(target string) (key, value schema.Type, err error) {
 		m, err := o.Kernel.Open(target)
@@ -98,7 +99,8 @@ func (t *tables) setLocked(i int, table schema.Table) {
 	t.joined.Store(nil)
 }
 
-// readLocked reloads the tables and reports whether any row has changed. A table that cannot be read keeps its old rows.
+// readLocked reloads the tables and reports whether any row has changed. A table that cannot be
+// read keeps its old rows.
 func (t *tables) readLocked() (changed bool) {
 	t.err = nil
 	for i := range t.sources {
@@ -119,7 +121,8 @@ func (t *tables) readLocked() (changed bool) {
 	return changed
 }
 
-// noteLostLocked records the removal time of each row that the table has lost. before holds the rows of the previous read.
+// noteLostLocked records the removal time of each row that the table has lost. before holds the
+// rows of the previous read.
 func (t *tables) noteLostLocked(before []byte, table *schema.Table) {
 	now := t.view.Now()
 	maps.DeleteFunc(t.lost, func(_ string, at time.Time) bool { return now.Sub(at).Abs() >= removalTime })
@@ -164,8 +167,8 @@ func (t *tables) readSource(from *schema.Source, rows []byte) ([]byte, error) {
 	return rows, err
 }
 
-// appendRow appends a number, the length of its name and the name. Most reads find unchanged rows, and this encoding can be
-// compared without allocating a string per row.
+// appendRow appends a number, the length of its name and the name. Most reads find unchanged rows,
+// and this encoding can be compared without allocating a string per row.
 func appendRow(rows []byte, number uint64, name []byte) []byte {
 	if number == 0 {
 		return rows
@@ -182,15 +185,16 @@ func parseRows(rows []byte) (parsed []schema.Row) {
 	return parsed
 }
 
-// Prefetch loads the table rows of upcoming values into the CPU cache. Call it before translating value i of n.
+// Prefetch loads the table rows of upcoming values into the CPU cache. Call it before translating
+// value i of n.
 func (m *Translated) Prefetch(i, n int, value func(i int) []byte) {
 	if m.tables != nil && i%schema.PrefetchValues == 0 {
 		schema.Prefetch(m.schema, m.Host(), n-i, func(j int) []byte { return value(i + j) })
 	}
 }
 
-// readUnknown reloads the interfaces and lookup tables because an element has a number that is in neither. It skips a reload if
-// the previous one, a moment ago, found nothing new.
+// readUnknown reloads the interfaces and lookup tables because an element has a number that is in
+// neither. It skips a reload if the previous one, a moment ago, found nothing new.
 func (m *Translated) readUnknown() {
 	if m.HasInterfaces() {
 		m.view.ReadUnknown()
@@ -206,8 +210,8 @@ func (m *Translated) readUnknown() {
 	}
 }
 
-// ReadTables reloads the lookup tables and returns their changes since the last call. TableChanges.Moved stays true until the
-// caller has repaired the elements with Move. m may be nil.
+// ReadTables reloads the lookup tables and returns their changes since the last call.
+// TableChanges.Moved stays true until the caller has repaired the elements with Move. m may be nil.
 func (m *Translated) ReadTables() TableChanges {
 	if m == nil || m.tables == nil {
 		return TableChanges{}
@@ -231,7 +235,8 @@ func (m *Translated) TableError() error {
 	return m.tables.err
 }
 
-// move switches translation to the rows that were last read, even where a number now stands for another row.
+// move switches translation to the rows that were last read, even where a number now stands for
+// another row.
 func (t *tables) move() {
 	if t == nil {
 		return
@@ -247,7 +252,8 @@ func (t *tables) move() {
 // SavedTable is a table as stored in the state directory: the name of each number.
 type SavedTable map[uint64][]byte
 
-// SaveTables returns the tables by which the numbers in the kernel map are currently translated. m may be nil.
+// SaveTables returns the tables by which the numbers in the kernel map are currently translated. m
+// may be nil.
 func (m *Translated) SaveTables() (saved []SavedTable) {
 	if m == nil || m.tables == nil {
 		return nil
@@ -260,8 +266,8 @@ func (m *Translated) SaveTables() (saved []SavedTable) {
 	return saved
 }
 
-// ResumeTables restores the tables that a previous agent process saved. ReadTables then reports whether the numbering has changed
-// since. m may be nil.
+// ResumeTables restores the tables that a previous agent process saved. ReadTables then reports
+// whether the numbering has changed since. m may be nil.
 func (m *Translated) ResumeTables(saved []SavedTable) {
 	if m == nil || m.tables == nil || len(saved) != len(m.tables.sources) {
 		return

@@ -26,8 +26,9 @@ type Timers struct {
 	Scanned bool  // whether a complete scan has read the timers
 }
 
-// Armed reads the whole map, and returns a function that reports whether the timer of a key, in host form, may be running. A scan
-// calls Running only for those keys, because Running marks the elements of an LRU map as used.
+// Armed reads the whole map, and returns a function that reports whether the timer of a key, in
+// host form, may be running. A scan calls Running only for those keys, because Running marks the
+// elements of an LRU map as used.
 func (t *Timers) Armed() (func(key []byte) bool, error) {
 	if reader, can := t.Timers.(interface {
 		Armed() (func(key []byte) bool, error)
@@ -39,8 +40,8 @@ func (t *Timers) Armed() (func(key []byte) bool, error) {
 	return func([]byte) bool { return true }, nil
 }
 
-// FindStopped returns the keys in a scanned chunk whose bpf_timer is not running, and notes them in r. armed is the result of
-// Timers.Armed.
+// FindStopped returns the keys in a scanned chunk whose bpf_timer is not running, and notes them in
+// r. armed is the result of Timers.Armed.
 func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key []byte) bool, now int64) (stopped [][]byte) {
 	for i := range c.Len {
 		if own, err := m.HostKey(c.Key(i)); err == nil && !armed(own) && r.Conns.Preexisting.NoteStopped(c.Key(i), now) {
@@ -50,8 +51,8 @@ func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key 
 	return stopped
 }
 
-// ConfirmStopped rechecks the stopped timers after the scan, because the first read of the timers missed the elements that
-// programs inserted during the scan.
+// ConfirmStopped rechecks the stopped timers after the scan, because the first read of the timers
+// missed the elements that programs inserted during the scan.
 func (m *Translated) ConfirmStopped(r *reconcile.Map, stopped [][]byte) {
 	if len(stopped) == 0 || m.timers == nil {
 		return
@@ -76,8 +77,9 @@ func (m *Translated) HostKeysOf(store *crdt.Store, slots []crdt.Slot) (keys [][]
 	return keys
 }
 
-// impliedTimerValue returns the layout of the map's values if they have a bpf_timer that the agent may manage because of the
-// option "idle-timeout" alone, without the option "timer". Otherwise it returns nil.
+// impliedTimerValue returns the layout of the map's values if they have a bpf_timer that the agent
+// may manage because of the option "idle-timeout" alone, without the option "timer". Otherwise it
+// returns nil.
 func impliedTimerValue(c option.Parsed, m mapwatch.Map) *layout.Layout {
 	if c.ImpliedTimer() == 0 || !option.HasPlainKeys(m.Shape()) {
 		return nil
@@ -92,8 +94,8 @@ func hasTimer(l layout.Layout) bool {
 	return l.Type == "struct bpf_timer" || slices.ContainsFunc(l.Fields, func(f layout.Field) bool { return hasTimer(f.Layout) })
 }
 
-// openTimers prepares to manage the bpf_timer of each element, which deletes the element after the idle time. It returns nil if
-// idle is 0.
+// openTimers prepares to manage the bpf_timer of each element, which deletes the element after the
+// idle time. It returns nil if idle is 0.
 func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timers, error) {
 	if idle == 0 {
 		return nil, nil
@@ -105,12 +107,12 @@ func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timer
 	return &Timers{Timers: t, Idle: idle, Due: make(map[string]bool)}, nil
 }
 
-// MayImplyTimers reports whether the values have a bpf_timer that the agent may start and stop because of the option
-// "idle-timeout" alone, without the option "timer". m may be nil.
+// MayImplyTimers reports whether the values have a bpf_timer that the agent may start and stop
+// because of the option "idle-timeout" alone, without the option "timer". m may be nil.
 func (m *Translated) MayImplyTimers() bool { return m != nil && m.timedValue != nil }
 
-// ImplyTimers makes the agent manage the timers with this idle time, or stop managing them if idle is 0. MayImplyTimers must be
-// true. After an error, the timers are unchanged.
+// ImplyTimers makes the agent manage the timers with this idle time, or stop managing them if idle
+// is 0. MayImplyTimers must be true. After an error, the timers are unchanged.
 func (m *Translated) ImplyTimers(idle time.Duration) error {
 	t, err := openTimers(idle, m.Map, *m.timedValue)
 	if err != nil {

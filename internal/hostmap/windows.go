@@ -12,11 +12,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Windows is the mapwatch.Tally of a map whose programs reset their counters periodically, as a fixed-window rate limiter does.
-// Hosts then never have the same sums, so each element receives only the counts that fall into its own window. Members exchange
-// two numbers per counter, see reconcile.Window.Exchange.
+// Windows is the mapwatch.Tally of a map whose programs reset their counters periodically, as a
+// fixed-window rate limiter does. Hosts then never have the same sums, so each element receives
+// only the counts that fall into its own window. Members exchange two numbers per counter, see
+// reconcile.Window.Exchange.
 //
-// Windows keeps no state in the kernel. What a restart of the agent loses affects only the current window.
+// Windows keeps no state in the kernel. What a restart of the agent loses affects only the current
+// window.
 type Windows struct {
 	kernel   mapwatch.Window
 	shape    mapwatch.Shape
@@ -41,7 +43,8 @@ func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Coun
 		elements: make(map[string]*reconcile.Window), shared: make(map[string]*reconcile.Window)}, nil
 }
 
-// Windows returns the Tally of a map whose programs reset their counters periodically, or nil for any other map.
+// Windows returns the Tally of a map whose programs reset their counters periodically, or nil for
+// any other map.
 func (m *Translated) Windows() *Windows {
 	w, _ := m.tally.(*Windows)
 	return w
@@ -75,16 +78,17 @@ func (w *Windows) elementLocked(key []byte) *reconcile.Window {
 	return e
 }
 
-// Report records the totals that another host has counted for a key, given in host form. at must not be later than the moment at
-// which that host read them. The caller must then call Exchange, which adds the counts to the element.
+// Report records the totals that another host has counted for a key, given in host form. at must
+// not be later than the moment at which that host read them. The caller must then call Exchange,
+// which adds the counts to the element.
 func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals []uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.elementLocked(key).Report(author, at, totals)
 }
 
-// Exchange implements mapwatch.Tally. It ignores TallyOp.Others, because a plain total does not say in which time window the
-// other hosts counted. Their counts arrive through Report instead.
+// Exchange implements mapwatch.Tally. It ignores TallyOp.Others, because a plain total does not say
+// in which time window the other hosts counted. Their counts arrive through Report instead.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -107,8 +111,8 @@ func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	}
 }
 
-// readLocked reads the elements, adds the pending remote counts to them, and sets each Err. It returns the elements that need
-// another addition.
+// readLocked reads the elements, adds the pending remote counts to them, and sets each Err. It
+// returns the elements that need another addition.
 func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.TallyOp) {
 	cpus, n := max(w.shape.CPUs, 1), len(w.counters)
 	ops := make([]mapwatch.WindowOp, cpus*len(elements))
@@ -136,8 +140,9 @@ func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.Tall
 	return due
 }
 
-// Urgent returns up to limit keys, in host form, whose counts should be read and sent to the other members next. It considers
-// only keys for which several hosts are counting, such as a client whose packets reach two hosts.
+// Urgent returns up to limit keys, in host form, whose counts should be read and sent to the other
+// members next. It considers only keys for which several hosts are counting, such as a client whose
+// packets reach two hosts.
 func (w *Windows) Urgent(limit int) (keys []string) {
 	type candidate struct {
 		key     string
@@ -161,8 +166,9 @@ func (w *Windows) Urgent(limit int) (keys []string) {
 	return keys
 }
 
-// Has reports whether everything that this host's programs have counted in a kernel element has been published to the other
-// members. If not, the caller must pass the key to Exchange and publish the result.
+// Has reports whether everything that this host's programs have counted in a kernel element has
+// been published to the other members. If not, the caller must pass the key to Exchange and publish
+// the result.
 func (w *Windows) Has(key, element []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -18,7 +18,8 @@ type Copy struct {
 	Entry *Entry `json:"entry"` // Entry is nil if the member does not have the key.
 }
 
-// A Lookup is a snapshot of one key on this member: its entry in the store, and its element in the kernel map.
+// A Lookup is a snapshot of one key on this member: its entry in the store, and its element in the
+// kernel map.
 type Lookup struct {
 	Map      string
 	Key      []byte         // Key is in shared form, the host-independent form that members exchange.
@@ -31,8 +32,8 @@ type Lookup struct {
 // Entry formats the snapshot. It returns nil if neither the store nor the kernel map has the key.
 func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
 
-// Copies returns the Copy of this member, whose node ID is self, and then a Copy for each other member's answer.
-// layouts is the result of gossip.Cluster.Layouts for this map.
+// Copies returns the Copy of this member, whose node ID is self, and then a Copy for each other
+// member's answer. layouts is the result of gossip.Cluster.Layouts for this map.
 func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []Copy {
 	p := l.printer()
 	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
@@ -68,7 +69,8 @@ func (l Lookup) printer() *printer {
 	return p
 }
 
-// fits returns an error if a value in another member's answer does not have the size of this map's values.
+// fits returns an error if a value in another member's answer does not have the size of this map's
+// values.
 func fits(shape mapwatch.Shape, h gossip.Copy) error {
 	if e := h.Entry; h.Known && (e.Deleted && len(e.Value) > 0 || !e.Deleted && len(e.Value) != shape.ValueBytes) {
 		return fmt.Errorf("it has a value of %d bytes, this member's map has values of %d", len(e.Value), shape.ValueBytes)

@@ -1,9 +1,10 @@
-// Package inspect shows an operator the state of a member: the entries of a map, how they differ from those of
-// another member, the changes as they happen, and why a member is not in sync. It changes nothing.
+// Package inspect shows an operator the state of a member: the entries of a map, how they differ
+// from those of another member, the changes as they happen, and why a member is not in sync. It
+// changes nothing.
 //
-// The event loop must never wait for a reader. So each function copies a bounded amount on the event loop,
-// through a Source. The caller's goroutine then formats the copies, and calls the reader's function.
-// Memory does not grow with the map. No result is a snapshot of one moment.
+// The event loop must never wait for a reader. So each function copies a bounded amount on the
+// event loop, through a Source. The caller's goroutine then formats the copies, and calls the
+// reader's function. Memory does not grow with the map. No result is a snapshot of one moment.
 //
 // Package node exports aliases of these types, so their JSON names are a contract.
 //

@@ -16,14 +16,16 @@ const (
 	chunkBytes = 1 << 20 // chunkBytes limits the total size of keys and values.
 )
 
-// chunk holds the entries that one iteration of the event loop has copied. The next iteration reuses its memory.
+// chunk holds the entries that one iteration of the event loop has copied. The next iteration
+// reuses its memory.
 type chunk struct {
 	entries []reconcile.Copy
 	memory  []byte // memory backs the keys and values of entries.
 }
 
-// Entries calls fn with all entries of a map, one chunk at a time and in no particular order. An entry that is added or removed
-// during the call may or may not be passed. See also node.Node.Entries.
+// Entries calls fn with all entries of a map, one chunk at a time and in no particular order. An
+// entry that is added or removed during the call may or may not be passed. See also
+// node.Node.Entries.
 func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry) error) error {
 	p := printer{mapName: from.Name()}
 	var kernel hostmap.Map

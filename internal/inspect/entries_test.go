@@ -76,7 +76,8 @@ func TestCopyChunk(t *testing.T) {
 	}
 }
 
-// BenchmarkCopyChunk measures how long one chunk occupies the event loop, in a store of a million entries.
+// BenchmarkCopyChunk measures how long one chunk occupies the event loop, in a store of a million
+// entries.
 func BenchmarkCopyChunk(b *testing.B) {
 	m := newMap(mapwatch.Shape{KeyBytes: 8, ValueBytes: 64})
 	for i := range 1 << 20 {

@@ -37,8 +37,8 @@ type Writer struct {
 	CPU     int    `json:"cpu"`
 }
 
-// A Notice carries a change from the event loop to the followers, once the store has accepted it. All followers share
-// its key and value.
+// A Notice carries a change from the event loop to the followers, once the store has accepted it.
+// All followers share its key and value.
 type Notice struct {
 	reconcile.Copy
 	Slot     crdt.Slot
@@ -78,7 +78,8 @@ func (p *printer) change(x Notice, lost uint64) Change {
 	return c
 }
 
-// A Feed passes the changes of one map to its followers. Only the event loop may use a Feed. The zero value is ready to use.
+// A Feed passes the changes of one map to its followers. Only the event loop may use a Feed. The
+// zero value is ready to use.
 type Feed struct {
 	followers []*Follower
 	notices   []Notice // notices has the undelivered changes of this iteration of the event loop.
@@ -103,8 +104,8 @@ func (to *Feed) Note(state *reconcile.Map, x Notice) {
 	to.bytes += x.bytes()
 }
 
-// Deliver passes the buffered changes to the followers. Call it after an iteration's writes to the kernel map,
-// so that only the changes that remain unwritten show as pending.
+// Deliver passes the buffered changes to the followers. Call it after an iteration's writes to the
+// kernel map, so that only the changes that remain unwritten show as pending.
 func (to *Feed) Deliver(state *reconcile.Map) {
 	if len(to.notices) == 0 {
 		return

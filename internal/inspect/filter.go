@@ -32,8 +32,8 @@ type test func(b []byte) bool
 // parseFilter reads one term, or several with commas or blanks between them. A term is
 //
 //   - a key or a pattern of keys, as 'mapgossip dump' takes it
-//   - an address, a prefix, or the first octets of an IPv4 address. It matches each address in the key and in the
-//     value. In an LPM trie it matches the prefixes that cover it, and those within it
+//   - an address, a prefix, or the first octets of an IPv4 address. It matches each address in the key
+//     and in the value. In an LPM trie it matches the prefixes that cover it, and those within it
 //   - FIELD=VALUE, for a field of the key or of the value
 //   - value=VALUE, for the whole value
 //
@@ -97,8 +97,8 @@ func (t *types) parseTerm(text string) (term, error) {
 	return term{}, fmt.Errorf("search for %q: %w", keytext.Shorten(text), err)
 }
 
-// parseValue parses a filter term about values, such as FIELD=VALUE. A value matches if it equals want in the bits of mask. want
-// is nil if the term is not about values.
+// parseValue parses a filter term about values, such as FIELD=VALUE. A value matches if it equals
+// want in the bits of mask. want is nil if the term is not about values.
 func (t *types) parseValue(text string) (want, mask []byte, err error) {
 	hasFields := len(t.value.Fields) > 0
 	whole, isWhole := strings.CutPrefix(text, "value=")
@@ -116,7 +116,8 @@ func (t *types) parseValue(text string) (want, mask []byte, err error) {
 	return want, mask, err
 }
 
-// parseAddress reads an address or a prefix, and takes 10.1 and 10.1. for 10.1.0.0/16. The result is not valid for other texts.
+// parseAddress reads an address or a prefix, and takes 10.1 and 10.1. for 10.1.0.0/16. The result
+// is not valid for other texts.
 func parseAddress(text string) netip.Prefix {
 	octets := strings.TrimSuffix(text, ".")
 	if n := strings.Count(octets, ".") + 1; n < 4 && strings.Contains(text, ".") {
@@ -146,7 +147,8 @@ func appendAddressTests(tests []test, prefix netip.Prefix, f layout.Field) []tes
 	return tests
 }
 
-// within tests whether the address at a place is in a prefix. It takes ::ffff:10.0.0.1 for 10.0.0.1, too.
+// within tests whether the address at a place is in a prefix. It takes ::ffff:10.0.0.1 for
+// 10.0.0.1, too.
 func within(prefix netip.Prefix, at, size int) test {
 	return func(b []byte) bool {
 		if at+size > len(b) {

@@ -30,8 +30,9 @@ type Follower struct {
 // NewFollower returns an empty queue.
 func NewFollower() *Follower { return &Follower{wake: make(chan struct{}, 1)} }
 
-// Run calls fn with each queued change, and waits for more. It returns nil when ctx ends, and stops at the first
-// error of fn. Once the queue is empty, it returns the reason if the Feed has ended, or loop.ErrStopped if stopped is closed.
+// Run calls fn with each queued change, and waits for more. It returns nil when ctx ends, and stops
+// at the first error of fn. Once the queue is empty, it returns the reason if the Feed has ended,
+// or loop.ErrStopped if stopped is closed.
 func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struct{}, fn func(Change) error) error {
 	p := printer{mapName: mapName}
 	for ctx.Err() == nil {
@@ -67,7 +68,8 @@ func (f *Follower) end(why error) {
 	}
 }
 
-// ended returns the reason why the Feed has ended. It returns nil while the Feed runs or notices are queued.
+// ended returns the reason why the Feed has ended. It returns nil while the Feed runs or notices
+// are queued.
 func (f *Follower) ended() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +103,8 @@ func (f *Follower) put(notices []Notice) {
 	}
 }
 
-// take removes the oldest notice, if there is one. lost counts the notices that were dropped just before it.
+// take removes the oldest notice, if there is one. lost counts the notices that were dropped just
+// before it.
 func (f *Follower) take() (x Notice, lost uint64, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Members returns the status of each known member: this member first, then the others by node ID. Pass known through FoldCounts
-// first, so that the internal stores for count fields do not appear as maps.
+// Members returns the status of each known member: this member first, then the others by node ID. Pass
+// known through FoldCounts first, so that the internal stores for count fields do not appear as maps.
 func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	members := make([]status.Member, 0, len(known))
 	for _, m := range known {
@@ -38,8 +38,9 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	return members
 }
 
-// MarkUnproven marks a member as not in sync if its entries of some map were last confirmed equal to this member's longer ago
-// than the user accepts (Status.Within). outdated lists these maps for each Member.Name.
+// MarkUnproven marks a member as not in sync if its entries of some map were last confirmed equal
+// to this member's longer ago than the user accepts (Status.Within). outdated lists these maps for
+// each Member.Name.
 func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	for i := range members {
 		if m := &members[i]; len(outdated[m.Name]) > 0 {
@@ -50,8 +51,9 @@ func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	}
 }
 
-// MarkReloading lists, among the maps that this member lacks, those that it still binds or fills after a reload. The member is
-// ready meanwhile, so only this mark shows a reader of the status that the member is not fit.
+// MarkReloading lists, among the maps that this member lacks, those that it still binds or fills
+// after a reload. The member is ready meanwhile, so only this mark shows a reader of the status
+// that the member is not fit.
 func MarkReloading(members []status.Member, mapNames []string) {
 	i := slices.IndexFunc(members, func(m status.Member) bool { return m.Self })
 	if i < 0 || len(mapNames) == 0 {
@@ -62,8 +64,8 @@ func MarkReloading(members []status.Member, mapNames []string) {
 	m.WhyNot = append(m.WhyNot, "has not finished the reload of "+strings.Join(mapNames, ", "))
 }
 
-// FoldCounts hides the separate store that replicates a map's count fields, and reports its faults under the map's
-// own name. It changes known in place, and returns it.
+// FoldCounts hides the separate store that replicates a map's count fields, and reports its faults
+// under the map's own name. It changes known in place, and returns it.
 func FoldCounts(known []gossip.Member) []gossip.Member {
 	for i := range known {
 		m := &known[i]
@@ -84,8 +86,8 @@ func FoldCounts(known []gossip.Member) []gossip.Member {
 	return known
 }
 
-// withoutCounts removes from a list of map names the internal stores that replicate count fields, such as "flows/counts". If
-// named is true, it replaces each by the name of its map instead.
+// withoutCounts removes from a list of map names the internal stores that replicate count fields,
+// such as "flows/counts". If named is true, it replaces each by the name of its map instead.
 func withoutCounts(names []string, named bool) []string {
 	var of []string
 	for _, name := range names {
@@ -124,8 +126,8 @@ func unbacked(known map[string]string) []status.Unbacked {
 	return list
 }
 
-// gossip/in_sync.go decides which member is in sync. The functions below put the reasons into words, so that
-// all commands, the page and the metrics agree.
+// gossip/in_sync.go decides which member is in sync. The functions below put the reasons into
+// words, so that all commands, the page and the metrics agree.
 
 // whyNot returns the reasons why a member is not in sync. Each reason continues a sentence that begins
 // with the member's name, such as "lacks flows".
@@ -199,8 +201,8 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 	return reasons
 }
 
-// SimilarMap returns the map of which name is probably a misspelling, or "". A candidate must be missing on
-// some member, and at least as many members must have it as have name.
+// SimilarMap returns the map of which name is probably a misspelling, or "". A candidate must be
+// missing on some member, and at least as many members must have it as have name.
 func SimilarMap(name string, census gossip.Census) string {
 	var candidates []string
 	for _, other := range slices.Sorted(maps.Keys(census.Should)) {
@@ -211,7 +213,8 @@ func SimilarMap(name string, census gossip.Census) string {
 	return phrase.Similar(name, candidates)
 }
 
-// Layouts describes which members have which layout of a map's keys and values. It returns "" for an empty list.
+// Layouts describes which members have which layout of a map's keys and values. It returns "" for
+// an empty list.
 func Layouts(layouts []gossip.Layout) string {
 	if len(layouts) == 0 {
 		return ""

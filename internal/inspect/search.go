@@ -22,9 +22,9 @@ type Query struct {
 	Writer     string // Writer, if set, is the node ID of the member that wrote the entries.
 	Tombstones bool   // Tombstones includes deleted keys.
 
-	// Cursor is Page.Next, or Page.Previous together with Backward. Without a Cursor, the page is the first
-	// one, or with Backward the last one. A cursor is a key in shared form, so every member understands it,
-	// also after its entry was deleted.
+	// Cursor is Page.Next, or Page.Previous together with Backward. Without a Cursor, the page is
+	// the first one, or with Backward the last one. A cursor is a key in shared form, so every
+	// member understands it, also after its entry was deleted.
 	Cursor   []byte
 	Backward bool
 	Limit    int // Limit is the most entries of the page, at least 1. A page of large entries has fewer.
@@ -39,8 +39,9 @@ type Page struct {
 	Next     string  `json:"next"`     // Next is the cursor of the page after, in hex. It is empty on the last page.
 }
 
-// Search reads all entries of a map, as Entries does, but formats only those of the page. So it needs no
-// index, and its memory does not grow with the map. If the text is no filter for the map, the error wraps keytext.ErrKey.
+// Search reads all entries of a map, as Entries does, but formats only those of the page. So it
+// needs no index, and its memory does not grow with the map. If the text is no filter for the map,
+// the error wraps keytext.ErrKey.
 func Search(ctx context.Context, from Source, q Query) (Page, error) {
 	p := printer{mapName: from.Name()}
 	var m Map
@@ -92,8 +93,8 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 
 var errReplaced = errors.New("the map got another layout during the search: search again")
 
-// keyOrder returns the order in which people expect keys: numbers by their value, and prefixes by their address.
-// The function accepts keys of any length, because a cursor comes from outside.
+// keyOrder returns the order in which people expect keys: numbers by their value, and prefixes by
+// their address. The function accepts keys of any length, because a cursor comes from outside.
 func keyOrder(shape mapwatch.Shape, declared keytext.Declaration, by layout.Layout) func(a, b []byte) int {
 	const lengthBytes = 4 // The key of an LPM trie begins with the length of its prefix.
 	isNumber := declared.Kind == keytext.IPv4HostOrder || declared.Kind == keytext.PortHostOrder ||

@@ -27,8 +27,8 @@ func (s *countedSource) Read(_ context.Context, f func(Map) error) error {
 	return f(s.m)
 }
 
-// shuffledSource has the keys from 0 to size-1 in random slots. Member "third" wrote every third key, and every
-// tenth key is deleted.
+// shuffledSource has the keys from 0 to size-1 in random slots. Member "third" wrote every third
+// key, and every tenth key is deleted.
 func shuffledSource(t testing.TB, size int) *countedSource {
 	s := &countedSource{m: newMap(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8})}
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(size) {

@@ -14,13 +14,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// ErrFamily means that a text is an IPv4 address and the map's keys have the size of IPv6 addresses, or the reverse.
+// ErrFamily means that a text is an IPv4 address and the map's keys have the size of IPv6
+// addresses, or the reverse.
 var ErrFamily = errors.New("the map's keys are of the other address family: name the map for this family")
 
 // lengthBytes is the size of the prefix length with which the key of an LPM trie begins.
 const lengthBytes = 4
 
-// appendTyped parses a text that must name exactly one key, and appends that key to dst. The caller handles IP addresses.
+// appendTyped parses a text that must name exactly one key, and appends that key to dst. The caller
+// handles IP addresses.
 func appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {
@@ -51,7 +53,8 @@ func addressBytes(shape *mapwatch.Shape) int {
 	return size
 }
 
-// explainAddress says what is wrong with a text that begins like an IP address, or has columns. It returns nil for other texts.
+// explainAddress says what is wrong with a text that begins like an IP address, or has columns. It
+// returns nil for other texts.
 func explainAddress(text string) error {
 	first := text
 	if end := strings.IndexAny(text, " \t,|/-"); end >= 0 {
@@ -72,8 +75,9 @@ func explainAddress(text string) error {
 	return errors.New("this is no IPv4 address: want four numbers up to 255, such as 192.0.2.1")
 }
 
-// ParsePrefix parses an IP address with or without a prefix length, and returns an invalid Prefix for any other text. In an
-// IPv4-mapped address (::ffff:a.b.c.d), a length of up to 32 counts from the start of the IPv4 part.
+// ParsePrefix parses an IP address with or without a prefix length, and returns an invalid Prefix
+// for any other text. In an IPv4-mapped address (::ffff:a.b.c.d), a length of up to 32 counts from
+// the start of the IPv4 part.
 func ParsePrefix(text string) (prefix netip.Prefix) {
 	if !strings.Contains(text, "/") {
 		if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
@@ -87,7 +91,8 @@ func ParsePrefix(text string) (prefix netip.Prefix) {
 	return prefix
 }
 
-// CheckRange returns an error if the kernel would refuse a key of the right size: an index or a prefix length is too large.
+// CheckRange returns an error if the kernel would refuse a key of the right size: an index or a
+// prefix length is too large.
 func CheckRange(key []byte, shape *mapwatch.Shape) error {
 	what, most := "index", shape.MaxEntries-1
 	if shape.Type == mapwatch.TypeLPMTrie {
@@ -101,7 +106,8 @@ func CheckRange(key []byte, shape *mapwatch.Shape) error {
 	return nil
 }
 
-// Value parses a value of the given size, in any form that Parse accepts. Fields that the text omits are zero.
+// Value parses a value of the given size, in any form that Parse accepts. Fields that the text
+// omits are zero.
 func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	values, err := Parse(text, mapwatch.Shape{KeyBytes: size}, by)
 	switch {
@@ -115,7 +121,8 @@ func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	return onlyReading(values)
 }
 
-// onlyReading returns the bytes of k if its text was unambiguous, or else an error that lists the possible readings.
+// onlyReading returns the bytes of k if its text was unambiguous, or else an error that lists the
+// possible readings.
 func onlyReading(k Keys) ([]byte, error) {
 	if len(k.readings) == 1 {
 		return First(k), nil

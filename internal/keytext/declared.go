@@ -26,15 +26,18 @@ const (
 	MAC           = "mac"
 )
 
-// Declaration says what the keys of a map are, such as IPv4 addresses or ports. The zero value declares nothing.
+// Declaration says what the keys of a map are, such as IPv4 addresses or ports. The zero value
+// declares nothing.
 type Declaration struct {
 	Kind string
-	// Implied means that the kind comes from a built-in profile, and not from the user. Addresses and ports are then parsed in
-	// the profile's byte order, but no text is refused that a map without a declaration accepts.
+	// Implied means that the kind comes from a built-in profile, and not from the user. Addresses
+	// and ports are then parsed in the profile's byte order, but no text is refused that a map
+	// without a declaration accepts.
 	Implied bool
 }
 
-// Declare returns the Declaration of a map from its option key and from its built-in profile. The option wins.
+// Declare returns the Declaration of a map from its option key and from its built-in profile. The
+// option wins.
 func Declare(option, profile string) Declaration {
 	return Declaration{Kind: cmp.Or(option, profile), Implied: option == ""}
 }
@@ -57,7 +60,8 @@ func (d Declaration) TakesAddresses(shape *mapwatch.Shape) bool {
 	return addressBytes(shape) > 0 && !d.isPort() && d.Kind != MAC
 }
 
-// reorder converts the four bytes of an IPv4 address between network order and the key's order, in place.
+// reorder converts the four bytes of an IPv4 address between network order and the key's order, in
+// place.
 func (d Declaration) reorder(key []byte) {
 	if d.Kind == IPv4HostOrder {
 		binary.NativeEndian.PutUint32(key, binary.BigEndian.Uint32(key))
@@ -72,7 +76,8 @@ func (d Declaration) swapPort(port uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, port))
 }
 
-// Format prints a key in the form that Append parses. d must fit the map. Format returns "" if nothing is declared.
+// Format prints a key in the form that Append parses. d must fit the map. Format returns "" if
+// nothing is declared.
 func (d Declaration) Format(key []byte) string {
 	switch {
 	case d.Kind == "":
@@ -119,8 +124,8 @@ func appendNative(dst []byte, n uint16, size int) []byte {
 	return binary.NativeEndian.AppendUint64(dst, uint64(n))
 }
 
-// AppendPrefix appends the key of a prefix, which must have the family of the map's keys. Outside an LPM trie, the
-// prefix must be a single address.
+// AppendPrefix appends the key of a prefix, which must have the family of the map's keys. Outside
+// an LPM trie, the prefix must be a single address.
 func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwatch.Shape) []byte {
 	if shape.Type == mapwatch.TypeLPMTrie {
 		dst = binary.NativeEndian.AppendUint32(dst, uint32(prefix.Bits()))
@@ -130,8 +135,8 @@ func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwat
 	return append(dst, address[16-size:]...)
 }
 
-// ReadPrefix parses an IP address or prefix, and keeps its host bits. It returns an invalid Prefix for other texts, and for
-// maps whose keys are not addresses. The only possible error is ErrFamily.
+// ReadPrefix parses an IP address or prefix, and keeps its host bits. It returns an invalid Prefix
+// for other texts, and for maps whose keys are not addresses. The only possible error is ErrFamily.
 func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefix, error) {
 	if !d.TakesAddresses(shape) {
 		return netip.Prefix{}, nil
@@ -146,8 +151,8 @@ func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefi
 	return netip.Prefix{}, ErrFamily
 }
 
-// Doubt is a warning that a text may have been misinterpreted. It does not quote the input, so that repeated cases can be
-// counted.
+// Doubt is a warning that a text may have been misinterpreted. It does not quote the input, so that
+// repeated cases can be counted.
 type Doubt string
 
 const (
@@ -158,8 +163,8 @@ const (
 	doubtForm   Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
 )
 
-// OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a plain 32-bit integer, and
-// nothing declares their order. Otherwise it returns "".
+// OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a
+// plain 32-bit integer, and nothing declares their order. Otherwise it returns "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
 		return DoubtOrder
@@ -167,8 +172,8 @@ func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	return ""
 }
 
-// OfDigits returns a warning if a text of decimal digits was read as hex bytes, or else "". read has the parsed bytes. Digits
-// with a leading zero are taken for hex without a warning.
+// OfDigits returns a warning if a text of decimal digits was read as hex bytes, or else "". read
+// has the parsed bytes. Digits with a leading zero are taken for hex without a warning.
 func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	text = strings.TrimSpace(text)
 	n, err := strconv.ParseUint(text, 10, 8*min(len(read), 8))
@@ -178,8 +183,8 @@ func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	return doubtDigits
 }
 
-// Append parses text as exactly one key, and appends its bytes to dst. Unlike Parse, it refuses a text that matches
-// several keys or is ambiguous, because the key is for a write.
+// Append parses text as exactly one key, and appends its bytes to dst. Unlike Parse, it refuses a
+// text that matches several keys or is ambiguous, because the key is for a write.
 func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, Doubt, error) {
 	switch prefix, err := d.ReadPrefix(text, shape); {
 	case err != nil:
@@ -224,7 +229,8 @@ func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bo
 	return appendNative(nil, d.swapPort(uint16(port)), shape.KeyBytes), true
 }
 
-// isHex reports whether a text spells out all bytes of a key. If the key is a port, plain digits never count as hex.
+// isHex reports whether a text spells out all bytes of a key. If the key is a port, plain digits
+// never count as hex.
 func (d Declaration) isHex(text string, shape *mapwatch.Shape) bool {
 	if _, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64); err == nil && d.isPort() {
 		return false
@@ -256,7 +262,8 @@ func (d Declaration) Parse(text string, shape mapwatch.Shape, by layout.Layout) 
 	return Parse(plain, shape, by)
 }
 
-// undeclared rewrites a text into a form that parses without the declaration. For example, a port becomes hex bytes.
+// undeclared rewrites a text into a form that parses without the declaration. For example, a port
+// becomes hex bytes.
 func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, error) {
 	text = strings.TrimSpace(text)
 	if d.Kind == "" {
@@ -276,7 +283,8 @@ func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, err
 	return "", fmt.Errorf("%w: %w", ErrKey, d.refusal(text))
 }
 
-// List prints a key for 'dump -o list', in a form that load accepts. It prefers the form of an IP address.
+// List prints a key for 'dump -o list', in a form that load accepts. It prefers the form of an IP
+// address.
 func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) string {
 	switch {
 	case d.Kind != "":

@@ -48,7 +48,8 @@ func TestImpliedKeyOnlyWarns(t *testing.T) {
 	}
 }
 
-// FuzzDeclared checks that each accepted key is printed in a form that both writes and lookups parse back.
+// FuzzDeclared checks that each accepted key is printed in a form that both writes and lookups
+// parse back.
 func FuzzDeclared(f *testing.F) {
 	for _, text := range []string{"203.0.113.5", "::ffff:192.0.2.1", "192.0.2.0/24", "22", "0x0010", "0x16000001", "2:0:0:0:0:1", "02:00:00:00:00:01"} {
 		f.Add(text, false)

@@ -18,8 +18,9 @@ import (
 // ErrKey means that a text is not a valid key of the map, or is ambiguous.
 var ErrKey = errors.New("malformed key")
 
-// Keys is the set of map keys that a text matches, as returned by Parse. Usually that is one key. A text that leaves out fields
-// matches all keys that agree in the other fields, and a few texts can be read in two ways. The zero value matches no key.
+// Keys is the set of map keys that a text matches, as returned by Parse. Usually that is one key. A
+// text that leaves out fields matches all keys that agree in the other fields, and a few texts can
+// be read in two ways. The zero value matches no key.
 type Keys struct {
 	readings []reading
 	by       layout.Layout
@@ -28,20 +29,23 @@ type Keys struct {
 // reading is one interpretation of a text. It matches the keys that equal key in the bits of mask.
 type reading struct{ key, mask []byte }
 
-// Parse reads a key as people type it, or as it is printed in hex or by Format. by is the key's type, which may be
-// unknown. These forms need no type:
+// Parse reads a key as people type it, or as it is printed in hex or by Format. by is the key's
+// type, which may be unknown. These forms need no type:
 //
 //   - all bytes in hex, in memory order: 0a000001, 0x0a000001, 0a 00 00 01, 0a:00:00:01, and what
 //     bpftool takes: hex 0a 0 0 1, or key 10 0 0 1
-//   - an IPv4, IPv6 or MAC address, for a key of 4, 16 or 6 bytes; an IPv4 address also fits a key of 16 bytes
-//   - an address and a prefix length, which is one key in an LPM trie, and all keys within the prefix in another map
+//   - an IPv4, IPv6 or MAC address, for a key of 4, 16 or 6 bytes; an IPv4 address also fits a key
+//     of 16 bytes
+//   - an address and a prefix length, which is one key in an LPM trie, and all keys within the
+//     prefix in another map
 //   - KEY/MASK, both in full hex, which matches all keys that agree in the masked bits
 //
-// All other texts are parsed according to the type (layout.Layout.Parse). A text that leaves out fields of a struct matches all
-// keys that agree in the other fields.
+// All other texts are parsed according to the type (layout.Layout.Parse). A text that leaves out
+// fields of a struct matches all keys that agree in the other fields.
 //
-// The text 8080 is both the two bytes of a port in hex and the way that port 8080 is printed. So it has two readings, as has
-// every text that is the hex of one key and the printed form of another. With the prefix 0x, a text is always hex.
+// The text 8080 is both the two bytes of a port in hex and the way that port 8080 is printed. So it
+// has two readings, as has every text that is the hex of one key and the printed form of another.
+// With the prefix 0x, a text is always hex.
 //
 // In the key of an LPM trie, the bits after the prefix become 0. Errors wrap ErrKey.
 func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
@@ -124,8 +128,8 @@ func (p *keyParser) masked(text string) {
 	}
 }
 
-// octets parses a list of single bytes. As in bpftool, "0a 0 0 1" is hex, and "key 10 0 0 1" is decimal. Without the word key
-// or hex, digits that are valid in both bases have both readings.
+// octets parses a list of single bytes. As in bpftool, "0a 0 0 1" is hex, and "key 10 0 0 1" is
+// decimal. Without the word key or hex, digits that are valid in both bases have both readings.
 func (p *keyParser) octets(text string) {
 	word, rest, _ := strings.Cut(text, " ")
 	isKey := word == "key" || word == "key:"
@@ -151,7 +155,8 @@ func (p *keyParser) octets(text string) {
 	}
 }
 
-// decimals parses exactly count space-separated bytes. A byte is decimal unless it has a prefix such as 0x.
+// decimals parses exactly count space-separated bytes. A byte is decimal unless it has a prefix
+// such as 0x.
 func decimals(text string, count int) ([]byte, bool) {
 	words := strings.Fields(text)
 	if len(words) != count || count < 2 {
@@ -225,8 +230,8 @@ func (k Keys) Match(key []byte) bool {
 	})
 }
 
-// Exact returns the keys in k: usually one, or more if the text has several readings. It returns nil if the text leaves some
-// bits unspecified.
+// Exact returns the keys in k: usually one, or more if the text has several readings. It returns
+// nil if the text leaves some bits unspecified.
 func (k Keys) Exact() (keys [][]byte) {
 	for _, r := range k.readings {
 		if !isWhole(r.mask) {
@@ -237,8 +242,8 @@ func (k Keys) Exact() (keys [][]byte) {
 	return keys
 }
 
-// Texts returns each interpretation of the parsed text in hex, as a text that Parse accepts without a type, such as 0x0a000001 or
-// 0x0a000000/0xff000000.
+// Texts returns each interpretation of the parsed text in hex, as a text that Parse accepts without
+// a type, such as 0x0a000001 or 0x0a000000/0xff000000.
 func (k Keys) Texts() (texts []string) {
 	for _, r := range k.readings {
 		text := "0x" + hex.EncodeToString(r.key)
@@ -250,8 +255,9 @@ func (k Keys) Texts() (texts []string) {
 	return texts
 }
 
-// OneKey returns the one key that k stands for in a map. If k has several readings, OneKey returns the reading that exists in
-// the map, according to has. If more than one exists, the error wraps ErrKey and lists them.
+// OneKey returns the one key that k stands for in a map. If k has several readings, OneKey returns
+// the reading that exists in the map, according to has. If more than one exists, the error wraps
+// ErrKey and lists them.
 func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	exact := k.Exact()
 	if len(exact) == 1 {
@@ -275,15 +281,17 @@ func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	return one, nil
 }
 
-// First returns the key for the first interpretation of the parsed text, with 0 in the bits that the text leaves unspecified. k
-// must come from Parse.
+// First returns the key for the first interpretation of the parsed text, with 0 in the bits that
+// the text leaves unspecified. k must come from Parse.
 func First(k Keys) []byte { return k.readings[0].key }
 
-// Resolve returns the one key of a map that the user's text k stands for. If the text gives whole keys, Keys.OneKey chooses. If
-// it omits fields, Resolve prefers the key with zeros in these fields, if the map has it. Otherwise it returns the only key that
-// matches, or the key with zeros if none matches. Several matches are an error.
+// Resolve returns the one key of a map that the user's text k stands for. If the text gives whole
+// keys, Keys.OneKey chooses. If it omits fields, Resolve prefers the key with zeros in these
+// fields, if the map has it. Otherwise it returns the only key that matches, or the key with zeros
+// if none matches. Several matches are an error.
 //
-// has reports whether the map has a key. each calls visit with all keys of the map, and returns the first error.
+// has reports whether the map has a key. each calls visit with all keys of the map, and returns the
+// first error.
 func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(key []byte) error) error) ([]byte, error) {
 	if k.Exact() != nil {
 		return k.OneKey(has)

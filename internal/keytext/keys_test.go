@@ -58,8 +58,8 @@ func drawKeyType(t *rapid.T, depth int) layout.Layout {
 	return rapid.SampledFrom(types).Draw(t, "type")
 }
 
-// TestKeysAsPrinted checks that every printed form of a key parses back to that key, with or without its type. It may match
-// another key only if that key prints the same.
+// TestKeysAsPrinted checks that every printed form of a key parses back to that key, with or
+// without its type. It may match another key only if that key prints the same.
 func TestKeysAsPrinted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		by := drawKeyType(t, 2)

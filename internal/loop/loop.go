@@ -120,8 +120,8 @@ func (l *Loop) Call(ctx context.Context, f func()) error {
 	return nil
 }
 
-// CallSoon is like Call, but runs f on the caller's goroutine if the event loop is idle. Otherwise it queues f, and the event
-// loop calls waited just before f, in the same iteration.
+// CallSoon is like Call, but runs f on the caller's goroutine if the event loop is idle. Otherwise
+// it queues f, and the event loop calls waited just before f, in the same iteration.
 func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
 	if ctx.Err() == nil && l.TryIterate(f) {
 		return nil
@@ -132,7 +132,8 @@ func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
 	})
 }
 
-// Visit is like CallSoon, but skips the finish function of Run. It is for functions that leave nothing to finish, such as reads.
+// Visit is like CallSoon, but skips the finish function of Run. It is for functions that leave
+// nothing to finish, such as reads.
 func (l *Loop) Visit(ctx context.Context, f func()) error {
 	return l.CallSoon(ctx, func() {}, func() {
 		f()

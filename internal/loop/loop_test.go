@@ -103,7 +103,8 @@ func TestGuardNamesWhatHangs(t *testing.T) {
 	})
 }
 
-// TestWithTimeoutWhileStopping calls WithTimeout from outside the event loop, as a handover does, while Run waits for its background work.
+// TestWithTimeoutWhileStopping calls WithTimeout from outside the event loop, as a handover does,
+// while Run waits for its background work.
 func TestWithTimeoutWhileStopping(t *testing.T) {
 	for range 2000 {
 		synctest.Test(t, func(t *testing.T) {

@@ -22,15 +22,17 @@ const (
 	stackBytes = 8 << 20
 )
 
-// Step reports progress to the watchdog. Each iteration counts as a step. A long iteration should also call Step for each batch
-// and each system call, because on an overloaded host its work can take a thousand times longer than usual.
+// Step reports progress to the watchdog. Each iteration counts as a step. A long iteration should
+// also call Step for each batch and each system call, because on an overloaded host its work can
+// take a thousand times longer than usual.
 func (l *Loop) Step() { l.steps.Add(1) }
 
 // Guard calls run on another goroutine and returns its result. run must keep the event loop iterating
 // until ctx ends, and then return. If it fails at either, Guard returns ErrStuck and leaves it running.
 //
-// Guard counts its own ticks instead of elapsed time, so a stall of the whole process or machine does not count as
-// lack of progress. align may move a tick, so that the CPU wakes up once for several timers.
+// Guard counts its own ticks instead of elapsed time, so a stall of the whole process or machine
+// does not count as lack of progress. align may move a tick, so that the CPU wakes up once for
+// several timers.
 func (l *Loop) Guard(ctx context.Context, run func(context.Context) error, align func(time.Duration) time.Duration) error {
 	ended := make(chan error, 1)
 	go l.guarded(ctx, run, ended)
@@ -63,8 +65,8 @@ func (l *Loop) guarded(ctx context.Context, run func(context.Context) error, end
 	ended <- run(ctx)
 }
 
-// callPaths returns the call chains of the event loop and the guarded goroutine, outermost function first, and what each
-// goroutine waits for. It includes the goroutines of other Loops in the process.
+// callPaths returns the call chains of the event loop and the guarded goroutine, outermost function
+// first, and what each goroutine waits for. It includes the goroutines of other Loops in the process.
 func callPaths() string {
 	const module, self = "github.com/mapgossip/mapgossip/", "internal/loop."
 	stacks := make([]byte, stackBytes)

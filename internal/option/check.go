@@ -92,7 +92,8 @@ func ListFaults(maps []MapConfig) (faults []Fault) {
 	return faults
 }
 
-// Faults returns all mistakes in the target, the options and the fields of m. Each Fault has only Option and Err set.
+// Faults returns all mistakes in the target, the options and the fields of m. Each Fault has only
+// Option and Err set.
 func Faults(m MapConfig) (faults []Fault) {
 	fault := func(name string, err error) {
 		if err != nil {
@@ -250,7 +251,8 @@ func checkOnly(m MapConfig) error {
 	return err
 }
 
-// checkInto validates the option into. It does not query the kernel, so it cannot tell whether the fallback map exists.
+// checkInto validates the option into. It does not query the kernel, so it cannot tell whether the
+// fallback map exists.
 func checkInto(m MapConfig) error {
 	t, err := mapwatch.ParseTarget(m.Into)
 	if err != nil {
@@ -265,7 +267,8 @@ func checkInto(m MapConfig) error {
 	return nil
 }
 
-// NotWithCopies returns the name of an option in o that cannot be used with inner maps or fallback maps, or "".
+// NotWithCopies returns the name of an option in o that cannot be used with inner maps or fallback
+// maps, or "".
 func NotWithCopies(o MapOptions) string {
 	switch {
 	case o.Direction == DirectionSend: // A send-only agent would never overwrite a key's older value in the other kernel maps.

@@ -8,9 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Inherit fills in the options that a map does not set itself and that follow from other options. A map that others refer to
-// (option keeps) inherits their Deletes, Expire and longest IdleTimeout, so that all elements of a connection are deleted in the
-// same way. IdleTimeout then implies Deletes and Refresh. Inherit modifies s, and returns it.
+// Inherit fills in the options that a map does not set itself and that follow from other options. A
+// map that others refer to (option keeps) inherits their Deletes, Expire and longest IdleTimeout,
+// so that all elements of a connection are deleted in the same way. IdleTimeout then implies
+// Deletes and Refresh. Inherit modifies s, and returns it.
 func (s Set) Inherit() Set {
 	own := slices.Clone(s)
 	for changed := true; changed; { // Repeat, because links can form chains.
@@ -43,7 +44,8 @@ func (s Set) Inherit() Set {
 	return s
 }
 
-// adopt replaces c with next, unless the options of next conflict with each other. It reports whether c has changed.
+// adopt replaces c with next, unless the options of next conflict with each other. It reports
+// whether c has changed.
 func adopt(c *MapConfig, next MapConfig) bool {
 	if next == *c || len(Contradictions(next)) > 0 {
 		return false
@@ -52,16 +54,17 @@ func adopt(c *MapConfig, next MapConfig) bool {
 	return true
 }
 
-// HasVolatileField reports whether the value has a time, local or count field. Packets can change such a field without creating a
-// new version of the entry.
+// HasVolatileField reports whether the value has a time, local or count field. Packets can change
+// such a field without creating a new version of the entry.
 func (p *Parsed) HasVolatileField() bool {
 	return slices.ContainsFunc(p.FieldList, func(f schema.Field) bool {
 		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || f.Kind == schema.Local || f.Kind == schema.Count)
 	})
 }
 
-// Groups returns the groups of maps whose updates must arrive in order, each as map names in that order. Two maps are in one
-// group if they have the same Group, or if the option keeps links them and they do not name different groups.
+// Groups returns the groups of maps whose updates must arrive in order, each as map names in that
+// order. Two maps are in one group if they have the same Group, or if the option keeps links them
+// and they do not name different groups.
 func (s Set) Groups() (groups [][]string) {
 	placed := make([]bool, len(s))
 	for first := range s {
@@ -84,8 +87,9 @@ func (s Set) Groups() (groups [][]string) {
 	return groups
 }
 
-// precedes reports whether updates of the map at index a must arrive before those of the map at b. Between maps that
-// both have a Group, the order of the configuration decides. Otherwise a map precedes the maps that refer to it.
+// precedes reports whether updates of the map at index a must arrive before those of the map at b.
+// Between maps that both have a Group, the order of the configuration decides. Otherwise a map
+// precedes the maps that refer to it.
 func (s Set) precedes(a, b int) bool {
 	if s[a].Group != "" && s[b].Group != "" {
 		return s[a].Group == s[b].Group && a < b
@@ -93,8 +97,8 @@ func (s Set) precedes(a, b int) bool {
 	return a != b && s[b].KeepsMap(s[a].Name)
 }
 
-// inOrder returns the names of the maps at the given indexes, sorted topologically by precedes. In a cycle, the order of the
-// configuration decides.
+// inOrder returns the names of the maps at the given indexes, sorted topologically by precedes. In
+// a cycle, the order of the configuration decides.
 func (s Set) inOrder(rest []int) (names []string) {
 	slices.Sort(rest)
 	for len(rest) > 0 {

@@ -13,11 +13,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Four options decide when an idle element is deleted: IdleTimeout, Refresh, Expire and Timer. This file validates their
-// combinations, and derives the values that they imply.
+// Four options decide when an idle element is deleted: IdleTimeout, Refresh, Expire and Timer. This
+// file validates their combinations, and derives the values that they imply.
 
-// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is a program's longest timeout, but the
-// interval must also suit its shortest one. The cap is under a quarter of 30 s, the usual timeout for UDP.
+// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is a program's
+// longest timeout, but the interval must also suit its shortest one. The cap is under a quarter of
+// 30 s, the usual timeout for UDP.
 const maxImpliedRefresh = 7 * time.Second
 
 // RefreshFor returns the refresh interval for a program that has this timeout.
@@ -25,15 +26,17 @@ func RefreshFor(timeout time.Duration) time.Duration {
 	return min(maxImpliedRefresh, max(MinRefresh, (timeout/4).Truncate(time.Second)))
 }
 
-// imply derives Deletes and Refresh from IdleTimeout, unless they are set. It does nothing if the target is a glob, because each
-// matching map has its own type and profile. kept is whether another map refers to this one.
+// imply derives Deletes and Refresh from IdleTimeout, unless they are set. It does nothing if the
+// target is a glob, because each matching map has its own type and profile. kept is whether another
+// map refers to this one.
 func (p *Parsed) imply(kept bool) {
 	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
 		return
 	}
 	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
-	// A changing local number usually shows that packets use an element. But in a map that other maps link to and that links to
-	// none, the number can be a reference count, which a program's cleanup changes even on a host without traffic.
+	// A changing local number usually shows that packets use an element. But in a map that other
+	// maps link to and that links to none, the number can be a reference count, which a program's
+	// cleanup changes even on a host without traffic.
 	counters := !kept || len(p.Links) > 0
 	showsUse := func(f schema.Field) bool {
 		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
@@ -43,12 +46,14 @@ func (p *Parsed) imply(kept bool) {
 	}
 }
 
-// AdoptsTimers reports whether the option Timer makes the agent start and stop the bpf_timer of each element.
+// AdoptsTimers reports whether the option Timer makes the agent start and stop the bpf_timer of
+// each element.
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
-// ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only IdleTimeout is set. It
-// returns 0 if Timer is set, or would conflict with another option. The result applies only if a bpf_timer deletes each element,
-// and no map links to this one. The caller must check both.
+// ImpliedTimer returns the idle time with which the agent manages the elements' bpf_timers if only
+// IdleTimeout is set. It returns 0 if Timer is set, or would conflict with another option. The
+// result applies only if a bpf_timer deletes each element, and no map links to this one. The caller
+// must check both.
 func (p *Parsed) ImpliedTimer() time.Duration {
 	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
 		return 0
@@ -60,8 +65,8 @@ func (p *Parsed) sameTimers(o *Parsed) bool {
 	return p.Timer == o.Timer && (p.ImpliedTimer() > 0) == (o.ImpliedTimer() > 0)
 }
 
-// ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
-// Only a scan detects in-place changes and idle elements.
+// ScanLimit returns the longest time between two scans that the options allow, and false if they
+// set no limit. Only a scan detects in-place changes and idle elements.
 func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	limit = p.ExpiryScanLimit()
 	if p.Refresh > 0 {
@@ -70,8 +75,8 @@ func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	return limit, limit < math.MaxInt64
 }
 
-// ExpiryScanLimit returns the longest time between two scans that Expire, IdleTimeout and Timer allow, so that idle elements are
-// noticed in time. If none is set, it returns the maximum Duration.
+// ExpiryScanLimit returns the longest time between two scans that Expire, IdleTimeout and Timer allow,
+// so that idle elements are noticed in time. If none is set, it returns the maximum Duration.
 func (p *Parsed) ExpiryScanLimit() time.Duration {
 	limit := time.Duration(math.MaxInt64)
 	if p.Expire > 0 {
@@ -91,14 +96,15 @@ func (p *Parsed) DeclaresActivity() bool {
 	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
 }
 
-// ActivityOptions returns, as text, the options that decide whether an entry is replicated again just because packets use its
-// element. State directories hold this text, so its format must not change.
+// ActivityOptions returns, as text, the options that decide whether an entry is replicated again just
+// because packets use its element. State directories hold this text, so its format must not change.
 func ActivityOptions(c MapConfig) string {
 	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
 }
 
-// Rules converts the options of p to the form that reconcile.Map takes. scanInterval is the time between scans, which stands in
-// for Refresh if no map with links sets that. hasTimer reports whether the values of the named map have a bpf_timer.
+// Rules converts the options of p to the form that reconcile.Map takes. scanInterval is the time
+// between scans, which stands in for Refresh if no map with links sets that. hasTimer reports
+// whether the values of the named map have a bpf_timer.
 func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
 	o := reconcile.Options{
 		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
@@ -144,8 +150,8 @@ func policies(o MapOptions) (updates, deletes reconcile.Fate) {
 		return reconcile.FateSpread, reconcile.FateStay
 	case o.Deletes == DeletesNone:
 		return reconcile.FateSpread, reconcile.FateUndo
-	// A host may delete only its own elements. That does not apply with takeover, where the active host may delete its peer's
-	// too.
+	// A host may delete only its own elements. That does not apply with takeover, where the active
+	// host may delete its peer's too.
 	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover:
 		return reconcile.FateSpread, reconcile.FateOwn
 	}
@@ -221,10 +227,10 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 	return warnings
 }
 
-// risksSplitBrain reports whether m could lose connections if two hosts are active at once: the program on the host without
-// traffic deletes them as idle, and the deletes are replicated. That affects a map of connections with apply=takeover and without
-// idle-timeout, refresh or timer. If another map has one of these options, a map that shows no activity is taken to hold
-// settings.
+// risksSplitBrain reports whether m could lose connections if two hosts are active at once: the
+// program on the host without traffic deletes them as idle, and the deletes are replicated. That
+// affects a map of connections with apply=takeover and without idle-timeout, refresh or timer. If
+// another map has one of these options, a map that shows no activity is taken to hold settings.
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
 	updates, deletes := policies(m.MapOptions)
@@ -235,8 +241,9 @@ func (s Set) risksSplitBrain(m Parsed) bool {
 	return m.DeclaresActivity() || m.Profile == "" && !slices.ContainsFunc(s, protected)
 }
 
-// ExpireRefused returns the message that explains why the agent does not expire old entries of p, with the remedy. evidence is
-// the reason to believe that its elements are connections, see ConnectionEvidence.
+// ExpireRefused returns the message that explains why the agent does not expire old entries of p,
+// with the remedy. evidence is the reason to believe that its elements are connections, see
+// ConnectionEvidence.
 func ExpireRefused(p *Parsed, evidence string) string {
 	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or write idle-timeout in place of expire"
 	if p.DeclaresActivity() {
@@ -246,8 +253,8 @@ func ExpireRefused(p *Parsed, evidence string) string {
 		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
 }
 
-// Unsent returns why the standby receives no connections of a map with apply=takeover, or "" if it does receive them. The text is
-// worded to follow the map's name.
+// Unsent returns why the standby receives no connections of a map with apply=takeover, or "" if it
+// does receive them. The text is worded to follow the map's name.
 func (m *Parsed) Unsent() string {
 	if m.Apply == ApplyTakeover && (m.Direction == DirectionReceive || m.Events == EventsDelete) {
 		return "sends no updates to the standby: remove its options direction and events"

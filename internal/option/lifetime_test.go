@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// With apply=takeover, a connection map without idle-timeout gets a warning, but a settings map next to it does not.
+// With apply=takeover, a connection map without idle-timeout gets a warning, but a settings map
+// next to it does not.
 func TestSplitBrainWarning(t *testing.T) {
 	const timed = "value[0:8]: time"
 	bare, good := MapOptions{Apply: ApplyTakeover}, MapOptions{Apply: ApplyTakeover, Fields: timed, IdleTimeout: time.Minute}

@@ -10,12 +10,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Local lists the maps that the user declares host-local, so that they need no replication. Each item is the path of a pin, or
-// name:NAME for all kernel maps of that name. Both forms can be glob patterns.
+// Local lists the maps that the user declares host-local, so that they need no replication. Each item
+// is the path of a pin, or name:NAME for all kernel maps of that name. Both forms can be glob patterns.
 type Local []string
 
-// Confirmed is the suffix of a Local item which confirms that the map is local even though programs insert elements into it, as
-// they would into a session table.
+// Confirmed is the suffix of a Local item which confirms that the map is local even though programs
+// insert elements into it, as they would into a session table.
 const Confirmed = "=confirmed"
 
 // CheckLocal returns an error if item is not a valid item of Local.

@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Parsed is a MapConfig whose text options have been parsed. Code should read the typed fields; the text is kept only for
-// display, comparison and storage. Copies share the slices, which must not be modified.
+// Parsed is a MapConfig whose text options have been parsed. Code should read the typed fields; the
+// text is kept only for display, comparison and storage. Copies share the slices, which must not be
+// modified.
 type Parsed struct {
 	MapConfig
 
@@ -24,19 +25,21 @@ type Parsed struct {
 
 	effectiveFields string // Fields as normalized by schema.Effective
 
-	// KeptWith is set for a map that replicates only some elements (option Only). It holds the Only conditions of all maps that
-	// link to this map, directly or through others. An element is also replicated if its parent is, so members must agree on
-	// these conditions too. Set.Inherit sets it.
+	// KeptWith is set for a map that replicates only some elements (option Only). It holds the Only
+	// conditions of all maps that link to this map, directly or through others. An element is also
+	// replicated if its parent is, so members must agree on these conditions too. Set.Inherit sets it.
 	KeptWith string
 
-	// Served selects the services of a load balancer whose connections are replicated, by conditions on the service's address
-	// (see profile.Services). It is empty if all are replicated. Members need not agree on it. Set.Inherit sets it.
+	// Served selects the services of a load balancer whose connections are replicated, by
+	// conditions on the service's address (see profile.Services). It is empty if all are
+	// replicated. Members need not agree on it. Set.Inherit sets it.
 	Served string
 
 	Err error // the parse error of Free, Only or Fields; nil for a configuration that passes Faults
 }
 
-// Link is one line of MapOptions.Keeps: each element refers to an element of another map, or of the same map.
+// Link is one line of MapOptions.Keeps: each element refers to an element of another map, or of the
+// same map.
 type Link struct {
 	Line string // the line as the user wrote it
 	Map  string // the name of the map that is referred to
@@ -91,7 +94,8 @@ func (p *Parsed) KeepsMap(name string) bool {
 	return slices.ContainsFunc(p.Links, func(l Link) bool { return l.Map == name })
 }
 
-// HasFields reports whether the configuration describes parts of the key or value, such as times or interface indexes.
+// HasFields reports whether the configuration describes parts of the key or value, such as times or
+// interface indexes.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
 // HasLocalFields reports whether the map has a local field, in which each host keeps its own bytes.
@@ -100,10 +104,12 @@ func (p *Parsed) HasLocalFields() bool { return schema.HasLocal(p.FieldList) }
 // IsPartial reports whether only some elements of the map are replicated (option Only).
 func (p *Parsed) IsPartial() bool { return p.Only != "" }
 
-// TranslatesRecords reports whether the map's change records must be translated or filtered before they become entries.
+// TranslatesRecords reports whether the map's change records must be translated or filtered before
+// they become entries.
 func (p *Parsed) TranslatesRecords() bool { return p.HasFields() || p.IsPartial() }
 
-// TranslatesAs reports whether fields, a value of the option Fields, yields the same shared form as the fields of p.
+// TranslatesAs reports whether fields, a value of the option Fields, yields the same shared form as
+// the fields of p.
 func (p *Parsed) TranslatesAs(fields string) bool {
 	return p.effectiveFields == schema.Effective(fields)
 }
@@ -111,8 +117,8 @@ func (p *Parsed) TranslatesAs(fields string) bool {
 // NeedsSchema reports whether the agent must know what is inside the elements.
 func (p *Parsed) NeedsSchema() bool { return p.TranslatesRecords() || p.AdoptsTimers() }
 
-// Set holds the maps of one member, in the order of the configuration. Its methods answer questions about one map that depend on
-// the options of other maps.
+// Set holds the maps of one member, in the order of the configuration. Its methods answer questions
+// about one map that depend on the options of other maps.
 type Set []Parsed
 
 // ParseAll parses each map, without applying profiles or inherited options.
@@ -123,8 +129,9 @@ func ParseAll(maps []MapConfig) (s Set) {
 	return s
 }
 
-// InForce splits maps by the option "members", which restricts a map to some hosts. The first Set has the maps that the member
-// with this node ID replicates, with their profiles and inherited options applied. The second Set has the rest.
+// InForce splits maps by the option "members", which restricts a map to some hosts. The first Set
+// has the maps that the member with this node ID replicates, with their profiles and inherited
+// options applied. The second Set has the rest.
 func InForce(maps []MapConfig, node string) (here, elsewhere Set) {
 	for _, p := range ParseAll(maps) {
 		if p.isFor(node) {
@@ -157,15 +164,16 @@ func (s Set) IsKept(name string) bool {
 // IsLinked reports whether p is the source or the target of a link (option keeps).
 func (s Set) IsLinked(p *Parsed) bool { return len(p.Links) > 0 || s.IsKept(p.Name) }
 
-// NeedsEntries reports whether the store must keep every entry of p, and may not discard old ones as it does for a cache. That is
-// so if the entries reserve ports, are linked to other entries, are refreshed, or have timers.
+// NeedsEntries reports whether the store must keep every entry of p, and may not discard old ones
+// as it does for a cache. That is so if the entries reserve ports, are linked to other entries, are
+// refreshed, or have timers.
 func (s Set) NeedsEntries(p *Parsed) bool {
 	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.AdoptsTimers()
 }
 
-// AreBeside reports whether two maps may hold parts of the same connection, while at least one of them expires its elements by
-// itself and not with a parent. That is assumed if both are in the same named group, or if neither is in a group and both expire
-// by themselves.
+// AreBeside reports whether two maps may hold parts of the same connection, while at least one of
+// them expires its elements by itself and not with a parent. That is assumed if both are in the
+// same named group, or if neither is in a group and both expire by themselves.
 func (s Set) AreBeside(a, b *Parsed) bool {
 	alone := func(p *Parsed) bool { return p.Expire > 0 && !s.IsKept(p.Name) }
 	if a.Name == b.Name || a.Group != b.Group {
@@ -174,8 +182,8 @@ func (s Set) AreBeside(a, b *Parsed) bool {
 	return alone(a) && alone(b) || a.Group != "" && (alone(a) || alone(b))
 }
 
-// HasBeside reports whether another map may hold parts of the same connections as p, while one of the two expires its elements
-// independently.
+// HasBeside reports whether another map may hold parts of the same connections as p, while one of
+// the two expires its elements independently.
 func (s Set) HasBeside(p *Parsed) bool {
 	for i := range s {
 		if s.AreBeside(p, &s[i]) {
@@ -201,8 +209,9 @@ func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) stri
 	return ""
 }
 
-// ownEvidence returns a reason to believe that the elements of p are connections, or "". Unlike ConnectionEvidence, it does not
-// conclude that from other maps that may hold parts of the same connections.
+// ownEvidence returns a reason to believe that the elements of p are connections, or "". Unlike
+// ConnectionEvidence, it does not conclude that from other maps that may hold parts of the same
+// connections.
 func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	switch {
 	case p.AdoptsTimers() || hasTimer(p.Name):
@@ -221,11 +230,12 @@ func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	return ""
 }
 
-// showsActivity reports whether the agent can tell that an element of p is in use, from the element itself or from a parent.
+// showsActivity reports whether the agent can tell that an element of p is in use, from the element
+// itself or from a parent.
 func (s Set) showsActivity(p Parsed) bool { return s.anyKeeper(p, (*Parsed).DeclaresActivity) }
 
-// sharesSome reports whether any element of p can be replicated. That is not so if p and all maps that link to it have "only:
-// kept", which replicates an element only together with its parent.
+// sharesSome reports whether any element of p can be replicated. That is not so if p and all maps
+// that link to it have "only: kept", which replicates an element only together with its parent.
 func (s Set) sharesSome(p Parsed) bool {
 	return s.anyKeeper(p, func(p *Parsed) bool { return !p.IsPartial() || len(p.Selected) > 0 })
 }
@@ -235,8 +245,8 @@ func (s Set) Reaches(name string, p Parsed) bool {
 	return s.anyKeeper(p, func(keeper *Parsed) bool { return keeper.Name == name })
 }
 
-// keptWith returns the Only conditions of all maps that link to p, directly or through others, joined by "or". It returns "" if p
-// replicates all its elements.
+// keptWith returns the Only conditions of all maps that link to p, directly or through others,
+// joined by "or". It returns "" if p replicates all its elements.
 func (s Set) keptWith(p Parsed) string {
 	if !p.IsPartial() {
 		return ""
@@ -251,7 +261,8 @@ func (s Set) keptWith(p Parsed) string {
 	return strings.Join(slices.Compact(all), " or ")
 }
 
-// anyKeeper reports whether test is true for p or for any map that refers to p, directly or through other maps.
+// anyKeeper reports whether test is true for p or for any map that refers to p, directly or through
+// other maps.
 func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	reached := []Parsed{p}
 	for i := 0; i < len(reached); i++ {
@@ -267,8 +278,8 @@ func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	return false
 }
 
-// IsVouchedFor reports whether the fields include "value: same", by which the user declares that all other bytes of the value
-// mean the same on every host.
+// IsVouchedFor reports whether the fields include "value: same", by which the user declares that
+// all other bytes of the value mean the same on every host.
 func IsVouchedFor(c Parsed) bool {
 	return slices.ContainsFunc(c.FieldList, func(f schema.Field) bool { return f.Name == "value" && f.Kind == schema.Same })
 }

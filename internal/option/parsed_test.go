@@ -31,8 +31,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// Deletes and Expire are inherited along a chain of links, whatever the order of the maps, but not by a map whose own options
-// conflict with them.
+// Deletes and Expire are inherited along a chain of links, whatever the order of the maps, but not
+// by a map whose own options conflict with them.
 func TestInForce(t *testing.T) {
 	here, elsewhere := InForce([]MapConfig{
 		mapOf("users", MapOptions{}),
@@ -70,7 +70,8 @@ func TestScanLimit(t *testing.T) {
 	}
 }
 
-// FuzzParse checks that no text causes a panic, and that a valid map parses without an error and with all its links.
+// FuzzParse checks that no text causes a panic, and that a valid map parses without an error and
+// with all its links.
 func FuzzParse(f *testing.F) {
 	f.Add("flows=/sys/fs/bpf/flows,keeps=flows=key,free=/sys/fs/bpf/ports=key.port from 1 to 9,members=a*", "value[0:8]: time")
 	f.Add("/sys/fs/bpf/lb/*,exclude=*_stats,[,keeps=,timer=1s", "value.n: local references\n:")

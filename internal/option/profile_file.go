@@ -29,8 +29,9 @@ func ProfileText(name string) (string, error) {
 	return string(text), nil
 }
 
-// ReadProfiles returns a copy of configs with the text of each profile's file. A running agent uses only that text, so
-// neither an edit nor a stalled disk affects it before the next reload. Faults reports the errors.
+// ReadProfiles returns a copy of configs with the text of each profile's file. A running agent uses
+// only that text, so neither an edit nor a stalled disk affects it before the next reload. Faults
+// reports the errors.
 func ReadProfiles(configs []MapConfig) []MapConfig {
 	configs = slices.Clone(configs)
 	texts := make(map[string]string) // Read each file once, so that all maps get the same version.
@@ -48,8 +49,9 @@ func ReadProfiles(configs []MapConfig) []MapConfig {
 // HasProfileFile reports whether the profile of c is a file.
 func HasProfileFile(c MapConfig) bool { return profile.IsFile(c.Profile) }
 
-// HasBuiltInProfile reports whether p uses a built-in profile, which was checked against the source of its program. A profile
-// from a file may be incomplete, so it is checked for mistakes like any configuration that a user wrote.
+// HasBuiltInProfile reports whether p uses a built-in profile, which was checked against the source
+// of its program. A profile from a file may be incomplete, so it is checked for mistakes like any
+// configuration that a user wrote.
 func (p *Parsed) HasBuiltInProfile() bool { return p.Profile != "" && !HasProfileFile(p.MapConfig) }
 
 // ProfileOf returns the profile that o names. It reads a file only if ReadProfiles has not.
@@ -71,8 +73,8 @@ func ProfileOf(o MapOptions) (p profile.Profile, err error) {
 	return p, nil
 }
 
-// checkProfileOptions validates each option of a profile in isolation. Combinations are not checked, because the user's own
-// options may complete them.
+// checkProfileOptions validates each option of a profile in isolation. Combinations are not
+// checked, because the user's own options may complete them.
 func checkProfileOptions(m profile.Map) error {
 	var allowed []string
 	for _, o := range Options() {
@@ -101,7 +103,8 @@ func checkProfileOptions(m profile.Map) error {
 	return nil
 }
 
-// checkProfileLinks refuses a misspelled map in the option keeps. A pattern would wait for that map indefinitely.
+// checkProfileLinks refuses a misspelled map in the option keeps. A pattern would wait for that map
+// indefinitely.
 func checkProfileLinks(p profile.Profile, m profile.Map) error {
 	for _, l := range Parse(MapConfig{MapOptions: MapOptions{Keeps: strings.TrimSpace(m.Options["keeps"])}}).Links {
 		if l.malformed {
@@ -114,7 +117,8 @@ func checkProfileLinks(p profile.Profile, m profile.Map) error {
 	return nil
 }
 
-// checkProfile checks the option profile. For a pattern it checks all maps of a file, because any of them may be pinned later.
+// checkProfile checks the option profile. For a pattern it checks all maps of a file, because any
+// of them may be pinned later.
 func checkProfile(c MapConfig) error {
 	if !HasProfileFile(c) {
 		return ValidName("profile name", c.Profile, MaxNameBytes)

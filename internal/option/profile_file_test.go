@@ -28,7 +28,8 @@ func mapWithProfile(t *testing.T, pin, text string) MapConfig {
 	return c
 }
 
-// A profile file may be UTF-16, or have a byte order mark, CRLF or no-break spaces. It still applies after the file is removed.
+// A profile file may be UTF-16, or have a byte order mark, CRLF or no-break spaces. It still
+// applies after the file is removed.
 func TestProfileFile(t *testing.T) {
 	text := manualProfile(t)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"

@@ -45,7 +45,8 @@ func TestProfileTables(t *testing.T) {
 
 func anyTable(string) (key, value schema.Type, err error) { return key, value, nil }
 
-// A user's field replaces only the profile's field that covers the same bytes, and the layout is still checked.
+// A user's field replaces only the profile's field that covers the same bytes, and the layout is
+// still checked.
 func TestOwnField(t *testing.T) {
 	for _, test := range []struct{ profile, name, own, replaced string }{
 		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: time jiffies/256\n", "value[32:36]: time s deadline\n"},
@@ -69,8 +70,9 @@ func TestOwnField(t *testing.T) {
 	}
 }
 
-// With some built-in profiles, such as katran, the user's fields replace all fields of the profile. That must not change, because
-// members of different releases need the same fields. A warning names the dropped fields.
+// With some built-in profiles, such as katran, the user's fields replace all fields of the profile.
+// That must not change, because members of different releases need the same fields. A warning names
+// the dropped fields.
 func TestOwnFieldReleased(t *testing.T) {
 	for own, warnings := range map[string]int{"value[4:8]: local\n": 1, "value[8:16]: local\n": 0, "value.atime: local\n": 0} {
 		c := MapConfig{Name: "lru_mapping", Target: "id:7", MapOptions: MapOptions{Profile: "katran", Fields: own}}

@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Tables returns the targets of all lookup tables that number fields use. For a pattern with a profile, it includes the tables of
-// every map that the pattern may match.
+// Tables returns the targets of all lookup tables that number fields use. For a pattern with a
+// profile, it includes the tables of every map that the pattern may match.
 func (s Set) Tables() (targets []string) {
 	for _, c := range s {
 		for _, f := range c.FieldList {

@@ -8,21 +8,25 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// HasCopies reports whether c combines several kernel maps: fallback maps (Into), or the inner maps of an outer map.
+// HasCopies reports whether c combines several kernel maps: fallback maps (Into), or the inner maps
+// of an outer map.
 func HasCopies(c MapConfig) bool { return c.Into != "" || HasInner(c) }
 
-// HasInner reports whether the target of c refers to the inner maps of a map of maps. A target PIN/* is ambiguous if c has no
-// name: it counts as a glob of pins, until the agent finds a map of maps at PIN and gives c a name.
+// HasInner reports whether the target of c refers to the inner maps of a map of maps. A target
+// PIN/* is ambiguous if c has no name: it counts as a glob of pins, until the agent finds a map of
+// maps at PIN and gives c a name.
 func HasInner(c MapConfig) bool { return IsInner(c.Target) && !IsPattern(c) }
 
-// IsInner reports whether a target has the form OUTER/*, which can refer to the inner maps of an outer map.
+// IsInner reports whether a target has the form OUTER/*, which can refer to the inner maps of an
+// outer map.
 func IsInner(target string) bool {
 	t, _ := mapwatch.ParseTarget(target)
 	_, inner := t.Outer()
 	return inner
 }
 
-// isFor reports whether the member with this node ID replicates the map. That is so unless the option "members" leaves it out.
+// isFor reports whether the member with this node ID replicates the map. That is so unless the
+// option "members" leaves it out.
 func (p Parsed) isFor(node string) bool {
 	return len(p.MemberPatterns) == 0 || slices.ContainsFunc(p.MemberPatterns, func(pattern string) bool {
 		matches, _ := path.Match(pattern, node) // checkMembers has validated the pattern.
@@ -37,7 +41,8 @@ func MapAt(pattern Parsed, name, target string) Parsed {
 	return m
 }
 
-// IsPattern reports whether the target of c is a glob, each match of which is replicated under its own name.
+// IsPattern reports whether the target of c is a glob, each match of which is replicated under its
+// own name.
 func IsPattern(c MapConfig) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	named := c.Name != "" && c.Name != path.Base(c.Target)

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// HostTypes returns the key and value types of a kernel map, from the object file m.Types if set, or else from the kernel.
+// HostTypes returns the key and value types of a kernel map, from the object file m.Types if set,
+// or else from the kernel.
 func HostTypes(m MapConfig, of mapwatch.Map) (key, value schema.Type, err error) {
 	shape := of.Shape()
 	key.Bytes, value.Bytes = shape.KeyBytes, shape.ValueBytes
@@ -30,7 +31,8 @@ func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err
 	return key, value, err
 }
 
-// HasPlainKeys reports whether a map has arbitrary keys, unlike an array (indexes) or an LPM trie (prefixes).
+// HasPlainKeys reports whether a map has arbitrary keys, unlike an array (indexes) or an LPM trie
+// (prefixes).
 func HasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }
 
 // CanBeInner reports whether inner maps of this type can be replicated with a target OUTER/*.

@@ -1,8 +1,10 @@
-// Package outline finds struct members that have moved between two versions of a map's key and value. It is pure.
+// Package outline finds struct members that have moved between two versions of a map's key and
+// value. It is pure.
 //
-// An outline is a text that lists each member's path and its offset in bits: "value.deny@0 value.port@16". Hosts
-// exchange and save outlines, so the format is part of the protocol. Readers skip words of another form.
-// The empty outline stands for unknown types, and conflicts with no other outline.
+// An outline is a text that lists each member's path and its offset in bits: "value.deny@0
+// value.port@16". Hosts exchange and save outlines, so the format is part of the protocol. Readers
+// skip words of another form. The empty outline stands for unknown types, and conflicts with no
+// other outline.
 //
 // HAZARD: only its name identifies a member. A member that is both renamed and moved is not noticed.
 package outline
@@ -17,10 +19,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// MaxBytes bounds an outline. It is enough for several hundred struct members, and further ones are left out.
+// MaxBytes bounds an outline. It is enough for several hundred struct members, and further ones are
+// left out.
 const MaxBytes = 16 << 10
 
-// padding matches the usual names of unused space, which moves when a new struct member takes a part of it.
+// padding matches the usual names of unused space, which moves when a new struct member takes a
+// part of it.
 var padding = regexp.MustCompile(`(?i)^_+\d*$|^_*pad(ding)?_|(^|_)(pad|padding|reserved?|resv?|rsvd?|unused|spare|filler|future|mbz)(_?(bits|bytes))?[_\d]*$`)
 
 // Of returns the outline of a map's types. Either type may be unknown.
@@ -43,7 +47,8 @@ func (b *builder) add(path string, offset int) {
 	}
 }
 
-// addParts adds the struct members at any depth of the type l, which begins at the given offset in bits.
+// addParts adds the struct members at any depth of the type l, which begins at the given offset in
+// bits.
 func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if b.bytes > MaxBytes {
 		return
@@ -51,8 +56,8 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
-		// The second element's offset gives the array's stride. The elements of an array of numbers are not listed, so that
-		// __u8[16] may become __u32[4].
+		// The second element's offset gives the array's stride. The elements of an array of numbers
+		// are not listed, so that __u8[16] may become __u32[4].
 		if l.Count > 1 && len(b.words) > before {
 			b.add(path+"[1]", offset+8*l.Element.Bytes)
 		}
@@ -68,8 +73,9 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	}
 }
 
-// Moved compares two outlines and describes a struct member whose offset has changed, such as "value.deny at byte 2 instead of
-// byte 0". It returns "" if no member has moved, whichever way round the arguments are. Moved accepts any text.
+// Moved compares two outlines and describes a struct member whose offset has changed, such as
+// "value.deny at byte 2 instead of byte 0". It returns "" if no member has moved, whichever way
+// round the arguments are. Moved accepts any text.
 func Moved(from, to string) string {
 	old, now := parse(from), parse(to)
 	for _, path := range now.paths {

@@ -87,7 +87,8 @@ func TestHugeTypeFitsTheWire(t *testing.T) {
 	}
 }
 
-// Two hosts that compare their outlines in opposite directions must agree on whether a member has moved.
+// Two hosts that compare their outlines in opposite directions must agree on whether a member has
+// moved.
 func FuzzMoved(f *testing.F) {
 	f.Add("value.s@0 value.s.a@0 value.s.b@16", "value.b@0 value.a@16")
 	f.Add("@ .@1 [@2 a@-1 a@1 a@2", "a@2")

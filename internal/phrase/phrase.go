@@ -22,7 +22,8 @@ func Some(names []string) string {
 	}
 }
 
-// Similar returns the candidate of which text is probably a misspelling, or "". It allows two edits, or fewer in a short word.
+// Similar returns the candidate of which text is probably a misspelling, or "". It allows two
+// edits, or fewer in a short word.
 func Similar(text string, candidates []string) string {
 	best, found := min(2, (len(text)+1)/3), ""
 	for _, c := range candidates {

@@ -27,14 +27,17 @@ type Replica interface {
 	Filled() bool
 	// Watermark returns the boot time before which the store has every change that programs made.
 	Watermark() int64
-	// Waiting reports why an entry is not in the kernel map: it is held back on standby until a takeover, or its write is queued.
+	// Waiting reports why an entry is not in the kernel map: it is held back on standby until a
+	// takeover, or its write is queued.
 	Waiting(crdt.Slot) (held, queued bool)
 	// HostKey and HostValue translate an entry into host form.
 	HostKey(key []byte) []byte
 	HostValue(value []byte) []byte
-	// Replicates returns the name of the configured map, if any, that replicates the given bytes of a kernel map's values.
+	// Replicates returns the name of the configured map, if any, that replicates the given bytes of
+	// a kernel map's values.
 	Replicates(mapID uint32, bytes schema.Counter) (name string, ok bool)
-	// Call runs f on the event loop, unless the Allocators are no longer in use. Any goroutine may call it.
+	// Call runs f on the event loop, unless the Allocators are no longer in use. Any goroutine may
+	// call it.
 	Call(f func())
 }
 
@@ -66,8 +69,9 @@ func (v view) entries() iter.Seq[crdt.Entry] {
 	}
 }
 
-// Allocators wraps a kernel map, in host form, whose elements use ports from pools and port counters. Apply and Close also update
-// the pools. Only the event loop may call Apply and the methods declared here.
+// Allocators wraps a kernel map, in host form, whose elements use ports from pools and port
+// counters. Apply and Close also update the pools. Only the event loop may call Apply and the
+// methods declared here.
 type Allocators struct {
 	mapwatch.Map // the outermost pool, or inner if there is no pool
 	inner        mapwatch.Map
@@ -145,8 +149,8 @@ func (a *Allocators) Close() (err error) {
 	return errors.Join(err, a.Map.Close())
 }
 
-// Follow updates the allocators for the entries that have just changed. Call it after their writes to the kernel.
-// received is whether the entries came from another member.
+// Follow updates the allocators for the entries that have just changed. Call it after their writes
+// to the kernel. received is whether the entries came from another member.
 func (a *Allocators) Follow(r Replica, changed []crdt.Slot, received bool) {
 	v := view{r, r.Snapshot()}
 	for _, p := range a.pools {
@@ -158,7 +162,8 @@ func (a *Allocators) Follow(r Replica, changed []crdt.Slot, received bool) {
 	}
 }
 
-// Maintain does the background work. Call it each second. It also reopens an allocator whose kernel map was replaced.
+// Maintain does the background work. Call it each second. It also reopens an allocator whose kernel
+// map was replaced.
 func (a *Allocators) Maintain(r Replica) {
 	v := view{r, r.Snapshot()}
 	for _, p := range a.pools {
@@ -166,7 +171,8 @@ func (a *Allocators) Maintain(r Replica) {
 	}
 	for _, p := range a.pools {
 		p.maintain(tick / cpuShare / time.Duration(len(a.pools)))
-		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must fall when ports are resolved.
+		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must
+		// fall when ports are resolved.
 		p.idle.pending = min(p.idle.pending, len(p.pending))
 	}
 	for _, p := range a.pools {
@@ -179,8 +185,8 @@ func (a *Allocators) Maintain(r Replica) {
 	}
 }
 
-// Sweep starts to remove all ports in use from the pools, without a CPU budget, as a takeover requires. A large queue takes
-// several iterations of the event loop, see Sweeping.
+// Sweep starts to remove all ports in use from the pools, without a CPU budget, as a takeover
+// requires. A large queue takes several iterations of the event loop, see Sweeping.
 func (a *Allocators) Sweep(r Replica) {
 	for _, p := range a.pools {
 		p.startSweep(r, false)
@@ -192,13 +198,14 @@ func (a *Allocators) Sweeping() bool {
 	return slices.ContainsFunc(a.pools, func(p *pool) bool { return p.list != nil && p.rotation.sweep.left > 0 })
 }
 
-// Settled reports whether every pool has been initialized, and no port still waits to be removed from a pool or returned to it.
+// Settled reports whether every pool has been initialized, and no port still waits to be removed
+// from a pool or returned to it.
 func (a *Allocators) Settled() bool {
 	return !slices.ContainsFunc(a.pools, func(p *pool) bool { return !p.started || len(p.pending) > 0 })
 }
 
-// NeedsWatermark reports whether Replica.Watermark should advance each second, even on an idle host. Port counters need that to
-// tell which of their recent allocations are already in the store.
+// NeedsWatermark reports whether Replica.Watermark should advance each second, even on an idle
+// host. Port counters need that to tell which of their recent allocations are already in the store.
 func (a *Allocators) NeedsWatermark() bool { return len(a.counters) > 0 }
 
 // Problem says why programs may allocate ports in use, or returns nil.
@@ -237,7 +244,8 @@ func (t mapTypes) port(text, when string) (port portField, err error) {
 	return port, err
 }
 
-// swapped compiles a port expression with the opposite byte order. The result has a nil Reference if that fails.
+// swapped compiles a port expression with the opposite byte order. The result has a nil Reference
+// if that fails.
 func (t mapTypes) swapped(text string) portField {
 	parts := strings.Split(text, "+")
 	for i, part := range parts {

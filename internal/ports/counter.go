@@ -21,15 +21,16 @@ import (
 
 // counterMap manages a kernel map with one port counter, or with many, such as one for each subscriber.
 //
-// Each host has its own counter, which knows nothing of the ports that connections of other hosts use. If the next ports are in
-// use, the agent moves the counter to the middle of the longest run of free ports. That leaves the first half of the run to the
-// other hosts' counters. The position depends only on the entries and the counter, so it does not matter why the counter is near
-// a port in use: another host's connections, a daemon that resets the counter when it starts, or a wraparound.
+// Each host has its own counter, which knows nothing of the ports that connections of other hosts use.
+// If the next ports are in use, the agent moves the counter to the middle of the longest run of free
+// ports. That leaves the first half of the run to the other hosts' counters. The position depends only
+// on the entries and the counter, so it does not matter why the counter is near a port in use: another
+// host's connections, a daemon that resets the counter when it starts, or a wraparound.
 //
 // A counter that never wraps allocates each port once. It only moves up, past all ports in use.
 //
-// While all connections are local, the program knows their ports, and the agent moves no counter. So a wrong option cannot harm a
-// host that has carried all traffic.
+// While all connections are local, the program knows their ports, and the agent moves no counter.
+// So a wrong option cannot harm a host that has carried all traffic.
 type counterMap struct {
 	kernel    mapwatch.Kernel
 	elements  mapwatch.Map // the map whose elements use the ports
@@ -51,7 +52,8 @@ type counterMap struct {
 	err        error // why the counters may allocate ports that are in use
 }
 
-// portBound is the lowest or highest port of a counter: a constant, or a struct member next to the counter.
+// portBound is the lowest or highest port of a counter: a constant, or a struct member next to the
+// counter.
 type portBound struct {
 	port   uint64
 	member *schema.Reference
@@ -109,8 +111,8 @@ func (c *counterMap) open() error {
 	}
 	if c.spec.To == nil && c.field.Bytes >= 4 && c.field.At%c.field.Bytes == 0 {
 		field := mapwatch.Counter(c.field)
-		// Without the atomic add, the counter is overwritten, and a port that a program allocates in that instant can be
-		// allocated again.
+		// Without the atomic add, the counter is overwritten, and a port that a program allocates
+		// in that instant can be allocated again.
 		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil {
 			c.adder = nil
 		}
@@ -188,7 +190,8 @@ func (c *counterMap) load(element []byte) uint64 {
 	return nativeUint(element[c.field.At:][:c.field.Bytes])
 }
 
-// portOf returns the port of an entry, if it has one, and the key of the counter that allocates this port.
+// portOf returns the port of an entry, if it has one, and the key of the counter that allocates
+// this port.
 func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, ok bool) {
 	return c.portIn(v.HostKey(e.Key), v.HostValue(e.Value))
 }
@@ -206,8 +209,8 @@ func (c *counterMap) portIn(key, value []byte) (counter string, port uint64, ok 
 	return counter, nativeUint(c.port.Append(nil, key, value)), true
 }
 
-// eachPort calls fn with the counter and the port of each live entry. It includes elements whose delete is still queued, because
-// the agent undoes that delete if a program uses the element.
+// eachPort calls fn with the counter and the port of each live entry. It includes elements whose
+// delete is still queued, because the agent undoes that delete if a program uses the element.
 func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
 	for slot := range v.Store.Slots() {
 		e, ok := v.Store.At(slot)
@@ -228,7 +231,8 @@ func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
 	}
 }
 
-// adopt records that some connections use ports that this host may not have allocated. From then on, counters may move.
+// adopt records that some connections use ports that this host may not have allocated. From then
+// on, counters may move.
 func (c *counterMap) adopt() {
 	if !c.adopted {
 		c.adopted = true
@@ -238,8 +242,9 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves a counter away if it would soon allocate a port that one of the changed remote entries uses. It also considers
-// this host's own entries if another member has sent them, as happens after a reboot.
+// follow moves a counter away if it would soon allocate a port that one of the changed remote
+// entries uses. It also considers this host's own entries if another member has sent them, as
+// happens after a reboot.
 func (c *counterMap) follow(v view, changed []crdt.Slot, received bool) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
@@ -313,14 +318,15 @@ func (c *counterMap) maintain(v view) {
 	c.throttle(began)
 }
 
-// throttle delays the next pass over the entries or counters in proportion to the duration of the current pass. began is the
-// start of that pass on the boot clock.
+// throttle delays the next pass over the entries or counters in proportion to the duration of the
+// current pass. began is the start of that pass on the boot clock.
 func (c *counterMap) throttle(began int64) {
 	end, t := c.kernel.Now(), throttle.Throttle{Factor: cpuShare, MaxWork: tick}
 	c.notBefore = end + int64(t.Cost(time.Duration(end-began)))
 }
 
-// advance records how far the program has counted, and marks the counter as due to move if it is near a port in use.
+// advance records how far the program has counted, and marks the counter as due to move if it is
+// near a port in use.
 func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	if element != nil {
 		r = r.at(c.load(element), c.kernel.Now())
@@ -330,8 +336,8 @@ func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	}
 }
 
-// moveDue moves the counters that may be near a port in use. That reads all entries, so it does nothing if the previous pass was
-// too recent for the CPU budget.
+// moveDue moves the counters that may be near a port in use. That reads all entries, so it does
+// nothing if the previous pass was too recent for the CPU budget.
 func (c *counterMap) moveDue(v view) {
 	began := c.kernel.Now()
 	if len(c.due) == 0 || began < c.notBefore {
@@ -350,8 +356,9 @@ func (c *counterMap) moveDue(v view) {
 	c.throttle(began)
 }
 
-// move moves the counters whose keys are in due away from ports in use. A moved counter is checked again in the next pass.
-// used lists the ports in use for each counter. It is complete up to the boot time watermark; later connections may be missing.
+// move moves the counters whose keys are in due away from ports in use. A moved counter is checked
+// again in the next pass. used lists the ports in use for each counter. It is complete up to the
+// boot time watermark; later connections may be missing.
 func (c *counterMap) move(due map[string]bool, used map[string][]uint64, watermark int64) {
 	var ops []mapwatch.Op
 	var adds []mapwatch.WindowOp
@@ -401,8 +408,8 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 	}
 }
 
-// place returns the value that a counter should have, and how many ports are free from there on. ok is false if the counter's
-// element is gone, or if its range of ports is not set yet.
+// place returns the value that a counter should have, and how many ports are free from there on. ok
+// is false if the counter's element is gone, or if its range of ports is not set yet.
 func (c *counterMap) place(key string, element []byte, used []uint64, watermark int64) (r freeRun, ok bool) {
 	if element == nil {
 		return r, false

@@ -18,8 +18,8 @@ type busyWindow struct {
 
 func (w busyWindow) Add(ops []mapwatch.WindowOp) { w.program(); w.Window.Add(ops) }
 
-// A program with a counter that never wraps allocates ports after the agent has read the counter and before the agent moves it.
-// None of these ports may be allocated again.
+// A program with a counter that never wraps allocates ports after the agent has read the counter
+// and before the agent moves it. None of these ports may be allocated again.
 func TestNumberThatCountsMeanwhile(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
@@ -58,7 +58,8 @@ func (h *host) addCounter(start uint32) func() uint32 {
 	}
 }
 
-// A remote connection whose port is just ahead of the counter moves the counter at once, without waiting for Maintain.
+// A remote connection whose port is just ahead of the counter moves the counter at once, without
+// waiting for Maintain.
 func TestCounterAvoidsRemotePorts(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -144,7 +145,8 @@ func TestCounterOfOneHostStays(t *testing.T) {
 	}
 }
 
-// After a reboot, another member sends this host's own connections back. The counter must avoid their ports too.
+// After a reboot, another member sends this host's own connections back. The counter must avoid
+// their ports too.
 func TestCounterAvoidsOwnPortsAfterReboot(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -161,7 +163,8 @@ func TestCounterAvoidsOwnPortsAfterReboot(t *testing.T) {
 	}
 }
 
-// The port of an element with a queued delete still counts as in use, because the agent may yet undo the delete.
+// The port of an element with a queued delete still counts as in use, because the agent may yet
+// undo the delete.
 func TestCounterAvoidsUndeletedElement(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)
@@ -175,8 +178,8 @@ func TestCounterAvoidsUndeletedElement(t *testing.T) {
 	}
 }
 
-// Some programs store the port of their newest connection in the counter. That must not make the agent move the counter, or all
-// hosts would move theirs to the same port.
+// Some programs store the port of their newest connection in the counter. That must not make the
+// agent move the counter, or all hosts would move theirs to the same port.
 func TestCounterOfLastPortStays(t *testing.T) {
 	h := newHost(t)
 	next := h.addCounter(100)

@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// portList is the kernel map in which a program keeps its free ports: a portQueue, a portStack or a portSet.
+// portList is the kernel map in which a program keeps its free ports: a portQueue, a portStack or a
+// portSet.
 type portList interface {
 	Shape() mapwatch.Shape // ValueBytes is the size of a port.
 	Push(port []byte) error
@@ -27,12 +28,13 @@ type portList interface {
 	markedPending(port string)
 	// removeNext removes ports in use from the part of the list that programs allocate from next.
 	removeNext(p *pool)
-	// rotate visits at least the given number of free ports, and calls passed for each. It removes the ports that are in use, and
-	// puts back the released ports that are missing from the list.
+	// rotate visits at least the given number of free ports, and calls passed for each. It removes
+	// the ports that are in use, and puts back the released ports that are missing from the list.
 	rotate(p *pool, ports int, passed func(port string))
 }
 
-// openList opens a list of free ports. target and at come from option.Allocator, and of describes the map that uses the ports.
+// openList opens a list of free ports. target and at come from option.Allocator, and of describes
+// the map that uses the ports.
 func openList(kernel mapwatch.Kernel, target, at string, of mapwatch.Shape) (portList, error) {
 	list, err := kernel.FreeList(target)
 	if err == nil && at != "" {
@@ -69,8 +71,8 @@ type portQueue struct{ mapwatch.FreeList }
 
 func (portQueue) markedPending(string) {}
 
-// removeNext pops ports until the head of the queue is not in use. If the queues of two hosts started in the same order, the
-// ports that the other host has just allocated are at the head.
+// removeNext pops ports until the head of the queue is not in use. If the queues of two hosts
+// started in the same order, the ports that the other host has just allocated are at the head.
 func (q portQueue) removeNext(p *pool) {
 	for len(p.pending) > 0 {
 		next, err := q.Next()
@@ -86,11 +88,12 @@ func (q portQueue) removeNext(p *pool) {
 	}
 }
 
-// rotate pops ports from the head of the queue and pushes the free ones back. It stops early when the ports that it pushed first
-// reappear, because a queue often has far fewer ports than its capacity.
+// rotate pops ports from the head of the queue and pushes the free ones back. It stops early when the
+// ports that it pushed first reappear, because a queue often has far fewer ports than its capacity.
 func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
-	// The set "first" remembers the first ports that were pushed back, and "again" counts how many of them were popped again in a
-	// row. One such port does not prove that the whole queue has been read, because the queue may hold that port twice.
+	// The set "first" remembers the first ports that were pushed back, and "again" counts how many
+	// of them were popped again in a row. One such port does not prove that the whole queue has
+	// been read, because the queue may hold that port twice.
 	first, again := make(map[string]bool), 0
 	for range ports {
 		next, err := p.pop(q)
@@ -116,17 +119,18 @@ func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
 	p.resolve()
 }
 
-// portStack is a last-in, first-out portList. It cannot be rotated, because a pushed port is popped next. So the agent "digs": it
-// pops the free ports that lie above the pending ones, and then pushes them back in their original order.
+// portStack is a last-in, first-out portList. It cannot be rotated, because a pushed port is popped
+// next. So the agent "digs": it pops the free ports that lie above the pending ones, and then
+// pushes them back in their original order.
 //
-// The agent seldom digs deep. It releases ports in the same order as the other host's program, so the two stacks stay alike, and
-// a port that the other host allocates is near the top of the local stack.
+// The agent seldom digs deep. It releases ports in the same order as the other host's program, so the
+// two stacks stay alike, and a port that the other host allocates is near the top of the local stack.
 type portStack struct{ mapwatch.FreeList }
 
 func (portStack) markedPending(string) {}
 
-// dig pops ports while more returns true, and reports whether it reached the bottom of the stack. It then pushes back the ports
-// for which stays returns true.
+// dig pops ports while more returns true, and reports whether it reached the bottom of the stack.
+// It then pushes back the ports for which stays returns true.
 func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string) bool) (empty bool) {
 	var held []string
 	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // Programs keep pushing, so bound the loop.
@@ -147,13 +151,15 @@ func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string
 	return empty
 }
 
-// removeNext removes the ports in use from the top of the stack. It searches past up to batchSize free ports, because the other
-// host's connections do not arrive in the exact order in which they took their ports.
+// removeNext removes the ports in use from the top of the stack. It searches past up to batchSize
+// free ports, because the other host's connections do not arrive in the exact order in which they
+// took their ports.
 func (s portStack) removeNext(p *pool) {
 	s.dig(p, func(held int) bool { return held < batchSize && len(p.pending) > 0 }, func(port string) bool { return !p.remove(port) })
 }
 
-// rotate pops the whole stack, whatever number of ports is requested, and pushes back the ports that stay free.
+// rotate pops the whole stack, whatever number of ports is requested, and pushes back the ports
+// that stay free.
 func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
 	if s.dig(p, func(int) bool { return true }, func(port string) bool { return !p.pass(port, passed) }) {
 		p.rotated += s.Shape().MaxEntries
@@ -161,15 +167,17 @@ func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
 	}
 }
 
-// partList adapts a queue or stack whose elements contain more than the port, such as a use count, and exposes only the ports.
-// Push restores the other bytes as they were popped, or writes zeros if a program popped the port.
+// partList adapts a queue or stack whose elements contain more than the port, such as a use count,
+// and exposes only the ports. Push restores the other bytes as they were popped, or writes zeros if
+// a program popped the port.
 type partList struct {
 	mapwatch.FreeList
 	from, to int               // the port's byte range within an element
 	popped   map[string][]byte // the whole popped elements, by port
 }
 
-// portsAt wraps a list whose elements store the port in the given byte range. After an error, list is closed.
+// portsAt wraps a list whose elements store the port in the given byte range. After an error, list
+// is closed.
 func portsAt(list mapwatch.FreeList, at string) (mapwatch.FreeList, error) {
 	if r, err := schema.CompileReference(at, schema.Type{}, schema.Type{Bytes: list.Shape().ValueBytes}); err == nil {
 		if from, size, ok := r.InValue(); ok {
@@ -213,8 +221,9 @@ func (l *partList) Push(port []byte) error {
 	return l.FreeList.Push(element)
 }
 
-// portSet is a portList in a map whose keys are ports. A hash map contains only the free ports. An array contains all ports, and
-// the free ones have the value zero. A set needs no rotation, because each pending port can be looked up.
+// portSet is a portList in a map whose keys are ports. A hash map contains only the free ports. An
+// array contains all ports, and the free ones have the value zero. A set needs no rotation, because
+// each pending port can be looked up.
 type portSet struct {
 	mapwatch.Map
 	values map[string][]byte // for a hash map, the values of the ports that the agent has removed
@@ -252,8 +261,8 @@ func (s *portSet) removeNext(p *pool) {
 	s.take(p, inUse, func(port string) { p.remove(port) })
 }
 
-// rotate looks up each port that may have to be removed or returned, and corrects the set. It lists the other free ports only if
-// the caller requests at least as many ports as the map can hold.
+// rotate looks up each port that may have to be removed or returned, and corrects the set. It lists
+// the other free ports only if the caller requests at least as many ports as the map can hold.
 func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
 	if p.err = s.flush(); ports >= s.Shape().MaxEntries && p.err == nil {
 		p.err = s.each(func(port string) {

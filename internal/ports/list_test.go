@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/portlist"
 )
 
-// Rotating a mostly empty queue visits every port, even those behind a duplicate. The work depends on the number of ports, not on
-// the queue's capacity.
+// Rotating a mostly empty queue visits every port, even those behind a duplicate. The work depends
+// on the number of ports, not on the queue's capacity.
 func TestTurnOfARoomyQueue(t *testing.T) {
 	for _, size := range []int{0, 1, 5, batchSize, 1000} {
 		kernel := fake.NewKernel(nil)

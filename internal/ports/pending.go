@@ -2,12 +2,14 @@ package ports
 
 import "errors"
 
-// A port can be anywhere in a queue, but only the head can be read. So the agent marks the ports to remove or restore as pending,
-// and rotates the queue: it pops each port, and pushes it back unless it is pending. Programs always find free ports meanwhile.
-// After a whole rotation, the agent knows whether the queue contained a pending port.
+// A port can be anywhere in a queue, but only the head can be read. So the agent marks the ports to
+// remove or restore as pending, and rotates the queue: it pops each port, and pushes it back unless
+// it is pending. Programs always find free ports meanwhile. After a whole rotation, the agent knows
+// whether the queue contained a pending port.
 
-// pendingPort tracks a port that is in use but may still be in the free list, or that is released but may be missing from it.
-// markPending creates it, and resolveRemoved, resolveAbsent or resolveFree deletes it.
+// pendingPort tracks a port that is in use but may still be in the free list, or that is released
+// but may be missing from it. markPending creates it, and resolveRemoved, resolveAbsent or
+// resolveFree deletes it.
 type pendingPort struct {
 	why     portEvent
 	key     string // the key of the element that uses or used the port
@@ -31,15 +33,15 @@ const (
 // inUse reports whether the element that uses the port still exists.
 func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != portReturned }
 
-// markPending notes that a port may have to be removed from the free list or returned to it, because of an event on the element
-// with this key. It replaces any earlier note for the port.
+// markPending notes that a port may have to be removed from the free list or returned to it,
+// because of an event on the element with this key. It replaces any earlier note for the port.
 func (p *pool) markPending(port, key string, why portEvent) {
 	was, pending := p.pending[port]
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
 	w.twice = pending && w.inUse()
 	if foundAgain := why == portFound && was.why == portFound; w.twice && !foundAgain {
-		// The port was claimed again before the first claim was resolved, so two elements may use it. Finding the port in the
-		// list would not rule that out, because a program may have released it.
+		// The port was claimed again before the first claim was resolved, so two elements may use it.
+		// Finding the port in the list would not rule that out, because a program may have released it.
 		p.shared[port] = true
 	}
 	p.pending[port] = w
@@ -52,7 +54,8 @@ func (p *pool) mayBeInUse(port string) bool {
 	return pending && w.why != portReleased
 }
 
-// remove takes a port that was just popped from the free list, and reports whether it must stay out because it may be in use.
+// remove takes a port that was just popped from the free list, and reports whether it must stay out
+// because it may be in use.
 func (p *pool) remove(port string) bool {
 	switch w, pending := p.pending[port]; {
 	case !pending || w.why == portReleased:
@@ -65,9 +68,9 @@ func (p *pool) remove(port string) bool {
 	return true
 }
 
-// pass takes a port that was just popped while cycling through the free list. It reports whether the port is pending: waiting to
-// be removed or returned. Such a port stays out until the whole list has been seen, so that a port that the list had twice is
-// pushed back only once.
+// pass takes a port that was just popped while cycling through the free list. It reports whether
+// the port is pending: waiting to be removed or returned. Such a port stays out until the whole
+// list has been seen, so that a port that the list had twice is pushed back only once.
 func (p *pool) pass(port string, passed func(port string)) bool {
 	passed(port)
 	w, pending := p.pending[port]
@@ -82,16 +85,17 @@ func (p *pool) setAside(port string, w pendingPort) {
 	p.pending[port] = w
 }
 
-// rotateAll cycles once through the whole free list. That removes or returns each pending port, unless neither the list nor an
-// element has the port.
+// rotateAll cycles once through the whole free list. That removes or returns each pending port,
+// unless neither the list nor an element has the port.
 func (p *pool) rotateAll(passed func(port string)) {
 	p.list.rotate(p, p.list.Shape().MaxEntries, passed)
 }
 
 func ignorePort(string) {}
 
-// verify checks that the elements whose ports the agent has removed from the list still exist. A program may have deleted one and
-// released its port just before the agent removed that port. The port would then be lost, so verify schedules its return.
+// verify checks that the elements whose ports the agent has removed from the list still exist. A
+// program may have deleted one and released its port just before the agent removed that port. The
+// port would then be lost, so verify schedules its return.
 func (p *pool) verify() {
 	for port, key := range p.unverified {
 		if w, pending := p.pending[port]; (!pending || w.why == portReturned) && p.lookupPort(key) != port {
@@ -101,8 +105,8 @@ func (p *pool) verify() {
 	clear(p.unverified)
 }
 
-// resolve decides whether each pending port is free or in use, once the whole list has been cycled through since the port became
-// pending.
+// resolve decides whether each pending port is free or in use, once the whole list has been cycled
+// through since the port became pending.
 func (p *pool) resolve() {
 	unclear := make(map[string]pendingPort)
 	for port, w := range p.pending {
@@ -121,8 +125,8 @@ func (p *pool) resolve() {
 	}
 }
 
-// resolveByScan scans the map's elements to find out which of these ports are in use. It is for ports that the free list did not
-// have, or that several elements may use.
+// resolveByScan scans the map's elements to find out which of these ports are in use. It is for
+// ports that the free list did not have, or that several elements may use.
 func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	err := p.eachPort(func(port, key string) {
 		if w, unclear := ports[port]; unclear && (!w.inUse() || w.key != key) {
@@ -137,8 +141,9 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	for port, w := range ports {
 		switch {
 		case err != nil || !w.missing && !w.aside && w.why != portFound && w.why != portReturned:
-			// The port is missing from the list. A program may have just allocated it, or be about to release it, so wait until
-			// the whole list has been seen again. The same applies if the scan failed.
+			// The port is missing from the list. A program may have just allocated it, or be about
+			// to release it, so wait until the whole list has been seen again. The same applies if
+			// the scan failed.
 			w.missing, w.from = err == nil, p.rotated
 			p.pending[port] = w
 		case w.inUse() && w.aside:
@@ -156,8 +161,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	p.err = errors.Join(p.err, err)
 }
 
-// resolveRemoved ends the tracking of a port that is in use and was removed from the free list. For speed, it assumes that the
-// element still exists; verify checks that later.
+// resolveRemoved ends the tracking of a port that is in use and was removed from the free list. For
+// speed, it assumes that the element still exists; verify checks that later.
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)

@@ -20,7 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// busyKernel, busyMap and busyList call program before each system call, to simulate a BPF program that races with the agent.
+// busyKernel, busyMap and busyList call program before each system call, to simulate a BPF program
+// that races with the agent.
 type (
 	busyKernel struct {
 		mapwatch.Kernel
@@ -57,8 +58,9 @@ func (l busyList) Next() ([]byte, error)            { l.program(); return l.Free
 func (l busyList) Pop() ([]byte, error)             { l.program(); return l.FreeList.Pop() }
 func (l busyList) Push(port []byte) error           { l.program(); return l.FreeList.Push(port) }
 
-// Two hosts with few ports carry traffic and often allocate the same port, even in the middle of the agent's work. Keys include
-// the client as well as the port. After all connections have ended, the list must hold each port once.
+// Two hosts with few ports carry traffic and often allocate the same port, even in the middle of
+// the agent's work. Keys include the client as well as the port. After all connections have ended,
+// the list must hold each port once.
 func TestFreePortsAtAnyMoment(t *testing.T) {
 	stories := uint64(200)
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
@@ -205,8 +207,8 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	}
 }
 
-// A program deletes a remote connection before the agent has removed its port from the queue, so the queue has the port twice.
-// Then the connection is opened again.
+// A program deletes a remote connection before the agent has removed its port from the queue, so
+// the queue has the port twice. Then the connection is opened again.
 func TestFreePortGivenBackEarly(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
@@ -243,9 +245,9 @@ func TestFreePortGivenBackEarly(t *testing.T) {
 	}
 }
 
-// Other hosts have allocated one port to two connections. The test tries every order of a few steps, in which the agent writes
-// and deletes the elements and the local cleanup deletes them. The list must then have the port once if no element uses it, and
-// otherwise not at all.
+// Other hosts have allocated one port to two connections. The test tries every order of a few
+// steps, in which the agent writes and deletes the elements and the local cleanup deletes them. The
+// list must then have the port once if no element uses it, and otherwise not at all.
 func TestSharedPortInAnyOrder(t *testing.T) {
 	need.Long(t)
 	depth := 7
@@ -318,8 +320,8 @@ func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) 
 	return append(next, "maintain")
 }
 
-// While no agent ran, the cleanup deleted two connections that share a port, and released it twice. Both connections are then
-// written again.
+// While no agent ran, the cleanup deleted two connections that share a port, and released it twice.
+// Both connections are then written again.
 func TestSharedPortReleasedTwice(t *testing.T) {
 	for _, kind := range []string{mapwatch.TypeQueue, mapwatch.TypeStack} {
 		sharedPortAfter(t, kind, []string{"release", "write a", "write b", "maintain", "delete a"})

@@ -20,11 +20,12 @@ const (
 	rotateStep = 4096 // how many ports are rotated in one iteration of the event loop
 )
 
-// pool wraps a kernel map whose elements use ports from one free list, and keeps that list consistent with the agent's writes.
+// pool wraps a kernel map whose elements use ports from one free list, and keeps that list
+// consistent with the agent's writes.
 //
-// Two hosts may have allocated the same port. Two elements then share the port, and one of them is deleted first. So before the
-// agent releases a shared port, it checks whether another element uses it. If the program releases the port, the agent removes it
-// from the list again.
+// Two hosts may have allocated the same port. Two elements then share the port, and one of them is
+// deleted first. So before the agent releases a shared port, it checks whether another element uses
+// it. If the program releases the port, the agent removes it from the list again.
 type pool struct {
 	mapwatch.Map // in host form
 	kernel       mapwatch.Kernel
@@ -81,12 +82,13 @@ func (p *pool) open() error {
 func (p *pool) Close() error {
 	var err error
 	if p.list != nil {
-		// Return the ports of the entries that a standby has not written. The next agent process removes them again.
+		// Return the ports of the entries that a standby has not written. The next agent process
+		// removes them again.
 		for key := range p.held {
 			p.endHold(key)
 		}
-		// A port can need three rounds: it is removed from the list, its element turns out to be deleted, and a further round
-		// confirms that the list lacks the port before it is pushed back.
+		// A port can need three rounds: it is removed from the list, its element turns out to be
+		// deleted, and a further round confirms that the list lacks the port before it is pushed back.
 		for range 3 {
 			if p.verify(); len(p.pending) > 0 {
 				p.rotateAll(ignorePort)
@@ -105,8 +107,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 	}
 	p.start()
 	before := make([]string, batchSize) // the ports of the elements that are overwritten, or ""
-	// A large batch skips the lookup of each element, which would delay a takeover. The agent may then search the free list for a
-	// port that it has already removed, which is harmless.
+	// A large batch skips the lookup of each element, which would delay a takeover. The agent may
+	// then search the free list for a port that it has already removed, which is harmless.
 	why := portInserted
 	if p.port.OfKey() && len(ops) > bulkWrite {
 		why = portWritten
@@ -123,7 +125,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			was, is := before[i], ""
-			// If a program deleted the element first, that program releases the port, and the agent must not.
+			// If a program deleted the element first, that program releases the port, and the agent
+			// must not.
 			if _, held := p.held[string(op.Key)]; op.Missing && !held {
 				was = ""
 			}
@@ -151,7 +154,8 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
-	// If the agent has removed this port for another element that still uses it, the list may have had the port twice.
+	// If the agent has removed this port for another element that still uses it, the list may have
+	// had the port twice.
 	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port {
 		p.shared[port], p.sharers[other] = true, port
 	}
@@ -185,8 +189,9 @@ func (p *pool) release(port, key string) {
 	}
 }
 
-// deleted handles the deletion of an element on this host. If one of the agent's timers deleted the element, no program releases
-// its port. So the agent releases it, unless the list or another element has the port.
+// deleted handles the deletion of an element on this host. If one of the agent's timers deleted the
+// element, no program releases its port. So the agent releases it, unless the list or another
+// element has the port.
 func (p *pool) deleted(key string) {
 	shared, isShared := p.sharers[key]
 	delete(p.sharers, key)
@@ -195,7 +200,8 @@ func (p *pool) deleted(key string) {
 		p.shared[port] = true
 		p.release(port, key)
 	} else if w, pending := p.pending[shared]; isShared && pending {
-		// The program may have just released the port into a part of the list that was already searched, so search all of it again.
+		// The program may have just released the port into a part of the list that was already
+		// searched, so search all of it again.
 		w.from, w.twice, w.missing = p.rotated, true, false
 		p.pending[shared] = w
 	} else if isShared {
@@ -249,8 +255,9 @@ func (p *pool) eachPort(fn func(port, key string)) error {
 	})
 }
 
-// start removes the ports of pre-existing elements from the list, once for each list. They can still be listed if a previous
-// agent process was killed after writing the elements or ran without the option "free", or if the program has created a new list.
+// start removes the ports of pre-existing elements from the list, once for each list. They can
+// still be listed if a previous agent process was killed after writing the elements or ran without
+// the option "free", or if the program has created a new list.
 func (p *pool) start() {
 	if p.started {
 		return
@@ -268,8 +275,8 @@ func (p *pool) start() {
 	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // Programs have inserted more meanwhile.
 }
 
-// maintain starts to cycle through the free list, to remove the ports in use and return the released ones. It takes the first
-// step itself. All steps together exceed the time budget by at most one step.
+// maintain starts to cycle through the free list, to remove the ports in use and return the released
+// ones. It takes the first step itself. All steps together exceed the time budget by at most one step.
 func (p *pool) maintain(budget time.Duration) {
 	if p.validation.failed {
 		return
@@ -293,12 +300,14 @@ func (p *pool) maintain(budget time.Duration) {
 	p.rotation.until = until
 }
 
-// On standby, the connections of the active host are held in the store and not written to the kernel map. Their ports are removed
-// from the free list anyway. So when traffic arrives, the next ports in the list are really free, however many connections there
-// are, and even before the command to take over.
+// On standby, the connections of the active host are held in the store and not written to the
+// kernel map. Their ports are removed from the free list anyway. So when traffic arrives, the next
+// ports in the list are really free, however many connections there are, and even before the
+// command to take over.
 
-// follow updates the free list for changed entries. It removes the ports of entries that wait on standby for a takeover. It
-// releases the ports of deleted entries, including those that a timer deleted.
+// follow updates the free list for changed entries. It removes the ports of entries that wait on
+// standby for a takeover. It releases the ports of deleted entries, including those that a timer
+// deleted.
 func (p *pool) follow(v view, changed []crdt.Slot) {
 	if p.list == nil || !p.started || p.validation.failed || p.timed == nil && len(p.shared) == 0 && !v.Standby {
 		return
@@ -324,8 +333,9 @@ func (p *pool) follow(v view, changed []crdt.Slot) {
 	p.list.removeNext(p)
 }
 
-// holdAll rebuilds p.held, the entries that wait on standby for a takeover, from the store. An entry can start or stop waiting
-// without changing: when the role changes, when the agent starts, or when a program deletes elements on standby.
+// holdAll rebuilds p.held, the entries that wait on standby for a takeover, from the store. An
+// entry can start or stop waiting without changing: when the role changes, when the agent starts,
+// or when a program deletes elements on standby.
 func (p *pool) holdAll(v view) {
 	if p.list == nil || p.validation.failed || !v.Live || v.Held == len(p.held) {
 		return
@@ -349,9 +359,9 @@ func (p *pool) holdAll(v view) {
 	}
 }
 
-// hold records that an entry waits on standby for a takeover, and marks its port for removal from the list. isNew is whether the
-// list should still have the port. Pass false until the initial sync is done, because a previous agent process may have removed
-// the port already.
+// hold records that an entry waits on standby for a takeover, and marks its port for removal from
+// the list. isNew is whether the list should still have the port. Pass false until the initial sync
+// is done, because a previous agent process may have removed the port already.
 func (p *pool) hold(key, port string, isNew bool) {
 	if was, held := p.held[key]; held && was == port {
 		return
@@ -366,8 +376,9 @@ func (p *pool) hold(key, port string, isNew bool) {
 	}
 }
 
-// endHold records that an entry no longer waits for a takeover, and releases its port unless the kernel element of that key uses
-// the port. Such an element is an older version, or a previous agent process wrote it. Whoever deletes it releases the port.
+// endHold records that an entry no longer waits for a takeover, and releases its port unless the
+// kernel element of that key uses the port. Such an element is an older version, or a previous
+// agent process wrote it. Whoever deletes it releases the port.
 func (p *pool) endHold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" && p.lookupPort(key) != port {
@@ -375,7 +386,8 @@ func (p *pool) endHold(key string) {
 	}
 }
 
-// unhold releases the port of an entry that no longer waits for a takeover, and was never written to the kernel map.
+// unhold releases the port of an entry that no longer waits for a takeover, and was never written
+// to the kernel map.
 func (p *pool) unhold(key string) {
 	port := p.held[key]
 	if delete(p.held, key); port != "" {

@@ -29,8 +29,8 @@ func wantFree(t *testing.T, list portlist.List, size uint32, inUse ...uint32) {
 	}
 }
 
-// The port of a remote connection is not free until the connection is deleted, whether its entry is written or held on standby.
-// Close releases only the ports of held entries.
+// The port of a remote connection is not free until the connection is deleted, whether its entry is
+// written or held on standby. Close releases only the ports of held entries.
 func TestPoolFollowsRemoteConnections(t *testing.T) {
 	for _, listType := range portlist.Types() {
 		for _, standby := range []bool{false, true} {
@@ -62,7 +62,8 @@ func TestPoolFollowsRemoteConnections(t *testing.T) {
 	}
 }
 
-// Once remote connections stop arriving, their ports are removed even from far back in the queue, without a call of Maintain.
+// Once remote connections stop arriving, their ports are removed even from far back in the queue,
+// without a call of Maintain.
 func TestIdlePoolIsSwept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t)
@@ -80,7 +81,8 @@ func TestIdlePoolIsSwept(t *testing.T) {
 	})
 }
 
-// If the list still has the ports of local connections, validation concludes that the option names the wrong bytes.
+// If the list still has the ports of local connections, validation concludes that the option names
+// the wrong bytes.
 func TestPoolValidation(t *testing.T) {
 	for _, popped := range []bool{true, false} {
 		h := newHost(t)
@@ -102,8 +104,9 @@ func TestPoolValidation(t *testing.T) {
 	}
 }
 
-// Two connections share a port. A cleanup deletes one of them and releases the port before the agent has noticed the sharing, and
-// the agent undoes the delete. The port must stay in use when only one connection ends.
+// Two connections share a port. A cleanup deletes one of them and releases the port before the
+// agent has noticed the sharing, and the agent undoes the delete. The port must stay in use when
+// only one connection ends.
 func TestSharedPortReleasedByCleanup(t *testing.T) {
 	for _, listType := range portlist.Types() {
 		synctest.Test(t, func(t *testing.T) {
@@ -131,8 +134,8 @@ func TestSharedPortReleasedByCleanup(t *testing.T) {
 	}
 }
 
-// After a restart, an entry can be held on standby although the kernel map has its element. The port must stay in use when the
-// entry stops being held, and when the agent stops.
+// After a restart, an entry can be held on standby although the kernel map has its element. The
+// port must stay in use when the entry stops being held, and when the agent stops.
 func TestHeldEntryWithAnElement(t *testing.T) {
 	for name, end := range map[string]func(h *host){
 		"no longer held":  func(h *host) { h.state.Standby, h.state.Held = false, 0; h.maintain() },

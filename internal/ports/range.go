@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// portRange is the range of ports in which a counter wraps around. Its methods are pure, and compute where the counter should be.
+// portRange is the range of ports in which a counter wraps around. Its methods are pure, and
+// compute where the counter should be.
 type portRange struct{ low, high uint64 }
 
 // endless reports whether the counter never wraps.
@@ -31,14 +32,16 @@ func (r portRange) distance(from, to uint64) uint64 {
 	return r.high - from + 1 + to - r.low
 }
 
-// place returns where a counter should be, and how many ports are free from there on. used must be sorted, and is overwritten.
+// place returns where a counter should be, and how many ports are free from there on. used must be
+// sorted, and is overwritten.
 func (r portRange) place(counter uint64, used []uint64) freeRun {
 	used = slices.DeleteFunc(slices.Compact(used), func(port uint64) bool { return !r.has(port) })
 	if r.endless() {
 		if len(used) > 0 {
 			counter = max(counter, used[len(used)-1]+1)
 		}
-		// free and few are so large that any port in use at or above the counter makes the counter move.
+		// free and few are so large that any port in use at or above the counter makes the counter
+		// move.
 		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2}
 	}
 	size := r.high - r.low + 1
@@ -76,7 +79,8 @@ type freeRun struct {
 	recent []allocation // recent allocations, whose connections the agent may not know yet
 }
 
-// maxRecent is how many allocations are remembered for a counter: one per second, for two scan intervals of 30 s.
+// maxRecent is how many allocations are remembered for a counter: one per second, for two scan
+// intervals of 30 s.
 const maxRecent = 60
 
 // allocation is a sequence of ports that a program has allocated.
@@ -85,8 +89,8 @@ type allocation struct {
 	at          int64 // when the agent noticed the allocation, on the boot clock
 }
 
-// at returns r advanced to a new value of the port counter, read at the boot time now. The ports between the old and the new
-// value count as allocated, and are subtracted from the free ports.
+// at returns r advanced to a new value of the port counter, read at the boot time now. The ports
+// between the old and the new value count as allocated, and are subtracted from the free ports.
 func (r freeRun) at(counter uint64, now int64) freeRun {
 	ports := r.distance(r.from, counter)
 	if ports > 0 && ports <= r.free && !r.endless() {
@@ -97,8 +101,9 @@ func (r freeRun) at(counter uint64, now int64) freeRun {
 	return r
 }
 
-// allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones. It skips allocations that
-// would exceed most, the capacity of the map, because such a jump means that a daemon has reset the counter.
+// allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones.
+// It skips allocations that would exceed most, the capacity of the map, because such a jump means
+// that a daemon has reset the counter.
 func (r *freeRun) allocatedSince(after int64, most int) (ports []uint64) {
 	r.recent = slices.DeleteFunc(r.recent, func(a allocation) bool { return a.at < after })
 	for _, a := range slices.Backward(r.recent) {

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// If any port is free, place must put the counter on a free port, followed by as many free ports as it claims.
+// If any port is free, place must put the counter on a free port, followed by as many free ports as
+// it claims.
 func TestPlaceOfNumber(t *testing.T) {
 	for seed := range seed.Range(5000) {
 		dice := rand.New(rand.NewPCG(seed, 1))

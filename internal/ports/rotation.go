@@ -7,24 +7,24 @@ import (
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
-// A rotation costs two system calls for each free port. So one iteration of the event loop rotates only rotateStep
-// ports, and maintenance, sweeps and the validation share these steps.
+// A rotation costs two system calls for each free port. So one iteration of the event loop rotates
+// only rotateStep ports, and maintenance, sweeps and the validation share these steps.
 
 // rotation holds the work that remains for later calls of step.
 type rotation struct {
-	// until is the value of pool.rotated at which the whole list has been seen once. Maintenance ends there, even if more ports
-	// have to be removed by then.
+	// until is the value of pool.rotated at which the whole list has been seen once. Maintenance
+	// ends there, even if more ports have to be removed by then.
 	until     int
 	budget    time.Duration // the time that maintenance may still spend
 	sweep     sweep
 	scheduled bool // whether a step is queued on the event loop
 }
 
-// sweep is one pass through the free list without a time budget. It takes out the ports that may be in use, and leaves the final
-// decision about each to maintenance.
+// sweep is one pass through the free list without a time budget. It takes out the ports that may be
+// in use, and leaves the final decision about each to maintenance.
 //
-// A sweep does not stop at the last such port. The other host allocates the ports behind that one next, and stopping would leave
-// them at the head of this host's queue too.
+// A sweep does not stop at the last such port. The other host allocates the ports behind that one
+// next, and stopping would leave them at the head of this host's queue too.
 type sweep struct {
 	left  int    // how many ports remain to be rotated; 0 if no sweep is running
 	first string // the first free port seen; the sweep ends early when that port reappears
@@ -56,15 +56,16 @@ func (p *pool) step() {
 		if p.err != nil {
 			r.budget = 0
 		}
-		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must fall when ports are resolved.
+		// sweepWhenIdle detects new pending ports by comparing with this count, so the count must
+		// fall when ports are resolved.
 		p.idle.pending = min(p.idle.pending, len(p.pending))
 		p.finishValidation()
 	}
 	r.budget = 0 // Maintenance is finished. With budget left, the steps of a later sweep would resume it.
 }
 
-// notePassed records that the free list had a port. The check of the option "free" looks for its sample ports that way, and a
-// sweep ends when its first free port comes round again.
+// notePassed records that the free list had a port. The check of the option "free" looks for its
+// sample ports that way, and a sweep ends when its first free port comes round again.
 func (p *pool) notePassed(port string) {
 	if p.validation.samples[port] != "" {
 		p.validation.listed[port] = true
@@ -103,8 +104,8 @@ func (p *pool) exposed() bool {
 	return false
 }
 
-// startSweep begins a pass through the whole free list if the list may contain a port in use, and takes the first step. idle is
-// whether a pause in new connections triggered it, rather than a takeover.
+// startSweep begins a pass through the whole free list if the list may contain a port in use, and takes
+// the first step. idle is whether a pause in new connections triggered it, rather than a takeover.
 func (p *pool) startSweep(r Replica, idle bool) {
 	if p.list != nil && p.exposed() {
 		p.rotation.sweep = sweep{left: p.list.Shape().MaxEntries, idle: idle}
@@ -113,9 +114,9 @@ func (p *pool) startSweep(r Replica, idle bool) {
 	}
 }
 
-// While another host opens many connections, maintain lags some seconds behind. If that host dies, the local list must be correct
-// sooner. The first sign of its death is that its connections stop arriving. So when the pool becomes idle, the agent sweeps the
-// whole list at once.
+// While another host opens many connections, maintain lags some seconds behind. If that host dies,
+// the local list must be correct sooner. The first sign of its death is that its connections stop
+// arriving. So when the pool becomes idle, the agent sweeps the whole list at once.
 
 // A sweep starts once no port has become pending for idleAfter.
 const idleAfter = 2 * tick / cpuShare
@@ -127,15 +128,16 @@ type idleSweep struct {
 	throttle throttle.Throttle
 }
 
-// sweepThrottle limits the CPU time of the sweeps that start when remote connections stop arriving. It allows bursts, so that a
-// sweep after a mere pause in traffic does not delay the sweep after a real failure.
+// sweepThrottle limits the CPU time of the sweeps that start when remote connections stop arriving.
+// It allows bursts, so that a sweep after a mere pause in traffic does not delay the sweep after a
+// real failure.
 func sweepThrottle() throttle.Throttle {
 	return throttle.Throttle{Factor: cpuShare, MaxWork: tick, Burst: cpuShare * tick}
 }
 
-// sweepWhenIdle schedules a pass through the whole free list for when remote connections stop arriving: it restarts the timer
-// whenever more ports wait for removal. Fewer than batchSize such ports are left to the regular maintenance, because a new
-// connection is unlikely to get one of them.
+// sweepWhenIdle schedules a pass through the whole free list for when remote connections stop arriving:
+// it restarts the timer whenever more ports wait for removal. Fewer than batchSize such ports are left
+// to the regular maintenance, because a new connection is unlikely to get one of them.
 func (p *pool) sweepWhenIdle(r Replica) {
 	s := &p.idle
 	more := len(p.pending) > s.pending

@@ -103,7 +103,8 @@ func TestCostOfLargeQueue(t *testing.T) {
 	}
 }
 
-// BenchmarkLargeQueue compares a small batch, and the first iteration of a takeover, with a whole rotation.
+// BenchmarkLargeQueue compares a small batch, and the first iteration of a takeover, with a whole
+// rotation.
 func BenchmarkLargeQueue(b *testing.B) {
 	const batches = 500
 	var batch, iteration, rotation time.Duration

@@ -6,12 +6,13 @@ import (
 	"math/bits"
 )
 
-// The option "free" may describe the bytes of a port in another order than the free list stores them. Elements then seem to use
-// ports that the list never had. So the agent remembers all ports that it has seen in the list, and releases no others.
+// The option "free" may describe the bytes of a port in another order than the free list stores
+// them. Elements then seem to use ports that the list never had. So the agent remembers all ports
+// that it has seen in the list, and releases no others.
 //
-// That does not help if the list holds nearly all numbers: it then has the misread ports too, and the agent removes them. But a
-// program has popped the true port of each connection that it opened. So once there are minSamples local connections, the agent
-// checks whether the list still has their ports.
+// That does not help if the list holds nearly all numbers: it then has the misread ports too, and the
+// agent removes them. But a program has popped the true port of each connection that it opened. So once
+// there are minSamples local connections, the agent checks whether the list still has their ports.
 
 const (
 	minSamples = 20 // how many local connections a validation needs
@@ -28,9 +29,9 @@ type poolValidation struct {
 	listed  map[string]bool   // the sampled ports that were found in the list
 	until   int               // the value of pool.rotated at which the whole list has been seen
 
-	// inherits is set from the start until the initial sync is done, if the map can be on standby. A previous agent process may
-	// have removed ports for entries that it never wrote to the kernel map. So the port of each entry counts as one that the list
-	// once had, and may be returned to it.
+	// inherits is set from the start until the initial sync is done, if the map can be on standby. A
+	// previous agent process may have removed ports for entries that it never wrote to the kernel map.
+	// So the port of each entry counts as one that the list once had, and may be returned to it.
 	inherits bool
 
 	known        map[string]bool // the ports that the list has had, or may have had before the agent started
@@ -38,8 +39,8 @@ type poolValidation struct {
 	swapped      int             // how many of the misses match a known port if their bytes are swapped
 }
 
-// countMiss counts the port of a new element if the free list never had it. Many such ports suggest that the option "free" names
-// the wrong bytes.
+// countMiss counts the port of a new element if the free list never had it. Many such ports suggest
+// that the option "free" names the wrong bytes.
 func (p *pool) countMiss(port string, w pendingPort) {
 	s := &p.validation
 	if w.why != portInserted || s.known[port] {
@@ -64,9 +65,9 @@ func (p *pool) problem() error {
 	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here. Remove the line if each host has its own ports, or if a counter allocates them and the queue only recycles them. Otherwise, the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue", p.spec.Target)
 }
 
-// endInheritance clears poolValidation.inherits once the initial sync is done. It then counts the ports of all entries as ports
-// that the list once had, because a previous agent process may have removed them. The ports of later entries must be seen in the
-// list.
+// endInheritance clears poolValidation.inherits once the initial sync is done. It then counts the
+// ports of all entries as ports that the list once had, because a previous agent process may have
+// removed them. The ports of later entries must be seen in the list.
 func (p *pool) endInheritance(v view) {
 	if p.list == nil || !p.validation.inherits || !v.Live || !v.Filled() {
 		return
@@ -116,7 +117,8 @@ func (p *pool) validate(v view) {
 	}
 }
 
-// finishValidation evaluates the samples once the whole list has been rotated, or an operation on the list has failed.
+// finishValidation evaluates the samples once the whole list has been rotated, or an operation on
+// the list has failed.
 func (p *pool) finishValidation() {
 	s := &p.validation
 	if s.samples == nil || p.rotated < s.until && p.err == nil {
@@ -137,17 +139,18 @@ func (p *pool) finishValidation() {
 	}
 }
 
-// counterValidation finds out whether a port counter and the ports of elements have the same byte order. Between two
-// readings of the counter, programs of this host have allocated all ports from the first value to the second.
+// counterValidation finds out whether a port counter and the ports of elements have the same byte
+// order. Between two readings of the counter, programs of this host have allocated all ports from
+// the first value to the second.
 type counterValidation struct {
 	started, done, failed bool   // After a failure, the agent leaves the counter alone.
 	from                  uint64 // the first reading
 	changes               uint64 // State.LocalChanges at that time
 }
 
-// validate checks once, for a map with a single counter, whether local elements use the ports that the counter has allocated. It
-// fails only if elements use these ports in the opposite byte order. Finding none proves nothing, because the connections may
-// have ended.
+// validate checks once, for a map with a single counter, whether local elements use the ports that
+// the counter has allocated. It fails only if elements use these ports in the opposite byte order.
+// Finding none proves nothing, because the connections may have ended.
 func (c *counterMap) validate(v view) {
 	s, r := &c.validation, c.runs[c.onlyKey()]
 	if r.high == 0 || c.holder != nil || s.done {

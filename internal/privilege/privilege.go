@@ -1,5 +1,5 @@
-// Package privilege words the advice for an operation that the kernel has denied. In a container, root lacks most capabilities,
-// so the advice to become root does not help there.
+// Package privilege words the advice for an operation that the kernel has denied. In a container,
+// root lacks most capabilities, so the advice to become root does not help there.
 package privilege
 
 import (
@@ -21,8 +21,8 @@ func (c Capability) String() string {
 	return map[Capability]string{DACOverride: "CAP_DAC_OVERRIDE", SysAdmin: "CAP_SYS_ADMIN"}[c]
 }
 
-// As returns the phrase that tells the user how to obtain a capability: "as root", or the capability's name if this process is
-// root and still lacks it.
+// As returns the phrase that tells the user how to obtain a capability: "as root", or the
+// capability's name if this process is root and still lacks it.
 func As(c Capability) string {
 	status, _ := os.ReadFile("/proc/self/status") // Without the file, no capability is known to be missing.
 	return as(c, os.Geteuid(), string(status))

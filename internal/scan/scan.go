@@ -26,17 +26,19 @@ func (c *Chunk) Key(i int) []byte { return c.Keys[i*c.keyBytes:][:c.keyBytes] }
 // Value returns the value of element i. In a per-CPU map, it holds the values of all CPUs.
 func (c *Chunk) Value(i int) []byte { return c.Values[i*c.valueBytes:][:c.valueBytes] }
 
-// Rest returns how long to pause after a piece of work: a chunk, or what follows the last chunk. from and to are the times at
-// which that work began and ended.
+// Rest returns how long to pause after a piece of work: a chunk, or what follows the last chunk.
+// from and to are the times at which that work began and ended.
 type Rest func(from, to int64) time.Duration
 
-// RestAfterEach pauses after each chunk, for t.Factor times as long as the chunk took (see Throttle.Cost).
+// RestAfterEach pauses after each chunk, for t.Factor times as long as the chunk took (see
+// Throttle.Cost).
 func RestAfterEach(t throttle.Throttle) Rest {
 	return func(from, to int64) time.Duration { return t.Cost(time.Duration(to - from)) }
 }
 
-// RestWhenBehind lets a scan that starts at the time began use 1/t.Factor of the time. It pauses only once the scan is ahead of
-// that share by slack, so a small map is read without a break. Use the result for one scan only.
+// RestWhenBehind lets a scan that starts at the time began use 1/t.Factor of the time. It pauses
+// only once the scan is ahead of that share by slack, so a small map is read without a break. Use
+// the result for one scan only.
 func RestWhenBehind(t throttle.Throttle, began int64, slack time.Duration) Rest {
 	paid := began
 	return func(from, to int64) time.Duration {

@@ -13,7 +13,8 @@ import (
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// slowMap has chunks of two elements, with keys of one byte and values of two. Each read takes some time.
+// slowMap has chunks of two elements, with keys of one byte and values of two. Each read takes some
+// time.
 type slowMap struct {
 	chunks int
 	read   time.Duration

@@ -7,8 +7,9 @@ import (
 	"runtime"
 )
 
-// index is an open-addressing hash table that stores each row's name inline. A lookup in a large Go map of strings takes three
-// cache misses, and the garbage collector must scan the whole map. An index has no pointers, and a lookup takes one cache miss.
+// index is an open-addressing hash table that stores each row's name inline. A lookup in a large Go
+// map of strings takes three cache misses, and the garbage collector must scan the whole map. An
+// index has no pointers, and a lookup takes one cache miss.
 type index struct {
 	seed   maphash.Seed
 	cells  []byte
@@ -16,7 +17,8 @@ type index struct {
 	mask   uint64 // there are mask+1 cells, of which at most half have a row
 }
 
-// A cell holds a row's number (0 if the cell is empty), whether the row was removed, the length of its name, and the name.
+// A cell holds a row's number (0 if the cell is empty), whether the row was removed, the length of
+// its name, and the name.
 type cell []byte
 
 const cellHead = 10
@@ -108,8 +110,9 @@ func (t *Table) numberOf(name []byte) (number uint64, gone bool) {
 // PrefetchValues is how many values Prefetch takes at most.
 const PrefetchValues = 64
 
-// Prefetch loads into the CPU cache the rows needed to translate value(0) to value(n-1), so that their cache misses overlap. Each
-// value may be in host form or shared form; values of any other size are ignored.
+// Prefetch loads into the CPU cache the rows needed to translate value(0) to value(n-1), so that
+// their cache misses overlap. Each value may be in host form or shared form; values of any other
+// size are ignored.
 func Prefetch(s *Schema, h *Host, n int, value func(i int) []byte) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// This file gives the configuration advisor access to compiled fields. It uses functions instead of methods, because node/schema
-// makes every method of these types public.
+// This file gives the configuration advisor access to compiled fields. It uses functions instead of
+// methods, because node/schema makes every method of these types public.
 
 // Place is where Compile found a field.
 type Place struct {
@@ -26,8 +26,8 @@ func Places(p *Part) (all []Place) {
 	return all
 }
 
-// Locate returns the position of a field in the key or value. It also works for the kind Same, which a compiled Schema omits.
-// Place.Text is left empty.
+// Locate returns the position of a field in the key or value. It also works for the kind Same,
+// which a compiled Schema omits. Place.Text is left empty.
 func Locate(f Field, key, value Type) (Place, error) {
 	if err := f.Check(); err != nil {
 		return Place{}, err
@@ -67,8 +67,8 @@ func LatestTime(p *Part, value []byte, now int64) (latest int64, known bool) {
 	return latest, known
 }
 
-// Times yields the Time fields of a value in shared form, except those that are zero or mean forever. The Place
-// has no Text.
+// Times yields the Time fields of a value in shared form, except those that are zero or mean
+// forever. The Place has no Text.
 func Times(p *Part, value []byte) iter.Seq2[Place, time.Time] {
 	return func(yield func(Place, time.Time) bool) {
 		for i := range p.fields {

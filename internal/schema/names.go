@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// Interface, Number and HardwareAddress share one mechanism: the shared form carries a name, and each host resolves the name to
-// its own number. The name is stored in a slot at the end of the shared form. An all-zero slot means that there is no name.
+// Interface, Number and HardwareAddress share one mechanism: the shared form carries a name, and
+// each host resolves the name to its own number. The name is stored in a slot at the end of the
+// shared form. An all-zero slot means that there is no name.
 
 const hardwareBytes = 6
 
@@ -19,7 +20,8 @@ func (f *field) named() bool { return IsNamed(f.kind) }
 // IsNamed reports whether the shared form replaces a field of this kind with a name.
 func IsNamed(k Kind) bool { return k == Interface || k == Number || k == HardwareAddress }
 
-// copies reports whether the shared form keeps the field's original bytes when there is no name. If not, they are zeroed.
+// copies reports whether the shared form keeps the field's original bytes when there is no name. If
+// not, they are zeroed.
 func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }
 
 // HasNames reports whether the shared form replaces any field of s with a name.
@@ -54,16 +56,18 @@ func (h *Host) table(f *field) *Table {
 	return &h.tables[f.source]
 }
 
-// selects reports whether the field's conditions hold for an element in host form. key is nil for a field of the key.
+// selects reports whether the field's conditions hold for an element in host form. key is nil for a
+// field of the key.
 func (f *field) selects(key, b []byte) bool {
 	return f.applies(b) && (len(f.whenKey) == 0 || key != nil && all(f.whenKey, key))
 }
 
 func (f *field) nameIn(shared []byte) []byte { return shared[f.slot:][:f.nameBytes] }
 
-// writeName translates one field to shared form: it stores the name that the field's number has on this host, such as the name of
-// an interface. shared starts as a copy of the host form b. known is false if the number should have a name and has none. A
-// Number that is not in its lookup table gets the placeholder noRow.
+// writeName translates one field to shared form: it stores the name that the field's number has on
+// this host, such as the name of an interface. shared starts as a copy of the host form b. known is
+// false if the number should have a name and has none. A Number that is not in its lookup table
+// gets the placeholder noRow.
 func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	number := f.load(b)
 	if f.kind == Interface {
@@ -75,7 +79,8 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	table := h.table(f)
 	name := table.nameOf(number)
 	if p.name == "key" {
-		// Several numbers can have one name. Only one of them may use it in a key, or two elements would get the same shared key.
+		// Several numbers can have one name. Only one of them may use it in a key, or two elements
+		// would get the same shared key.
 		if chosen, _ := table.numberOf(name); chosen != number {
 			name = nil
 		}
@@ -92,9 +97,9 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	return known || number == 0
 }
 
-// writeNumber translates one field to host form: it stores this host's number for the name in shared, such as the index of an
-// interface. host starts as a copy of shared. In a key, the number must translate back to the same name, or two entries would map
-// to one element.
+// writeNumber translates one field to host form: it stores this host's number for the name in
+// shared, such as the index of an interface. host starts as a copy of shared. In a key, the number
+// must translate back to the same name, or two entries would map to one element.
 func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	name, number := f.nameIn(shared), uint64(0)
 	switch {
@@ -131,15 +136,17 @@ func (f *field) missing(shared []byte) error {
 	return &MissingRow{Table: f.from.Target, By: f.from.content, Content: bytes.Clone(name), Removed: shared[f.at] == removedMark}
 }
 
-// In shared form, a Number is replaced by the content of its table row, and its original bytes are zero. If the entry's owner has
-// removed that row, the first of these bytes is removedMark.
+// In shared form, a Number is replaced by the content of its table row, and its original bytes are
+// zero. If the entry's owner has removed that row, the first of these bytes is removedMark.
 const removedMark = 1
 
-// MarkRemoved tells other hosts which table rows, such as backend servers, this host has lost. It returns a copy of a value in
-// shared form, with removedMark set on exactly the Number fields whose rows h lacks, or nil if no mark changes. row is the
-// content of a newly marked row, or nil. An empty table changes no mark, because the program's daemon has yet to load it.
+// MarkRemoved tells other hosts which table rows, such as backend servers, this host has lost. It
+// returns a copy of a value in shared form, with removedMark set on exactly the Number fields whose
+// rows h lacks, or nil if no mark changes. row is the content of a newly marked row, or nil. An
+// empty table changes no mark, because the program's daemon has yet to load it.
 //
-// A mark in the key would change the key. So if h lacks a row that the key names, all numbers of the value are marked.
+// A mark in the key would change the key. So if h lacks a row that the key names, all numbers of
+// the value are marked.
 func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 	var keyRow []byte
 	for i := range s.Key.fields {
@@ -168,7 +175,8 @@ func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 	return marked, row
 }
 
-// IsAllMarked reports whether a value in shared form refers to table rows, and its owner has marked all of them as removed.
+// IsAllMarked reports whether a value in shared form refers to table rows, and its owner has marked
+// all of them as removed.
 func IsAllMarked(s *Schema, value []byte) (marked bool) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.namesRow(value) {
@@ -185,9 +193,10 @@ func (f *field) namesRow(shared []byte) bool {
 	return f.kind == Number && f.applies(shared) && !isZero(f.nameIn(shared)) && !isNoRow(f.nameIn(shared))
 }
 
-// KeepNames keeps a local change from altering a name that the program did not touch. For example, an entry names an interface by
-// what is only an alternative name here, so the element reads back with the primary name. Other hosts may take that for another
-// interface. So where the names in value and in the earlier value before mean the same number here, KeepNames copies the earlier
+// KeepNames keeps a local change from altering a name that the program did not touch. For example,
+// an entry names an interface by what is only an alternative name here, so the element reads back
+// with the primary name. Other hosts may take that for another interface. So where the names in
+// value and in the earlier value before mean the same number here, KeepNames copies the earlier
 // name into value. Both values are in shared form.
 func KeepNames(s *Schema, value, before []byte, h *Host) {
 	for i := range s.Value.fields {
@@ -207,8 +216,8 @@ func (f *field) equal(a, b []byte) bool {
 	return bytes.Equal(f.nameIn(a), f.nameIn(b)) && bytes.Equal(a[f.at:][:f.bytes], b[f.at:][:f.bytes])
 }
 
-// normalName replaces the field's name in shared by the one that this host would read back after writing the element. For
-// example, an interface's alternative name becomes its primary name.
+// normalName replaces the field's name in shared by the one that this host would read back after
+// writing the element. For example, an interface's alternative name becomes its primary name.
 func (p *Part) normalName(f *field, shared []byte, h *Host) {
 	name := f.nameIn(shared)
 	if f.kind == HardwareAddress && isZero(name) { // Another host may have copied one of this host's addresses.
@@ -241,11 +250,13 @@ func (f *field) nameOf(number uint64, h *Host) string {
 	return ""
 }
 
-// Moved reports whether a kernel element is outdated, because one of its interface indexes, row numbers or hardware addresses
-// has lost or changed its meaning between the old host facts (was) and the new ones (is).
+// Moved reports whether a kernel element is outdated, because one of its interface indexes, row
+// numbers or hardware addresses has lost or changed its meaning between the old host facts (was)
+// and the new ones (is).
 //
-// reused reports that the number stands for something new, so a program may have written it since the change. row reports that
-// the field is a Number. If a foreign hardware address in a key has become this host's own, all three results are true.
+// reused reports that the number stands for something new, so a program may have written it since
+// the change. row reports that the field is a Number. If a foreign hardware address in a key has
+// become this host's own, all three results are true.
 func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
@@ -265,7 +276,8 @@ func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool
 	return moved, reused, row
 }
 
-// SharedValue is Part.Shared for the value of the element with this key, both in host form. Fields can depend on the key.
+// SharedValue is Part.Shared for the value of the element with this key, both in host form. Fields
+// can depend on the key.
 func SharedValue(s *Schema, dst, key, value []byte, h *Host) (shared []byte, known bool) {
 	return s.Value.shared(dst, key, value, h)
 }
@@ -277,7 +289,8 @@ func isNoRow(name []byte) bool {
 	return !slices.ContainsFunc(name, func(c byte) bool { return c != noRow })
 }
 
-// Rowless returns an error if a value in shared form has a number that had no row on the host that wrote it.
+// Rowless returns an error if a value in shared form has a number that had no row on the host that
+// wrote it.
 func Rowless(s *Schema, value []byte) error {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(value)) {
@@ -287,8 +300,8 @@ func Rowless(s *Schema, value []byte) error {
 	return nil
 }
 
-// WithoutRows returns what a value in shared form would read as if its numbers were missing from their lookup tables: one variant
-// for each Number field that refers to a row, and one with all rows missing.
+// WithoutRows returns what a value in shared form would read as if its numbers were missing from their
+// lookup tables: one variant for each Number field that refers to a row, and one with all rows missing.
 func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {
@@ -302,9 +315,10 @@ func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	return append(forms, none)
 }
 
-// KeepRowless preserves numbers that are in no lookup table. An entry cannot carry such a number, so the entry would zero it on
-// returning to the host that wrote it. If neither the entry (shared) nor the existing element (present) has a row for a field,
-// KeepRowless copies the element's number into value. value and present are in host form.
+// KeepRowless preserves numbers that are in no lookup table. An entry cannot carry such a number,
+// so the entry would zero it on returning to the host that wrote it. If neither the entry (shared)
+// nor the existing element (present) has a row for a field, KeepRowless copies the element's number
+// into value. value and present are in host form.
 func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(shared)) && f.applies(present) && h.table(f).nameOf(f.load(present)) == nil {

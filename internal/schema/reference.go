@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Reference builds the key of a linked element in another map from the key and value of the referring element. The reverse key of
-// a NAT, for example, consists of the same addresses and ports in another order.
+// Reference builds the key of a linked element in another map from the key and value of the
+// referring element. The reverse key of a NAT, for example, consists of the same addresses and
+// ports in another order.
 type Reference struct{ pieces []piece }
 
 // piece is one part of a Reference: a byte range of the key or the value, or constant bytes.
@@ -21,7 +22,8 @@ type piece struct {
 	network  bool // whether to convert the number from network to host byte order
 }
 
-// CheckReference validates the syntax of a reference. CompileReference also checks it against a map's types.
+// CheckReference validates the syntax of a reference. CompileReference also checks it against a
+// map's types.
 func CheckReference(text string) error {
 	for name := range strings.SplitSeq(text, "+") {
 		name = strings.TrimSpace(name)
@@ -51,7 +53,8 @@ func fixedBytes(text string) (b []byte, is bool, err error) {
 	return b, true, nil
 }
 
-// networkOrder unwraps ntohs(NAME) or ntohl(NAME), and returns the operand's size. It returns any other text with size 0.
+// networkOrder unwraps ntohs(NAME) or ntohl(NAME), and returns the operand's size. It returns any
+// other text with size 0.
 func networkOrder(text string) (name string, bytes int) {
 	for function, bytes := range map[string]int{"ntohs(": 2, "ntohl(": 4} {
 		if name, is := strings.CutPrefix(text, function); is && strings.HasSuffix(name, ")") {
@@ -61,8 +64,9 @@ func networkOrder(text string) (name string, bytes int) {
 	return text, 0
 }
 
-// CompileReference compiles a reference against a map's types. A reference joins pieces with "+": struct members or byte ranges,
-// as in Field.Name, or hex constants. ntohs and ntohl convert a piece to host byte order.
+// CompileReference compiles a reference against a map's types. A reference joins pieces with "+":
+// struct members or byte ranges, as in Field.Name, or hex constants. ntohs and ntohl convert a
+// piece to host byte order.
 func CompileReference(text string, key, value Type) (*Reference, error) {
 	if err := CheckReference(text); err != nil {
 		return nil, err

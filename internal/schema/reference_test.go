@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A reference can convert byte order, because ports are big-endian in packets but often in host order in other maps.
+// A reference can convert byte order, because ports are big-endian in packets but often in host
+// order in other maps.
 func TestReferenceInHostOrder(t *testing.T) {
 	key, value := Type{Bytes: 6}, Type{Bytes: 2}
 	for text, want := range map[string]string{

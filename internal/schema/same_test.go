@@ -2,8 +2,8 @@ package schema
 
 import "testing"
 
-// The words "same" and "confirmed" must not affect Schema.String or the sizes of the shared form. Members compare these, and
-// earlier releases know neither word.
+// The words "same" and "confirmed" must not affect Schema.String or the sizes of the shared form.
+// Members compare these, and earlier releases know neither word.
 func TestAnswersChangeNoSchema(t *testing.T) {
 	const plain = "value[0:8]: time\nvalue[8:12]: local initial\n"
 	const answered = "key[0:4]: same\nvalue[0:8]: time\nvalue[8:12]: local initial confirmed\nvalue: same\n"

@@ -9,14 +9,16 @@ import (
 	"strings"
 )
 
-// Only is the parsed form of the option "only": a list of alternatives, each a list of {name, value} conditions that must all
-// hold. Without an alternative, no element matches.
+// Only is the parsed form of the option "only": a list of alternatives, each a list of {name,
+// value} conditions that must all hold. Without an alternative, no element matches.
 type Only [][][2]string
 
-// onlyKept is the value of the option "only" that selects no element by itself: an element is replicated only with its parent.
+// onlyKept is the value of the option "only" that selects no element by itself: an element is
+// replicated only with its parent.
 const onlyKept = "kept"
 
-// ParseOnly reads conditions that are joined by "and", and alternatives of these, joined by "or" or on several lines.
+// ParseOnly reads conditions that are joined by "and", and alternatives of these, joined by "or" or
+// on several lines.
 func ParseOnly(text string) (only Only, err error) {
 	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 		words := strings.Fields(line)
@@ -51,8 +53,8 @@ func (o Only) Alternatives() (texts []string) {
 	return texts
 }
 
-// Within reports whether o evidently selects no element that wider does not: each alternative of o has all conditions of some
-// alternative of wider.
+// Within reports whether o evidently selects no element that wider does not: each alternative of o
+// has all conditions of some alternative of wider.
 func (o Only) Within(wider Only) bool {
 	return !slices.ContainsFunc(o, func(has [][2]string) bool {
 		return !slices.ContainsFunc(wider, func(needs [][2]string) bool {
@@ -61,7 +63,8 @@ func (o Only) Within(wider Only) bool {
 	})
 }
 
-// About returns the conditions of o that test the bytes with this name, or nil if some alternative does not test them.
+// About returns the conditions of o that test the bytes with this name, or nil if some alternative
+// does not test them.
 func (o Only) About(name string) (about Only) {
 	for _, all := range o {
 		all = slices.DeleteFunc(slices.Clone(all), func(c [2]string) bool { return strings.TrimSuffix(c[0], "!") != name })
@@ -78,8 +81,8 @@ func joinSorted(texts []string, by string) string {
 	return strings.Join(slices.Compact(texts), by)
 }
 
-// Selection is an Only that is compiled for one map. It never tests the bytes of a translated field, so it accepts elements in
-// host form and in shared form.
+// Selection is an Only that is compiled for one map. It never tests the bytes of a translated
+// field, so it accepts elements in host form and in shared form.
 type Selection []When
 
 // Select compiles the option "only" for the map with schema s.
@@ -92,8 +95,8 @@ func Select(s *Schema, only Only) (Selection, error) {
 			}
 		}
 	}
-	// fail has the opposite of each alternative that is a single condition. If fail contradicts itself, as for "a=1 or a!=1",
-	// every element matches the selection.
+	// fail has the opposite of each alternative that is a single condition. If fail contradicts
+	// itself, as for "a=1 or a!=1", every element matches the selection.
 	var fail When
 	for _, w := range selection {
 		if len(w.key)+len(w.value) == 1 {
@@ -128,7 +131,8 @@ func (w *When) require(s *Schema, name, value string) error {
 	if err != nil {
 		return err
 	}
-	// A byte range has no type, so hex digits are read as bytes in memory order, as in a Reference and in bpftool.
+	// A byte range has no type, so hex digits are read as bytes in memory order, as in a Reference
+	// and in bpftool.
 	if digits, is := strings.CutPrefix(strings.ToLower(value), "0x"); is && strings.Contains(name, ":") {
 		if c.want, err = hex.DecodeString(digits); err != nil || len(c.want) != len(c.mask) {
 			return fmt.Errorf("want %d hex digits for these bytes in the order of memory, or a decimal number", 2*len(c.mask))
@@ -140,7 +144,8 @@ func (w *When) require(s *Schema, name, value string) error {
 	return p.apartFrom(*all)
 }
 
-// prefixCondition is Schema.condition for an IP address or prefix, which elements have in network byte order.
+// prefixCondition is Schema.condition for an IP address or prefix, which elements have in network
+// byte order.
 func (s *Schema) prefixCondition(p *Part, name, value string) (condition, error) {
 	prefix, err := netip.ParsePrefix(value)
 	if address, not := netip.ParseAddr(value); not == nil {
@@ -177,7 +182,8 @@ func (s Selection) InKey(key []byte) bool {
 	return slices.ContainsFunc(s, func(w When) bool { return w.InKey(key) })
 }
 
-// String describes the selection by byte offsets, independently of member names and of the order of conditions.
+// String describes the selection by byte offsets, independently of member names and of the order of
+// conditions.
 func (s Selection) String() string {
 	if len(s) == 0 {
 		return "only " + onlyKept

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// selectIn compiles a selection for a map whose key is an IPv4 address and a protocol, and whose value is an IPv6 address.
+// selectIn compiles a selection for a map whose key is an IPv4 address and a protocol, and whose
+// value is an IPv6 address.
 func selectIn(text string) (Selection, error) {
 	only, err := ParseOnly(text)
 	if err != nil {

@@ -9,18 +9,19 @@ import (
 	"strings"
 )
 
-// A Row pairs one of this host's numbers with its host-independent name. For a Number field, the name is the content of the table
-// row.
+// A Row pairs one of this host's numbers with its host-independent name. For a Number field, the
+// name is the content of the table row.
 type Row struct {
 	Number uint64
 	Name   string
 }
 
-// A Table translates between this host's numbers and the names in the shared form. It remembers removed rows, because elements
-// may still contain their numbers. The zero Table is empty. A Table is immutable.
+// A Table translates between this host's numbers and the names in the shared form. It remembers
+// removed rows, because elements may still contain their numbers. The zero Table is empty. A Table
+// is immutable.
 //
-// Several numbers can have one name, and several names one number. The Table then picks one row, and keeps to it for as long as
-// that row exists.
+// Several numbers can have one name, and several names one number. The Table then picks one row,
+// and keeps to it for as long as that row exists.
 type Table struct {
 	byNumber, byName index
 	aliases          bool // whether any number has several names
@@ -38,16 +39,17 @@ type draft struct {
 // maxGoneRows is how many rows a Table remembers after they are gone.
 const maxGoneRows = 1 << 16
 
-// Learn returns t updated with the current rows, but lets no known number change its meaning, because elements may still contain
-// it. moved reports that the rows would give a number a new name, or a name a new number. Until the caller calls Move, such a
-// number is read with its old name and is never written.
+// Learn returns t updated with the current rows, but lets no known number change its meaning,
+// because elements may still contain it. moved reports that the rows would give a number a new
+// name, or a name a new number. Until the caller calls Move, such a number is read with its old
+// name and is never written.
 func (t Table) Learn(rows []Row) (_ Table, moved bool) {
 	next, outdated := t.draft().learn(rows)
 	return next.table(), len(outdated) > 0
 }
 
-// Move returns t updated with the current rows, even where a known number now stands for another row. The caller must repair the
-// elements that contain such numbers.
+// Move returns t updated with the current rows, even where a known number now stands for another
+// row. The caller must repair the elements that contain such numbers.
 func (t Table) Move(rows []Row) Table {
 	next, outdated := t.draft().learn(rows)
 	for _, number := range outdated {
@@ -137,9 +139,9 @@ type Source struct {
 	copiedInKeys         bool // whether keys carry a value without a row unchanged, such as a foreign hardware address
 }
 
-// Learn is like Table.Learn, for a table that has already been used to translate elements. A new row can change the shared key of
-// an existing element, for example if a hardware address in a key becomes this host's own. Such a row is left out until
-// Table.Move, and moved is true.
+// Learn is like Table.Learn, for a table that has already been used to translate elements. A new
+// row can change the shared key of an existing element, for example if a hardware address in a key
+// becomes this host's own. Such a row is left out until Table.Move, and moved is true.
 func (s *Source) Learn(t Table, rows []Row) (_ Table, moved bool) {
 	known := rows
 	if s.copiedInKeys {
@@ -200,8 +202,9 @@ func (s *Source) Fits(keyBytes, valueBytes int) bool {
 	return keyBytes == s.keyBytes && valueBytes == s.valueBytes
 }
 
-// Read extracts a row from an element of the table's kernel map: it appends the name to dst and returns the number. The number is
-// 0 if the element is not a row. An element whose content is all zeros or all ones is an unused slot.
+// Read extracts a row from an element of the table's kernel map: it appends the name to dst and
+// returns the number. The number is 0 if the element is not a row. An element whose content is all
+// zeros or all ones is an unused slot.
 func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
 	if !s.selected.Holds(key, value) {
 		return dst, 0
@@ -256,12 +259,13 @@ func (e *MissingRow) Error() string {
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }
 
-// errOwnAddress is the error for an entry whose key has one of this host's hardware addresses as plain bytes, because the address
-// was foreign to the writing host. This host translates its own address to the interface's name, so the element would be read
-// back as a different entry.
+// errOwnAddress is the error for an entry whose key has one of this host's hardware addresses as
+// plain bytes, because the address was foreign to the writing host. This host translates its own
+// address to the interface's name, so the element would be read back as a different entry.
 var errOwnAddress = errors.New("another host wrote a key with a hardware address that this host has or had")
 
-// IsMissing reports whether err says that an entry has no host form until this host's interfaces or rows change.
+// IsMissing reports whether err says that an entry has no host form until this host's interfaces or
+// rows change.
 func IsMissing(err error) bool {
 	var row *MissingRow
 	var link *MissingInterface

@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// However the rows change, a number is written only while its row has the matching name, and is read with the same name until
-// Move.
+// However the rows change, a number is written only while its row has the matching name, and is
+// read with the same name until Move.
 func TestTableLaws(t *testing.T) {
 	row := rapid.Custom(func(t *rapid.T) Row {
 		return Row{rapid.Uint64Range(0, 5).Draw(t, "number"), rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "name")}
@@ -125,7 +125,8 @@ func TestSourceRead(t *testing.T) {
 	}
 }
 
-// BenchmarkNames translates a value to shared form and back, as two hosts do, with two numbers among 65,536 rows each.
+// BenchmarkNames translates a value to shared form and back, as two hosts do, with two numbers
+// among 65,536 rows each.
 func BenchmarkNames(b *testing.B) {
 	const rows = 1 << 16
 	var all []Row

@@ -9,8 +9,8 @@ import (
 // When is a compiled list of conditions on the key and value of an element, all of which must hold.
 type When struct{ key, value []condition }
 
-// conditions returns the names and values of conditions such as key.l4proto=6 and value.type!=NAT. As in
-// Field.When, a name ends in ! if any other value meets its condition.
+// conditions returns the names and values of conditions such as key.l4proto=6 and value.type!=NAT.
+// As in Field.When, a name ends in ! if any other value meets its condition.
 func conditions(text string) (all [][2]string, err error) {
 	for condition := range strings.SplitSeq(strings.ReplaceAll(text, " and ", ","), ",") {
 		name, value, is := strings.Cut(condition, "=")

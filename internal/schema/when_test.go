@@ -2,7 +2,8 @@ package schema
 
 import "testing"
 
-// Valid conditions select the right elements. CompileWhen refuses those with wrong syntax, and those that do not fit the types.
+// Valid conditions select the right elements. CompileWhen refuses those with wrong syntax, and
+// those that do not fit the types.
 func TestCompileWhen(t *testing.T) {
 	for text, want := range map[string]struct{ compiles, holds bool }{
 		"key[0:1]=6":                    {true, true},

@@ -1,11 +1,12 @@
 // Package selinux tells a denial by SELinux from the other causes of EACCES.
 //
-// A confined process may read neither the audit log nor the policy, so the package decides by elimination:
-// the process has an SELinux context, the host is not known to be permissive, and the file modes allow the access.
-// A denied capability gives EPERM, as many other causes do, and is not recognised.
+// A confined process may read neither the audit log nor the policy, so the package decides by
+// elimination: the process has an SELinux context, the host is not known to be permissive, and the
+// file modes allow the access. A denied capability gives EPERM, as many other causes do, and is not
+// recognised.
 //
-// HAZARD: an ACL, Landlock or a BPF security module can answer EACCES on a host with SELinux. The message then names
-// SELinux, and the audit log that it points to has no denial.
+// HAZARD: an ACL, Landlock or a BPF security module can answer EACCES on a host with SELinux. The
+// message then names SELinux, and the audit log that it points to has no denial.
 package selinux
 
 import (
@@ -34,8 +35,8 @@ const (
 // errDenied is wrapped by every error that this package returns.
 var errDenied = errors.New("SELinux denies that")
 
-// Denial returns the cause and the remedy if SELinux caused err, and nil otherwise. err is the result of an
-// operation that no file mode governs. The denial does not wrap err.
+// Denial returns the cause and the remedy if SELinux caused err, and nil otherwise. err is the
+// result of an operation that no file mode governs. The denial does not wrap err.
 func Denial(err error) error {
 	if !errors.Is(err, syscall.EACCES) {
 		return nil
@@ -52,8 +53,8 @@ func FileDenial(err error, path string, access Access) error {
 	return readProcess(os.DirFS("/")).fileDenial(path, access)
 }
 
-// PathDenial is FileDenial for the fs.PathError in err, which does not say what access was needed: the modes
-// must allow both reading and writing. It returns nil if err has a denial already.
+// PathDenial is FileDenial for the fs.PathError in err, which does not say what access was needed:
+// the modes must allow both reading and writing. It returns nil if err has a denial already.
 func PathDenial(err error) error {
 	var failed *fs.PathError
 	if !errors.As(err, &failed) || errors.Is(err, errDenied) {
@@ -74,19 +75,20 @@ const (
 	capDACOverride   = 1 << 1
 	capDACReadSearch = 1 << 2
 
-	// unmapped is the owner that a user namespace shows for files on which its capabilities do not work.
+	// unmapped is the owner that a user namespace shows for files on which its capabilities do not
+	// work.
 	unmapped = 65534
 )
 
 var (
-	// contextPattern matches an SELinux context. Other security modules use the same /proc file, but their labels have spaces, or
-	// fewer or empty parts.
+	// contextPattern matches an SELinux context. Other security modules use the same /proc file,
+	// but their labels have spaces, or fewer or empty parts.
 	contextPattern      = regexp.MustCompile(`^[\w.-]+:[\w.-]+:([\w.-]+)(?::[\w.,:-]+)?[\x00\n]*$`)
 	capabilitiesPattern = regexp.MustCompile(`(?m)^CapEff:\s*([0-9a-f]+)$`)
 )
 
-// readProcess reads /proc and /sys below root. A file that cannot be read counts as empty: containers hide
-// whether the host enforces its policy.
+// readProcess reads /proc and /sys below root. A file that cannot be read counts as empty:
+// containers hide whether the host enforces its policy.
 func readProcess(root fs.FS) process {
 	read := func(name string) string {
 		text, _ := fs.ReadFile(root, name)

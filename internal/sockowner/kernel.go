@@ -38,8 +38,8 @@ type (
 	}
 )
 
-// queryDiag returns the socket that would receive a packet from remote to local. It never blocks on the reply.
-// netlink.SocketGet is no substitute: it walks all sockets, and compares only their ports.
+// queryDiag returns the socket that would receive a packet from remote to local. It never blocks on the
+// reply. netlink.SocketGet is no substitute: it walks all sockets, and compares only their ports.
 func queryDiag(local, remote netip.AddrPort) (socket, error) {
 	request := diagRequest{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, ID: diagID{Cookie: math.MaxUint64}}
 	request.Header = unix.NlMsghdr{Len: uint32(binary.Size(request)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
@@ -85,7 +85,8 @@ func parseReply(message []byte) (socket, error) {
 	return socket{address(r.ID.Local, r.ID.LocalPort), address(r.ID.Remote, r.ID.RemotePort), r.State, r.UID, uint64(r.Inode)}, nil
 }
 
-// searchProc returns the TCP sockets that match. It reads below /proc/self, which systemd's ProcSubset=pid leaves visible.
+// searchProc returns the TCP sockets that match. It reads below /proc/self, which systemd's
+// ProcSubset=pid leaves visible.
 func searchProc(matches func(socket) bool) (found []socket) {
 	for _, path := range []string{"/proc/self/net/tcp", "/proc/self/net/tcp6"} {
 		file, err := os.Open(path)

@@ -1,7 +1,8 @@
 // Package sockowner finds the user who owns a socket in this network namespace. It needs no capability.
 //
-// The package queries sock_diag(7), which takes constant time. A kernel may lack that module, and a sandbox
-// may forbid netlink. The package then searches /proc/net, which takes longer the more sockets the host has.
+// The package queries sock_diag(7), which takes constant time. A kernel may lack that module, and a
+// sandbox may forbid netlink. The package then searches /proc/net, which takes longer the more
+// sockets the host has.
 package sockowner
 
 import (
@@ -29,8 +30,8 @@ type socket struct {
 	inode         uint64
 }
 
-// connects reports whether a process holds s as an open connection between exactly these addresses.
-// The kernel can report a closed socket as root's, and answers with a listener if no connection matches.
+// connects reports whether a process holds s as an open connection between exactly these addresses. The
+// kernel can report a closed socket as root's, and answers with a listener if no connection matches.
 func (s socket) connects(local, remote netip.AddrPort) bool {
 	return s.state == established && s.inode != 0 && s.local == local && s.remote == remote
 }
@@ -41,8 +42,8 @@ func (s socket) listens(at netip.AddrPort) bool {
 		(s.local.Addr() == at.Addr() || s.local.Addr().IsUnspecified())
 }
 
-// Client returns the owner of the client's end of a TCP connection. The owner is unknown if that end is on
-// another host, or if the client has closed it in either direction.
+// Client returns the owner of the client's end of a TCP connection. The owner is unknown if that
+// end is on another host, or if the client has closed it in either direction.
 func Client(client, server netip.AddrPort) (uid uint32, known bool) {
 	client, server = canonical(client), canonical(server)
 	if !client.Addr().IsLoopback() && client.Addr() != server.Addr() {
@@ -99,7 +100,8 @@ func isMapped(uid uint32) bool {
 	return os.IsNotExist(err) || slices.Equal(strings.Fields(string(text)), []string{"0", "0", "4294967295"})
 }
 
-// canonical unmaps an IPv4-mapped address and drops the zone, so that addresses compare equal across socket families.
+// canonical unmaps an IPv4-mapped address and drops the zone, so that addresses compare equal
+// across socket families.
 func canonical(at netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap().WithZone(""), at.Port())
 }

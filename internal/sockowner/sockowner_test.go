@@ -18,7 +18,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// connect opens a connection from a socket that belongs to uid. It avoids net.Dial, which would use AF_INET for a mapped address.
+// connect opens a connection from a socket that belongs to uid. It avoids net.Dial, which would use
+// AF_INET for a mapped address.
 func connect(t *testing.T, to netip.AddrPort, uid int) *net.TCPConn {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
@@ -36,7 +37,8 @@ func connect(t *testing.T, to netip.AddrPort, uid int) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// Both sock_diag and /proc report the owner of an open connection in each address family. A closed connection has no owner.
+// Both sock_diag and /proc report the owner of an open connection in each address family. A closed
+// connection has no owner.
 func TestOwners(t *testing.T) {
 	need.Root(t)
 	const user = 4711

@@ -80,7 +80,8 @@ func TestSlowReaderGetsLastLines(t *testing.T) {
 	})
 }
 
-// Once the log's reader recovers, it receives the number of lost lines, and then each new line without a flush.
+// Once the log's reader recovers, it receives the number of lost lines, and then each new line
+// without a flush.
 func TestFailingReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := io.ErrClosedPipe

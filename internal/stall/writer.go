@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// writeWait limits how long Write waits for its message to be written. Without any wait, the last messages before a crash
-	// would be lost even if the reader works.
+	// writeWait limits how long Write waits for its message to be written. Without any wait, the
+	// last messages before a crash would be lost even if the reader works.
 	writeWait = 10 * time.Millisecond
 	// flushWait limits how long Flush waits.
 	flushWait = 2 * time.Second

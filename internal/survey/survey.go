@@ -1,8 +1,9 @@
-// Package survey lets a failover rehearsal read the kernel maps of another member. Such a remote read is a survey.
+// Package survey lets a failover rehearsal read the kernel maps of another member. Such a remote
+// read is a survey.
 //
-// Reading a large map takes longer than one query may. So the first query starts a job on the other member, and the
-// caller repeats the query until the answer is no longer "busy". A survey thus has no time limit, but each side
-// abandons it when the other side falls silent.
+// Reading a large map takes longer than one query may. So the first query starts a job on the other
+// member, and the caller repeats the query until the answer is no longer "busy". A survey thus has
+// no time limit, but each side abandons it when the other side falls silent.
 package survey
 
 import (

@@ -22,8 +22,9 @@ func Read(path string, limit int64) ([]byte, error) {
 	return Normalize(text), nil
 }
 
-// Normalize converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible characters
-// that editors and web pages leave behind, such as a byte order mark or a non-breaking space.
+// Normalize converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible
+// characters that editors and web pages leave behind, such as a byte order mark or a non-breaking
+// space.
 func Normalize(text []byte) []byte {
 	if len(text)%2 == 0 && len(text) > 0 {
 		var order binary.ByteOrder

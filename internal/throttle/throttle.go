@@ -24,7 +24,8 @@ type Throttle struct {
 	paid time.Time // the earliest time at which the next piece of work may start
 }
 
-// Cost returns the delay for a piece of work that took this long: Factor times its duration, which is capped at MaxWork.
+// Cost returns the delay for a piece of work that took this long: Factor times its duration, which
+// is capped at MaxWork.
 func (t *Throttle) Cost(work time.Duration) time.Duration {
 	if t.MaxWork > 0 {
 		work = min(work, t.MaxWork)
@@ -32,8 +33,9 @@ func (t *Throttle) Cost(work time.Duration) time.Duration {
 	return time.Duration(t.Factor) * work
 }
 
-// Charge postpones the next piece of work by the Cost of this one. The delay starts at "from" minus Burst, or at the end of
-// earlier delays if that is later. If "from" is when the work started, work gets 1/Factor of the time.
+// Charge postpones the next piece of work by the Cost of this one. The delay starts at "from" minus
+// Burst, or at the end of earlier delays if that is later. If "from" is when the work started, work
+// gets 1/Factor of the time.
 func (t *Throttle) Charge(from time.Time, work time.Duration) {
 	if earliest := from.Add(-t.Burst); t.paid.Before(earliest) {
 		t.paid = earliest

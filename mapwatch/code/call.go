@@ -13,7 +13,8 @@ const inEvent = "event"
 // tailCall is the number that the kernel shows in place of an address.
 const tailCall = 12
 
-// packetArguments returns how many arguments a function has that only reads or changes the packet, or 0 for any other.
+// packetArguments returns how many arguments a function has that only reads or changes the packet,
+// or 0 for any other.
 func packetArguments(name string) int {
 	for i, parts := range [][]string{
 		{"vlan_pop", "get_hash_recalc", "set_hash_invalid", "get_buff_len", "ecn_set_ce", "get_pay_offset"},
@@ -131,7 +132,8 @@ func (r *Reader) element(of value) (arguments []operand) {
 	return arguments
 }
 
-// callMap follows an operation on a map, and reports whether it is a known one. has tests the name of the function.
+// callMap follows an operation on a map, and reports whether it is a known one. has tests the name
+// of the function.
 func (r *Reader) callMap(s *state, has func(...string) bool, a [6]operand, result *operand) bool {
 	to, known := a[1], r.table(a[1].value)
 	isMap := to.inner || !known.Outer
@@ -192,7 +194,8 @@ func (r *Reader) lookUpRoute(s *state, p operand) {
 	r.store(s, p, nextAddress, unknown, slices.Repeat([]set{r.sets.of(source{})}, end-nextAddress))
 }
 
-// escape follows a function that is not known. It may use all its arguments, and write to the stack that they point to.
+// escape follows a function that is not known. It may use all its arguments, and write to the stack
+// that they point to.
 func (r *Reader) escape(s *state, arguments []operand, written set) {
 	for i, p := range arguments {
 		r.use(Escapes, p.from[:]...)
@@ -216,7 +219,8 @@ func (r *Reader) escape(s *state, arguments []operand, written set) {
 	}
 }
 
-// callback follows a function that the kernel calls any number of times. It may write to the stack of its caller.
+// callback follows a function that the kernel calls any number of times. It may write to the stack
+// of its caller.
 func (r *Reader) callback(s *state, entry int, arguments ...operand) {
 	s.called(operand{value: unknown})
 	for again := true; again; {

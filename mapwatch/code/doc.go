@@ -11,7 +11,9 @@
 //
 // The package is pure: it opens no program and no map. Start reading at Reader.Read.
 //
-// HAZARD: what user space stores is not in the programs. A member that programs only read may be anything.
+// HAZARD: what user space stores is not in the programs. A member that programs only read may be
+// anything.
 //
-// HAZARD: a program puts the clock into the packet itself, and a later one stores those bytes. Only samples then show the time.
+// HAZARD: a program puts the clock into the packet itself, and a later one stores those bytes. Only
+// samples then show the time.
 package code

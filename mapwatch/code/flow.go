@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// The flows of all programs are one graph, whose nodes are the bytes of maps. What a byte holds spreads along the
-// flows, and what it is used for spreads against them. So it does not matter through how many maps and programs a number goes.
+// The flows of all programs are one graph, whose nodes are the bytes of maps. What a byte holds
+// spreads along the flows, and what it is used for spreads against them. So it does not matter
+// through how many maps and programs a number goes.
 
 // fact is something that a byte holds, or is used for.
 type fact struct {
@@ -47,7 +48,8 @@ type flow struct {
 	to   target
 }
 
-// meeting says that programs compare a byte of a map with another source, or subtract one from the other.
+// meeting says that programs compare a byte of a map with another source, or subtract one from the
+// other.
 type meeting struct {
 	of, with source
 	beside   place // another byte that is added to of
@@ -203,8 +205,8 @@ func (r *Reader) solve() *graph {
 	return g
 }
 
-// spreadInterfaces notes that a setting which is used as an interface holds one, and that all keys of a map have an
-// interface where one key has.
+// spreadInterfaces notes that a setting which is used as an interface holds one, and that all keys
+// of a map have an interface where one key has.
 func (g *graph) spreadInterfaces(places map[place]bool) {
 	for p := range places {
 		for _, f := range g.use[p] {
@@ -253,7 +255,8 @@ func (r *Reader) flowUses() (all []Use) {
 	return append(all, r.runs(g.use, false)...)
 }
 
-// takeNumbers moves the times and interfaces of a store from its facts to numbers, and gives StoresOther to its other bytes.
+// takeNumbers moves the times and interfaces of a store from its facts to numbers, and gives
+// StoresOther to its other bytes.
 func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
 	end := 0 // of the latest number, whose upper bytes can be 0
 	for i := range s.Bytes {
@@ -311,11 +314,12 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 	return all
 }
 
-// mostScratch is how many elements a per-CPU array can have, and still be too small for the state of connections.
+// mostScratch is how many elements a per-CPU array can have, and still be too small for the state
+// of connections.
 const mostScratch = 8
 
-// inert returns a Use for each map that decides nothing, or that is scratch space: a small per-CPU array in which
-// programs write all that decides, and write it without regard to what was there.
+// inert returns a Use for each map that decides nothing, or that is scratch space: a small per-CPU
+// array in which programs write all that decides, and write it without regard to what was there.
 func (r *Reader) inert(g *graph) (all []Use) {
 	affects := make(map[uint32]bool)
 	for p := range g.use {

@@ -8,7 +8,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 )
 
-// TestFlows reads programs that begin with pointers into three maps: connections in r6, settings in r7, and scratch space in r8.
+// TestFlows reads programs that begin with pointers into three maps: connections in r6, settings in
+// r7, and scratch space in r8.
 func TestFlows(t *testing.T) {
 	const flows, settings, scratch = asm.R6, asm.R7, asm.R8
 	names := map[uint32]string{1: "flows", 2: "settings", 3: "scratch", 4: "spare", 5: "constants"}

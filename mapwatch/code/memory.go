@@ -65,7 +65,8 @@ func (r *Reader) meet(a, b lanes, compares bool) {
 	}
 }
 
-// pointer returns a pointer with its lanes. These still know where it leads when it has become one of several.
+// pointer returns a pointer with its lanes. These still know where it leads when it has become one
+// of several.
 func (r *Reader) pointer(p value) operand {
 	if p.kind == stackPointer {
 		return operand{p, lanes{r.sets.of(source{origin: toStack, frame: p.frame, off: p.at})}}
@@ -82,7 +83,8 @@ func (v value) isExact() bool {
 	return v.at != nowhere && (v.kind == stackPointer || v.kind == valuePointer || v.kind == keyPointer)
 }
 
-// leadsTo returns the places in stacks and maps to which a pointer can lead. If to none, it leads into the packet or the kernel.
+// leadsTo returns the places in stacks and maps to which a pointer can lead. If to none, it leads
+// into the packet or the kernel.
 func (r *Reader) leadsTo(p operand) []source {
 	if p.isExact() {
 		p = r.pointer(p.value)

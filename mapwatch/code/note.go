@@ -16,7 +16,8 @@ func (r *Reader) table(p value) Map {
 	return Map{}
 }
 
-// number returns which one a map is of those that the program uses. Of more than 64, the others are not known.
+// number returns which one a map is of those that the program uses. Of more than 64, the others are
+// not known.
 func (r *Reader) number(of uint32) tables {
 	m := r.Maps[of]
 	at := slices.Index(r.tables, m)
@@ -67,7 +68,8 @@ func (r *Reader) members(m member) (all []Member) {
 	return all
 }
 
-// linked returns the pairs of two members. If both are of the same maps, they are so of the same element.
+// linked returns the pairs of two members. If both are of the same maps, they are so of the same
+// element.
 func (r *Reader) linked(from, to member) (all []link) {
 	for _, f := range r.members(from) {
 		for _, t := range r.members(to) {
@@ -134,7 +136,8 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 	}
 }
 
-// ofMap returns sources without those in the other maps of a set: what programs do with one of several maps stays in that map.
+// ofMap returns sources without those in the other maps of a set: what programs do with one of
+// several maps stays in that map.
 func (r *Reader) ofMap(sources []set, of tables, id uint32) []set {
 	if of&(of-1) == 0 {
 		return sources
@@ -172,7 +175,8 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	}
 }
 
-// noteDifference notes what the difference between the two sides of a comparison has to do with the clock.
+// noteDifference notes what the difference between the two sides of a comparison has to do with the
+// clock.
 func (r *Reader) noteDifference(d value) {
 	if d.clock == -1 {
 		d = constant(0).plus(d, -1)

@@ -8,8 +8,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 )
 
-// A value is exact, and is soon lost. Beside it, each byte of a register or stack has the set of its sources,
-// which no operation loses.
+// A value is exact, and is soon lost. Beside it, each byte of a register or stack has the set of
+// its sources, which no operation loses.
 
 // origin says where a byte comes from.
 type origin uint8
@@ -38,10 +38,12 @@ const (
 	presence               // whether the map has a key
 )
 
-// inContext stands for the context of a packet as if it were a map: programs pass numbers in it to tail calls.
+// inContext stands for the context of a packet as if it were a map: programs pass numbers in it to
+// tail calls.
 const inContext = math.MaxUint32
 
-// metadataAt is where the metadata of a packet counts as a part of its context, behind all members of that struct.
+// metadataAt is where the metadata of a packet counts as a part of its context, behind all members
+// of that struct.
 const metadataAt = 1 << 12
 
 // source is one origin of a byte, and what was done on the way.
@@ -59,7 +61,8 @@ type source struct {
 	frame, off int     // of a pointer that is not lost: where it leads
 }
 
-// carried reports whether s is a byte of a map that still is what it was, but for its unit and what was added.
+// carried reports whether s is a byte of a map that still is what it was, but for its unit and what
+// was added.
 func (s source) carried() bool { return s.origin == fromMap && !s.mixed }
 
 // change is what an operation does to each source of a byte.

@@ -17,7 +17,8 @@ type Program struct {
 	Jiffies      func(address uint64) bool // whether the kernel counts them there
 }
 
-// Metadata, in Program.Pointers, is the bytes before a packet in which programs leave numbers for later programs.
+// Metadata, in Program.Pointers, is the bytes before a packet in which programs leave numbers for
+// later programs.
 const Metadata = "metadata"
 
 // Pointer is a place in a struct of the kernel.
@@ -42,8 +43,9 @@ type Instruction struct {
 	Imm          int32
 }
 
-// IsBlinded reports whether the kernel has hidden the constants of a program, and with them which maps it uses: it
-// makes them with a register that only the kernel has (bpf_jit_blind_insn). That is 11, or 12 since Linux 7.3.
+// IsBlinded reports whether the kernel has hidden the constants of a program, and with them which
+// maps it uses: it makes them with a register that only the kernel has (bpf_jit_blind_insn). That
+// is 11, or 12 since Linux 7.3.
 func IsBlinded(all []Instruction) bool {
 	const hidden, move, xor = 11, uint8(asm.Mov), uint8(asm.Xor)
 	for i := 1; i < len(all); i++ {

@@ -54,7 +54,8 @@ const (
 	pseudoCall     = 1
 )
 
-// Read adds what a program does. It returns false if that was too much to follow all of it, or if ctx ended.
+// Read adds what a program does. It returns false if that was too much to follow all of it, or if
+// ctx ended.
 func (r *Reader) Read(ctx context.Context, p Program) bool {
 	r.begin()
 	r.Program, r.tables, r.steps, r.done = p, nil, 0, func() bool { return ctx.Err() != nil }
@@ -119,8 +120,8 @@ func jumpTarget(pc int, ins Instruction) int {
 	return pc + 1 + int(ins.Off)
 }
 
-// run follows all paths from an instruction to the end of that function. It returns what is known there,
-// or nil if no path ends.
+// run follows all paths from an instruction to the end of that function. It returns what is known
+// there, or nil if no path ends.
 func (r *Reader) run(entry int, s *state) (end *state) {
 	begins := map[int]*state{entry: s}
 	work := []int{entry}
@@ -199,7 +200,8 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 	return end
 }
 
-// enter follows a function of the program. It returns what is known behind the call, or nil if the function does not return.
+// enter follows a function of the program. It returns what is known behind the call, or nil if the
+// function does not return.
 func (r *Reader) enter(s *state, entry int) *state {
 	if entry < 0 || entry >= len(r.Instructions) || len(s.stacks) == mostDepth {
 		r.steps = mostSteps
@@ -304,8 +306,8 @@ func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
 	return got
 }
 
-// isIndex reports whether an instruction loads the key of an array: with this one and the one before, the kernel begins what it puts in
-// place of a look-up (array_map_gen_lookup).
+// isIndex reports whether an instruction loads the key of an array: with this one and the one
+// before, the kernel begins what it puts in place of a look-up (array_map_gen_lookup).
 func (r *Reader) isIndex(pc int) bool {
 	return pc > 0 && r.Instructions[pc] == Instruction{Op: uint8(asm.LoadMemOp(asm.Word)), Src: 2} &&
 		r.Instructions[pc-1].Op == uint8(asm.Add.Op(asm.ImmSource)) && r.Instructions[pc-1].Dst == 1

@@ -48,8 +48,8 @@ func encode(t testing.TB, instructions asm.Instructions) []Instruction {
 	return Decode(b.Bytes())
 }
 
-// TestRead reads short programs. Each begins with a look-up in map 1, whose value has 32 bytes, and has the
-// pointer to it in r6.
+// TestRead reads short programs. Each begins with a look-up in map 1, whose value has 32 bytes, and
+// has the pointer to it in r6.
 func TestRead(t *testing.T) {
 	table := func(register asm.Register, number fd) asm.Instruction {
 		ins := asm.LoadMapPtr(register, 0)
@@ -171,7 +171,8 @@ func TestReadIndex(t *testing.T) {
 	}
 }
 
-// TestReadTaken: programs turn a port from a queue into network byte order, or add to it, before they store it.
+// TestReadTaken: programs turn a port from a queue into network byte order, or add to it, before
+// they store it.
 func TestReadTaken(t *testing.T) {
 	zero := asm.R0
 	for name, test := range map[string]struct {
@@ -197,7 +198,8 @@ func TestReadTaken(t *testing.T) {
 	}
 }
 
-// TestReadTimer: only a delete in the callback of a timer, and in the timer's map, shows that the timer ends elements.
+// TestReadTimer: only a delete in the callback of a timer, and in the timer's map, shows that the
+// timer ends elements.
 func TestReadTimer(t *testing.T) {
 	remove, other := asm.FnMapDeleteElem.Call(), asm.LoadImm(asm.R1, 2, asm.DWord)
 	for name, test := range map[string]struct {
@@ -241,7 +243,8 @@ func TestReadTimeoutsInConstants(t *testing.T) {
 	}
 }
 
-// TestReadRestartedTimer: a timer fires soon to report a connection, and its callback restarts it with the idle timeout.
+// TestReadRestartedTimer: a timer fires soon to report a connection, and its callback restarts it
+// with the idle timeout.
 func TestReadRestartedTimer(t *testing.T) {
 	start := func(timer asm.Register, after time.Duration) asm.Instructions {
 		return asm.Instructions{asm.Mov.Reg(asm.R1, timer), asm.LoadImm(asm.R2, int64(after), asm.DWord), asm.Mov.Imm(asm.R3, 0), asm.FnTimerStart.Call(), asm.Return()}
@@ -260,7 +263,8 @@ func TestReadRestartedTimer(t *testing.T) {
 	}
 }
 
-// TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since Linux 7.1.
+// TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since
+// Linux 7.1.
 func TestReadLong(t *testing.T) {
 	const at = 40000
 	program := make([]Instruction, at)

@@ -9,8 +9,9 @@ import (
 	"github.com/cilium/ebpf/asm"
 )
 
-// Some programs count a number up to give out ports, and begin again after the last one. Their instructions have both ends: the
-// constant that takes the place of the number, and the one that they compare it with.
+// Some programs count a number up to give out ports, and begin again after the last one. Their
+// instructions have both ends: the constant that takes the place of the number, and the one that
+// they compare it with.
 
 // restart is a constant that takes the place of a member. The zero restart is none.
 type restart struct {
@@ -144,7 +145,8 @@ func (r *Reader) rounds() (all []Use) {
 
 const portBytes = 2
 
-// blocks returns a Use for each number that programs count up, compare with one port of its element, and set back to another one.
+// blocks returns a Use for each number that programs count up, compare with one port of its
+// element, and set back to another one.
 func (r *Reader) blocks() (all []Use) {
 	for l := range r.links {
 		if l.from.Map != l.to.Map || l.from.Key || l.from.Bytes != portBytes || !r.stores(l.to, Adds) {

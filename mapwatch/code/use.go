@@ -57,7 +57,8 @@ const (
 	MakesKeys                        // programs write it in an array, and it goes into the keys of a table that they insert into
 )
 
-// Affects reports whether the content of a map may change what happens to a packet. It is true unless uses prove the opposite.
+// Affects reports whether the content of a map may change what happens to a packet. It is true
+// unless uses prove the opposite.
 func Affects(uses []Use, id uint32) bool {
 	return !slices.ContainsFunc(uses, func(u Use) bool { return u.Map == id && u.Does == Inert })
 }

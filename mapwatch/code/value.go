@@ -46,7 +46,8 @@ type value struct {
 	orZero  bool    // of a member that is counted up: on some paths, 0 instead
 }
 
-// tables is a set of maps, by their places in Reader.tables: compilers join what programs do with two of them.
+// tables is a set of maps, by their places in Reader.tables: compilers join what programs do with
+// two of them.
 type tables uint64
 
 // member is a Member of one of several maps.

@@ -2,7 +2,8 @@ package fake
 
 import "github.com/mapgossip/mapgossip/mapwatch"
 
-// Programs implements mapwatch.Kernel. One program uses all maps, but for those of which Unload was called.
+// Programs implements mapwatch.Kernel. One program uses all maps, but for those of which Unload was
+// called.
 func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -128,7 +128,8 @@ func (t *timers) Running(keys [][]byte) (running []int, err error) {
 	return running, err
 }
 
-// Armed returns a function that is false for the keys whose timers are stopped now, and for later ones, as that of a real map does.
+// Armed returns a function that is false for the keys whose timers are stopped now, and for later
+// ones, as that of a real map does.
 func (t *timers) Armed() (func(key []byte) bool, error) {
 	t.h.k.mu.Lock()
 	defer t.h.k.mu.Unlock()

@@ -57,8 +57,8 @@ const (
 	ApplyTakeover Apply = "takeover" // when this host takes over from another one, see Node.SetRole
 )
 
-// MapOptions are the options of one map. The zero value means direction=both, events=all, evict=local, deletes=all and apply=now,
-// and that nothing is refreshed or expires.
+// MapOptions are the options of one map. The zero value means direction=both, events=all,
+// evict=local, deletes=all and apply=now, and that nothing is refreshed or expires.
 type MapOptions struct {
 	Direction Direction // Direction says whether this member sends changes, receives them, or both.
 	Events    Events    // Events selects the local changes that are replicated.
@@ -66,9 +66,10 @@ type MapOptions struct {
 	Deletes   Deletes   // Deletes selects the local deletes that count; the agent undoes the others.
 	Apply     Apply     // Apply says whether remote entries are written at once, or at a takeover.
 
-	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies DeletesNewest. It also implies
-	// Refresh if Fields reveal when an element is used, as a last-seen time does, and Timer if a bpf_timer deletes the element.
-	// Entries whose owner is gone expire when no host has used them for this long. Options that are set override what is
+	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies
+	// DeletesNewest. It also implies Refresh if Fields reveal when an element is used, as a
+	// last-seen time does, and Timer if a bpf_timer deletes the element. Entries whose owner is
+	// gone expire when no host has used them for this long. Options that are set override what is
 	// implied. 0: nothing is implied.
 	IdleTimeout time.Duration
 	// Refresh is for maps with Fields. If programs change nothing but Time and Local fields of
@@ -78,35 +79,40 @@ type MapOptions struct {
 	// refreshed, but not before a Time field in it. Elements that seem to be connections stay until
 	// they show that they are in use, see docs/maps.md. 0: never.
 	Expire time.Duration
-	// Timer is for maps whose programs delete each element by a bpf_timer in its value. That timer runs only on the host that
-	// used the element last. An element that has moved to another host is deleted when it has been idle for this long. 0:
-	// elements that the agent writes get no timer, unless IdleTimeout implies this option.
+	// Timer is for maps whose programs delete each element by a bpf_timer in its value. That timer
+	// runs only on the host that used the element last. An element that has moved to another host
+	// is deleted when it has been idle for this long. 0: elements that the agent writes get no
+	// timer, unless IdleTimeout implies this option.
 	Timer time.Duration
-	// Keeps links an element to its dependents in other maps, one map a line: NAME=KEY. While the element is in use, its
-	// dependents count as in use, too. KEY lists the parts of the dependent's key, joined by +: members or bytes of key and value
-	// as in Fields, and fixed bytes, such as value.address+key.port+0x0000. Maps that are named here have the same IdleTimeout,
-	// Deletes and Expire, unless they have their own, and their updates arrive first, as in a Group. Empty: none.
+	// Keeps links an element to its dependents in other maps, one map a line: NAME=KEY. While the
+	// element is in use, its dependents count as in use, too. KEY lists the parts of the
+	// dependent's key, joined by +: members or bytes of key and value as in Fields, and fixed
+	// bytes, such as value.address+key.port+0x0000. Maps that are named here have the same
+	// IdleTimeout, Deletes and Expire, unless they have their own, and their updates arrive first,
+	// as in a Group. Empty: none.
 	Keeps string
 
-	// Free is for programs that allocate ports, addresses or the like from lists, one list a line: LIST=PORT. LIST is the target
-	// of the list. PORT is the part of an element that is in the list while the element does not exist, written like a KEY of
-	// Keeps. The agent takes the port out of the list when it writes an element, and puts it back when it deletes one.
+	// Free is for programs that allocate ports, addresses or the like from lists, one list a line:
+	// LIST=PORT. LIST is the target of the list. PORT is the part of an element that is in the list
+	// while the element does not exist, written like a KEY of Keeps. The agent takes the port out
+	// of the list when it writes an element, and puts it back when it deletes one.
 	//
-	// For programs that count ports up, it is MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY]: the
-	// agent moves the number in MAP away from ports in use.
+	// For programs that count ports up, it is MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of
+	// KEY]: the agent moves the number in MAP away from ports in use.
 	//
-	// After "when" come conditions on key and value, joined by "and", if only some elements have such a port.
-	// docs/maps.md has examples. Empty: there are none.
+	// After "when" come conditions on key and value, joined by "and", if only some elements have
+	// such a port. docs/maps.md has examples. Empty: there are none.
 	Free string
 
-	// Only restricts the map to the elements that match, and to the dependents (see Keeps) of replicated elements. The agent
-	// neither sends, overwrites nor deletes the others. A condition is such as key.protocol=6, value.type!=LOCAL or
-	// value[0:4]=10.0.0.0/24. "and" joins conditions; "or" and new lines join alternatives. With "kept", no element matches.
-	// Empty: all do.
+	// Only restricts the map to the elements that match, and to the dependents (see Keeps) of
+	// replicated elements. The agent neither sends, overwrites nor deletes the others. A condition is
+	// such as key.protocol=6, value.type!=LOCAL or value[0:4]=10.0.0.0/24. "and" joins conditions; "or"
+	// and new lines join alternatives. With "kept", no element matches. Empty: all do.
 	Only string
 
-	// Key says what the map's keys are: ipv4, ipv4-host-order, ipv6, prefix, port, port-host-order or mac. It changes only
-	// how commands read and print keys, so members need not agree on it. Empty: as the profile or the map's types say.
+	// Key says what the map's keys are: ipv4, ipv4-host-order, ipv6, prefix, port, port-host-order
+	// or mac. It changes only how commands read and print keys, so members need not agree on it.
+	// Empty: as the profile or the map's types say.
 	Key string
 
 	// PerCPU is for per-CPU maps, which need it, and for no others.
@@ -123,15 +129,16 @@ type MapOptions struct {
 	// Exclude names pins that a pattern leaves out, one a line: the last element of their paths, or
 	// a whole path, with wildcards as in Target. Only for a pattern. Empty: none.
 	Exclude string
-	// Members are the members that are to have the map, one a line: node IDs, with wildcards as in path.Match. All others leave
-	// the map out, and no member reports it missing there. So one configuration can serve all hosts. Empty: every member is to
-	// have the map.
+	// Members are the members that are to have the map, one a line: node IDs, with wildcards as in
+	// path.Match. All others leave the map out, and no member reports it missing there. So one
+	// configuration can serve all hosts. Empty: every member is to have the map.
 	Members string
-	// Profile names a program whose maps are known, see package profile. It sets Fields, and
-	// other options that are not set here. With a slash, or the ending .yaml or .yml, it is the path of a
+	// Profile names a program whose maps are known, see package profile. It sets Fields, and other
+	// options that are not set here. With a slash, or the ending .yaml or .yml, it is the path of a
 	// file in the same format. Empty: none.
 	Profile string
-	// ProfileText is the content of the file that Profile names. Empty: New and each Reload read the file.
+	// ProfileText is the content of the file that Profile names. Empty: New and each Reload read
+	// the file.
 	ProfileText string
 
 	// Fields are the parts of key and value that do not mean the same on every host, one a

@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option/syntax"
 )
 
-// Get returns the value of the named option as Set takes it, with several values one a line. It returns "" for the default.
+// Get returns the value of the named option as Set takes it, with several values one a line. It
+// returns "" for the default.
 func (o *MapOptions) Get(name string) string {
 	for _, option := range o.options() {
 		switch {
@@ -26,8 +27,8 @@ func (o *MapOptions) Get(name string) string {
 	return ""
 }
 
-// row describes one option of a map, for the command line and the configuration file. After changing a text, regenerate the pages
-// that show it, see docs/contributing/architecture.md.
+// row describes one option of a map, for the command line and the configuration file. After
+// changing a text, regenerate the pages that show it, see docs/contributing/architecture.md.
 type row struct {
 	name    string
 	value   string   // the placeholder for the value in lists of options, unless there are choices
@@ -247,8 +248,8 @@ func Options() (all []Option) {
 	return all
 }
 
-// Set sets the named option. A value that is one of the option's choices may be in capitals. Set checks only that a duration
-// parses; Validate checks the rest.
+// Set sets the named option. A value that is one of the option's choices may be in capitals. Set
+// checks only that a duration parses; Validate checks the rest.
 func (o *MapOptions) Set(name, value string) error {
 	var known []string
 	for _, option := range o.options() {
@@ -280,7 +281,8 @@ func (o *MapOptions) Set(name, value string) error {
 	return fmt.Errorf("unknown option %q: a comma separates options, which are %s and %s", name, strings.Join(known[:last], ", "), known[last])
 }
 
-// Text returns the options as ParseMap reads them. It includes defaults, and omits the options that are off.
+// Text returns the options as ParseMap reads them. It includes defaults, and omits the options that
+// are off.
 func (o MapOptions) Text() string {
 	var set []string
 	for _, option := range o.options() {
@@ -299,8 +301,9 @@ func (o MapOptions) Text() string {
 	return strings.Join(set, ",")
 }
 
-// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element becomes the name. An option is
-// NAME=VALUE, as Set takes it. An option that may be repeated can also be NAME=VALUE,VALUE. Config.Validate checks the values.
+// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element becomes
+// the name. An option is NAME=VALUE, as Set takes it. An option that may be repeated can also be
+// NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) {
 	head, options, _ := strings.Cut(text, ",")
 	name, target, named := strings.Cut(head, "=")

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestSeveralValues checks that commas separate the values of a repeatable option, as in the configuration file.
+// TestSeveralValues checks that commas separate the values of a repeatable option, as in the
+// configuration file.
 func TestSeveralValues(t *testing.T) {
 	m, err := ParseMap("/sys/fs/bpf/lb/*,members=lb-1, lb-2,exclude=*_stats,*_tmp,evict=delete")
 	if err != nil || m.Members != "lb-1\nlb-2" || m.Exclude != "*_stats\n*_tmp" || m.Evict != EvictDelete {

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// affinityHost is a DSR node that shares the connections to address 7. Service 1 has that address, and service 2 is the
-// node's NodePort. Both have backend 1.
+// affinityHost is a DSR node that shares the connections to address 7. Service 1 has that address,
+// and service 2 is the node's NodePort. Both have backend 1.
 type affinityHost struct {
 	ciliumHost
 	f        ciliumFamily
@@ -51,8 +51,9 @@ func (h affinityHost) stick(t *testing.T, client, service, backend byte) {
 	nodetest.WritePadded(t, h.affinity, append(key, 0, service), []byte{8: backend})
 }
 
-// wantRows checks whether the host has the service and backend rows that entries refer to. If complete is true, the host must be
-// in sync and ready, and pass a rehearsal. Otherwise it must fail all three.
+// wantRows checks whether the host has the service and backend rows that entries refer to. If
+// complete is true, the host must be in sync and ready, and pass a rehearsal. Otherwise it must
+// fail all three.
 func (h affinityHost) wantRows(t *testing.T, when string, complete bool) {
 	t.Helper()
 	s, _ := h.agent.Status(t.Context())
@@ -63,8 +64,8 @@ func (h affinityHost) wantRows(t *testing.T, when string, complete bool) {
 	}
 }
 
-// TestAffinityOfNodePort checks that a missing row for another node's NodePort never counts as a fault, while a missing service
-// in the shared range does.
+// TestAffinityOfNodePort checks that a missing row for another node's NodePort never counts as a
+// fault, while a missing service in the shared range does.
 func TestAffinityOfNodePort(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -93,8 +94,8 @@ func TestAffinityOfNodePort(t *testing.T) {
 	})
 }
 
-// TestAffinityOutlivesRows checks that affinity entries stop counting as missing once the host that wrote them has also removed
-// the table row that they refer to. Cilium never collects them.
+// TestAffinityOutlivesRows checks that affinity entries stop counting as missing once the host that
+// wrote them has also removed the table row that they refer to. Cilium never collects them.
 func TestAffinityOutlivesRows(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -46,7 +46,8 @@ type ciliumHost struct {
 	tcp, snat, backends, services *fake.Map
 }
 
-// prepareCilium configures the maps for TCP and other protocols, and for cilium-egress then the SNAT map.
+// prepareCilium configures the maps for TCP and other protocols, and for cilium-egress then the
+// SNAT map.
 func prepareCilium(r *nodetest.Rig, i int, f ciliumFamily, profile string) (h ciliumHost) {
 	h.config, h.kernel, _ = r.Prepare(i, mapwatch.Shape{})
 	h.config.Maps = nil
@@ -79,8 +80,8 @@ func (h ciliumHost) cleanUp(t *testing.T) {
 	nodetest.Pass(time.Minute)
 }
 
-// TestCiliumEgress checks that only the three elements of the gateway's connection are replicated, and only their owner deletes
-// them.
+// TestCiliumEgress checks that only the three elements of the gateway's connection are replicated,
+// and only their owner deletes them.
 func TestCiliumEgress(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -119,7 +120,8 @@ func TestCiliumEgress(t *testing.T) {
 	})
 }
 
-// TestCiliumDSR checks that only the choice of a backend is replicated, translated to the other node's numbers.
+// TestCiliumDSR checks that only the choice of a backend is replicated, translated to the other
+// node's numbers.
 func TestCiliumDSR(t *testing.T) {
 	need.Long(t)
 	eachCiliumFamily(t, func(t *testing.T, r *nodetest.Rig, f ciliumFamily) {
@@ -150,7 +152,8 @@ func TestCiliumDSR(t *testing.T) {
 	})
 }
 
-// TestCiliumByPattern checks that the SNAT map inherits options from maps that a pattern finds, and is opened once, with them.
+// TestCiliumByPattern checks that the SNAT map inherits options from maps that a pattern finds, and
+// is opened once, with them.
 func TestCiliumByPattern(t *testing.T) {
 	eachCiliumFamily(t, func(t *testing.T, r *nodetest.Rig, f ciliumFamily) {
 		a, b := prepareCilium(r, 0, f, "cilium-egress"), prepareCilium(r, 1, f, "cilium-egress")

@@ -17,7 +17,8 @@ func IsFile(name string) bool {
 	return strings.Contains(name, "/") || slices.Contains([]string{".yaml", ".yml"}, path.Ext(name))
 }
 
-// Parse reads the text of a profile. The result has at least one map, and valid fields. Parse does not check options.
+// Parse reads the text of a profile. The result has at least one map, and valid fields. Parse does
+// not check options.
 func Parse(name, text string) (Profile, error) {
 	var p Profile
 	if err := yaml.Load([]byte(text), &p, yaml.WithKnownFields()); err != nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestSteadyCollectorsApart runs the collectors of two egress gateways at different times, as Cilium does.
+// TestSteadyCollectorsApart runs the collectors of two egress gateways at different times, as
+// Cilium does.
 func TestSteadyCollectorsApart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

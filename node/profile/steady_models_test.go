@@ -78,8 +78,8 @@ func (e modelElement) remove() {
 	}
 }
 
-// flowModel is a program whose packets change the last element of a connection. Without expired, it deletes a
-// connection when that closes.
+// flowModel is a program whose packets change the last element of a connection. Without expired, it
+// deletes a connection when that closes.
 type flowModel struct {
 	h        *steadyHost
 	elements func(*steadyFlow) []modelElement
@@ -178,7 +178,8 @@ func (p *flowModel) collect(f *steadyFlow) {
 	}
 }
 
-// row returns this host's number for one of four servers or rules. The other host uses that number for another one.
+// row returns this host's number for one of four servers or rules. The other host uses that number
+// for another one.
 func (h *steadyHost) row(n int) int { return 1 + (n+h.index)%4 }
 
 func modelBlixt(h *steadyHost) steadyProgram {
@@ -190,7 +191,8 @@ func modelBlixt(h *steadyHost) steadyProgram {
 	}}
 }
 
-// modelCalico has a forward element of type 1, which holds the key of the element that tracks the connection.
+// modelCalico has a forward element of type 1, which holds the key of the element that tracks the
+// connection.
 func modelCalico(h *steadyHost) steadyProgram {
 	m := h.share(h.pin("cali_v4_ct4", mapwatch.TypeLRUHash, 16, 88, 600), node.MapOptions{})
 	p := &flowModel{h: h, elements: func(f *steadyFlow) []modelElement {
@@ -245,8 +247,8 @@ func modelLoxilb(h *steadyHost) steadyProgram {
 	return p.stamping(216).closing(32)
 }
 
-// modelNAT64 models a program that never sees a connection close. Its timeout of two hours and the profile's refresh are both
-// divided by 150.
+// modelNAT64 models a program that never sees a connection close. Its timeout of two hours and the
+// profile's refresh are both divided by 150.
 func modelNAT64(h *steadyHost) steadyProgram {
 	state := h.share(h.pin("v6_state_map", mapwatch.TypeHash, 16, 16, 254), node.MapOptions{Refresh: 2 * time.Second})
 	reverse := h.share(h.pin("v4_reversemap", mapwatch.TypeHash, 4, 16, 254), node.MapOptions{})
@@ -257,7 +259,8 @@ func modelNAT64(h *steadyHost) steadyProgram {
 	return p.stamping(0)
 }
 
-// modelXDPFilter has the flags of a rule on every CPU. The first CPU counts packets in the bits above them.
+// modelXDPFilter has the flags of a rule on every CPU. The first CPU counts packets in the bits
+// above them.
 func modelXDPFilter(h *steadyHost) steadyProgram {
 	m := h.share(h.pin("filter_ipv4", mapwatch.TypePerCPUHash, 4, 8, 200), node.MapOptions{})
 	count := func(v []byte) { binary.NativeEndian.PutUint64(v, binary.NativeEndian.Uint64(v)+4<<6) }
@@ -284,8 +287,8 @@ func ciliumFlows(h *steadyHost, elements func(*steadyFlow) []modelElement) *flow
 
 func (f *steadyFlow) address() []byte { return []byte{10, 1, byte(1 + f.id/255), byte(1 + f.id%255)} }
 
-// egressModel has an SNAT map as large as the map of connections, but with two elements for each. The sizes follow
-// a node's memory, so the standby's maps are a little smaller.
+// egressModel has an SNAT map as large as the map of connections, but with two elements for each.
+// The sizes follow a node's memory, so the standby's maps are a little smaller.
 type egressModel struct{ *flowModel }
 
 func modelCiliumEgress(h *steadyHost) steadyProgram {
@@ -306,8 +309,8 @@ func modelCiliumEgress(h *steadyHost) steadyProgram {
 	return egressModel{p}
 }
 
-// collect follows the outgoing SNAT element to the element for replies, and deletes that even if another connection has the port
-// by now.
+// collect follows the outgoing SNAT element to the element for replies, and deletes that even if
+// another connection has the port by now.
 func (p egressModel) collect(f *steadyFlow) {
 	if all := p.elements(f); p.hasExpired(f) {
 		if all[2].remove(); all[1].exists() {
@@ -316,8 +319,9 @@ func (p egressModel) collect(f *steadyFlow) {
 	}
 }
 
-// dsrModel has a service with sessionAffinity, whose elements nothing collects. Health checks use the node's
-// NodePort, and a roll-out removes a backend: on the owner at second 30, and on the standby with its first collection.
+// dsrModel has a service with sessionAffinity, whose elements nothing collects. Health checks use
+// the node's NodePort, and a roll-out removes a backend: on the owner at second 30, and on the
+// standby with its first collection.
 type dsrModel struct {
 	*flowModel
 	affinity, backends *fake.Map
@@ -378,8 +382,8 @@ func (p dsrModel) collect(f *steadyFlow) {
 
 func (p dsrModel) rollOut() { _ = p.backends.Remove(words{0: dsrOldBackend}.bytes(4), 0) }
 
-// katranModel has a map for each of two cores, and may have fallback maps. It deletes nothing, and only UDP flows
-// have a time. A connection reaches another core on each host.
+// katranModel has a map for each of two cores, and may have fallback maps. It deletes nothing, and
+// only UDP flows have a time. A connection reaches another core on each host.
 type katranModel struct {
 	h             *steadyHost
 	own, fallback []*fake.Map

@@ -20,7 +20,8 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// steadyModel stands for the program of a profile. Its maps are small, and have the program's default proportions.
+// steadyModel stands for the program of a profile. Its maps are small, and have the program's
+// default proportions.
 type steadyModel struct {
 	profile, variant string
 	load             func(*steadyHost) steadyProgram
@@ -175,8 +176,8 @@ func (s *steadyRun) flood() {
 	}
 }
 
-// spare keeps a few elements of the standby from eviction. The fake evicts in exact order, but a kernel does not evict
-// the latest inserts of a CPU that has fallen idle.
+// spare keeps a few elements of the standby from eviction. The fake evicts in exact order, but a
+// kernel does not evict the latest inserts of a CPU that has fallen idle.
 func (s *steadyRun) spare() {
 	for _, m := range s.hosts[1].shared {
 		for i, key := range slices.Sorted(maps.Keys(m.Content())) {
@@ -237,8 +238,8 @@ func (s *steadyRun) wantNone(what string, flows []*steadyFlow) {
 	}
 }
 
-// missing returns the live connections that the owner holds and the standby lacks. It omits those that the manual excuses:
-// connections that have only just begun, or are too old for an LRU map.
+// missing returns the live connections that the owner holds and the standby lacks. It omits those
+// that the manual excuses: connections that have only just begun, or are too old for an LRU map.
 func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	return slices.DeleteFunc(slices.Clone(s.live), func(f *steadyFlow) bool {
 		old := s.overflowed && f.leavesNoTime && len(s.all)-f.id > s.capacity/4
@@ -246,8 +247,8 @@ func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 	})
 }
 
-// wantVerdicts checks that the standby is ready, fit and in sync, and that a rehearsal finds no obstacle. If its maps are too
-// small, all but readiness must fail.
+// wantVerdicts checks that the standby is ready, fit and in sync, and that a rehearsal finds no
+// obstacle. If its maps are too small, all but readiness must fail.
 func (s *steadyRun) wantVerdicts() {
 	s.t.Helper()
 	standby := s.hosts[1]
@@ -283,8 +284,8 @@ func (s *steadyRun) failOver() {
 	}
 }
 
-// TestSteadyState runs each profile as users do: connections begin and close all the time, collectors run on both
-// hosts, the maps overflow once, and then the owner dies.
+// TestSteadyState runs each profile as users do: connections begin and close all the time,
+// collectors run on both hosts, the maps overflow once, and then the owner dies.
 func TestSteadyState(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -301,7 +302,8 @@ func (s *steadyRun) story() {
 	s.wantNone("break on their owner", s.run(steadyCollection+5, s.usual))
 	s.wantVerdicts()
 
-	// An overflow breaks connections without an agent, too. Quiet ones show that with their next packet.
+	// An overflow breaks connections without an agent, too. Quiet ones show that with their next
+	// packet.
 	s.spare()
 	s.run(20, s.flood)
 	s.run(33, s.usual)
@@ -372,7 +374,8 @@ func (s *steadyRun) ownerCollectsFirst() {
 	}
 }
 
-// standbyCollectsFirst lets the standby delete connections whose deadline has just passed, before and after an overflow.
+// standbyCollectsFirst lets the standby delete connections whose deadline has just passed, before
+// and after an overflow.
 func (s *steadyRun) standbyCollectsFirst() {
 	s.run(20, s.usual)
 	s.collect(s.hosts[1])

@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestWritesOfOneKindTogether checks that a batch groups updates and deletes, because one system call takes only one kind. An
-// element, such as a firewall rule, must not be deleted before its replacement is there, unless the map would overflow. In a
-// map of connections, deletes go first.
+// TestWritesOfOneKindTogether checks that a batch groups updates and deletes, because one system
+// call takes only one kind. An element, such as a firewall rule, must not be deleted before its
+// replacement is there, unless the map would overflow. In a map of connections, deletes go first.
 func TestWritesOfOneKindTogether(t *testing.T) {
 	for want, test := range map[string]struct {
 		options  Options
@@ -52,8 +52,8 @@ func TestWritesOfOneKindTogether(t *testing.T) {
 	}
 }
 
-// TestRetryTurns checks that entries which the kernel keeps refusing are all looked up again in rotation, a limited number at a
-// time.
+// TestRetryTurns checks that entries which the kernel keeps refusing are all looked up again in
+// rotation, a limited number at a time.
 func TestRetryTurns(t *testing.T) {
 	for _, refusal := range []error{mapwatch.ErrFull, mapwatch.ErrBusy} {
 		t.Run(refusal.Error(), func(t *testing.T) { retryTurns(t, refusal) })
@@ -100,8 +100,8 @@ func retryTurns(t *testing.T, refusal error) {
 	}
 }
 
-// TestRetryAtOnce checks that a new element for a full map is written after a single lookup, unless a program has inserted the
-// key.
+// TestRetryAtOnce checks that a new element for a full map is written after a single lookup, unless
+// a program has inserted the key.
 func TestRetryAtOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		options Options

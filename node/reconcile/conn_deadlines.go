@@ -7,23 +7,26 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Some programs store a deadline in each connection, and have a garbage collector that deletes the expired ones. The agent must
-// not restore what that collector has deleted. A restored connection occupies its port. And the next collection deletes its
-// dependents again, although a new connection may use them by then.
+// Some programs store a deadline in each connection, and have a garbage collector that deletes the
+// expired ones. The agent must not restore what that collector has deleted. A restored connection
+// occupies its port. And the next collection deletes its dependents again, although a new
+// connection may use them by then.
 //
-// So with Options.Deadlines, a removed element is not restored at once. Its entry is "deferred" until a Restorer has checked the
-// deadline. The Restorer either writes the entry, or lets it "lapse": the entry stays in the store and out of the kernel map, and
-// does not count as missing. It gets no tombstone, because its owner may have extended the deadline.
+// So with Options.Deadlines, a removed element is not restored at once. Its entry is "deferred"
+// until a Restorer has checked the deadline. The Restorer either writes the entry, or lets it
+// "lapse": the entry stays in the store and out of the kernel map, and does not count as missing.
+// It gets no tombstone, because its owner may have extended the deadline.
 //
-// HAZARD: an expired connection arrives that this kernel map has never held, as when the host joins. The agent writes it once all
-// the same. The entries of a connection arrive in any order, so dependents may be written already, and the collector finds them
-// only through their parent.
+// HAZARD: an expired connection arrives that this kernel map has never held, as when the host
+// joins. The agent writes it once all the same. The entries of a connection arrive in any order, so
+// dependents may be written already, and the collector finds them only through their parent.
 
-// Deadlines keeps expired connections from being restored to one kernel map. It knows which entries wait for a check of their
-// deadline (deferred), which stay out of the kernel map (lapsed), and the results of the latest sweep. A sweep is a Restorer's
-// pass over the connections of all maps.
+// Deadlines keeps expired connections from being restored to one kernel map. It knows which entries
+// wait for a check of their deadline (deferred), which stay out of the kernel map (lapsed), and the
+// results of the latest sweep. A sweep is a Restorer's pass over the connections of all maps.
 type Deadlines struct {
-	// Of returns the deadline (wall time) of a value, or 0 if the value has none. It is nil if no value has one.
+	// Of returns the deadline (wall time) of a value, or 0 if the value has none. It is nil if no
+	// value has one.
 	Of func(value []byte) int64
 
 	m        *Map
@@ -43,9 +46,10 @@ type deferral struct {
 	undoes bool  // The write would undo a program's delete.
 }
 
-// of returns the deadline (wall time) of an entry, or 0 if it has none. Until some entry has had a deadline in the future, it
-// returns math.MaxInt64 for every deadline. The field that is configured as a deadline may really hold the time of the last
-// packet, and every idle connection would then count as expired.
+// of returns the deadline (wall time) of an entry, or 0 if it has none. Until some entry has had a
+// deadline in the future, it returns math.MaxInt64 for every deadline. The field that is configured
+// as a deadline may really hold the time of the last packet, and every idle connection would then
+// count as expired.
 func (d *Deadlines) of(e crdt.Entry) int64 {
 	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
 		return 0
@@ -57,8 +61,8 @@ func (d *Deadlines) of(e crdt.Entry) int64 {
 	return deadline
 }
 
-// isProven reports whether the configured field has turned out to be a deadline: in some entry, it lay in the future when the
-// entry was made. Only the first call searches the store.
+// isProven reports whether the configured field has turned out to be a deadline: in some entry, it
+// lay in the future when the entry was made. Only the first call searches the store.
 func (d *Deadlines) isProven() bool {
 	if !d.searched {
 		d.searched = true
@@ -69,8 +73,8 @@ func (d *Deadlines) isProven() bool {
 	return d.proven
 }
 
-// prove checks whether the entry in a slot shows that the configured field really is a deadline. It does if the field lies more
-// than a second after the time of the entry's version.
+// prove checks whether the entry in a slot shows that the configured field really is a deadline. It
+// does if the field lies more than a second after the time of the entry's version.
 func (d *Deadlines) prove(slot crdt.Slot) {
 	if d.proven || d.Of == nil {
 		return
@@ -81,16 +85,16 @@ func (d *Deadlines) prove(slot crdt.Slot) {
 	}
 }
 
-// isExpired reports whether the deadline of an entry has passed at wall. The owner publishes a later deadline only once in each
-// Options.Refresh, so an entry gets that much more time.
+// isExpired reports whether the deadline of an entry has passed at wall. The owner publishes a
+// later deadline only once in each Options.Refresh, so an entry gets that much more time.
 func (d *Deadlines) isExpired(e crdt.Entry, wall int64) bool {
 	deadline := d.of(e)
 	return deadline != 0 && time.Duration(wall-deadline) > d.m.options.Refresh
 }
 
-// defers puts off the write of an entry that the kernel map lacks until the Restorer has checked its deadline, and reports
-// whether it did. It does so if the entry has a deadline, or may have a parent with one. The argument undoes says that the write
-// would revert a program's delete.
+// defers puts off the write of an entry that the kernel map lacks until the Restorer has checked
+// its deadline, and reports whether it did. It does so if the entry has a deadline, or may have a
+// parent with one. The argument undoes says that the write would revert a program's delete.
 func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 	m := d.m
 	if !m.options.Deadlines || m.keys.prior(slot) != absence || m.Standby.now {
@@ -111,37 +115,37 @@ func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 	return true
 }
 
-// isOmitted reports whether the agent leaves an entry out of the kernel map on purpose: its deadline is not checked yet
-// (deferred), or its connection is over (lapsed).
+// isOmitted reports whether the agent leaves an entry out of the kernel map on purpose: its
+// deadline is not checked yet (deferred), or its connection is over (lapsed).
 func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
 	_, deferred := d.deferred[slot]
 	return d.m.keys.prior(slot) == absence && (deferred || d.m.keys.is(slot, flagLapsed))
 }
 
-// hasSpace reports whether an LRU map is so far from full that writes evict nothing, as after the program's garbage collection.
-// Elements that are not replicated take space, too, and only a scan counts them. So a whole scan must have followed the latest
-// eviction.
+// hasSpace reports whether an LRU map is so far from full that writes evict nothing, as after the
+// program's garbage collection. Elements that are not replicated take space, too, and only a scan
+// counts them. So a whole scan must have followed the latest eviction.
 func (d *Deadlines) hasSpace() bool {
 	return d.scans >= 2 && d.m.Capacity.holds(d.m.Capacity.evictsFrom/4)
 }
 
-// fitsAgain reports whether the kernel has evicted the copy of another member's element, and has space for it now. An idle
-// connection gets no new version, so nothing else would bring the copy back.
+// fitsAgain reports whether the kernel has evicted the copy of another member's element, and has space
+// for it now. An idle connection gets no new version, so nothing else would bring the copy back.
 func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 	m := d.m
 	return m.keys.is(slot, flagEvicted) && m.keys.prior(slot) == absence && d.hasSpace() &&
 		m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
 }
 
-// evicted notes that the kernel has evicted an element. A later sweep over all connections may restore the element, or delete its
-// entry if no parent is left.
+// evicted notes that the kernel has evicted an element. A later sweep over all connections may
+// restore the element, or delete its entry if no parent is left.
 func (d *Deadlines) evicted(slot crdt.Slot) {
 	d.crowded, d.scans = true, 0
 	d.checkOrphan(slot)
 }
 
-// admit queues the write of an entry that the kernel map lacks. If the write was deferred for a check of the deadline, it stops
-// being deferred.
+// admit queues the write of an entry that the kernel map lacks. If the write was deferred for a
+// check of the deadline, it stops being deferred.
 func (d *Deadlines) admit(slot crdt.Slot) {
 	m := d.m
 	if d.deferred[slot].undoes || !m.keys.waits(slot) {
@@ -158,8 +162,8 @@ func (d *Deadlines) admit(slot crdt.Slot) {
 	}
 }
 
-// protect sets Op.IfAbsent on those writes in Ready.Write that Deadlines.admit has queued. Such a write then fails if a program
-// has meanwhile given the key to a new connection.
+// protect sets Op.IfAbsent on those writes in Ready.Write that Deadlines.admit has queued. Such a
+// write then fails if a program has meanwhile given the key to a new connection.
 func (d *Deadlines) protect() {
 	if len(d.admitted) == 0 {
 		return
@@ -172,8 +176,8 @@ func (d *Deadlines) protect() {
 	}
 }
 
-// lapse leaves an entry out of the kernel map, if the map is known to lack its key. Either the entry's connection has expired,
-// or a new connection has taken one of its dependents.
+// lapse leaves an entry out of the kernel map, if the map is known to lack its key. Either the
+// entry's connection has expired, or a new connection has taken one of its dependents.
 func (d *Deadlines) lapse(slot crdt.Slot) {
 	m := d.m
 	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
@@ -191,8 +195,8 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	}
 }
 
-// changed notes that an entry has a new version, and forgets whether the earlier version was expired, without a parent, or
-// waiting to be restored.
+// changed notes that an entry has a new version, and forgets whether the earlier version was
+// expired, without a parent, or waiting to be restored.
 func (d *Deadlines) changed(slot crdt.Slot) {
 	if d.m.options.Deadlines {
 		d.prove(slot)
@@ -212,9 +216,9 @@ func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	}
 }
 
-// noteWrite records the time of a program's write that gives a dependent another value, as for a new connection. The Restorer
-// then does not restore another member's older connection that refers to the dependent. The argument at is a boot time. The store
-// has not merged the change yet.
+// noteWrite records the time of a program's write that gives a dependent another value, as for a
+// new connection. The Restorer then does not restore another member's older connection that refers
+// to the dependent. The argument at is a boot time. The store has not merged the change yet.
 func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
 		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
@@ -223,40 +227,46 @@ func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// hasPassed reports whether all connections that contain an entry were past their deadline in the latest sweep. It is false if
-// the sweep found the entry in no connection.
+// hasPassed reports whether all connections that contain an entry were past their deadline in the
+// latest sweep. It is false if the sweep found the entry in no connection.
 func (d *Deadlines) hasPassed(slot crdt.Slot) bool {
 	return d.swept != 0 && d.m.keys.last(expiredAt, slot) >= d.swept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// IsOver reports whether the entry in a slot belongs to a connection that has ended, so that no failover needs it, as of the
-// latest sweep. Unlike the decision to restore an entry, IsOver allows no extra time for the owner to publish a later deadline.
-// The program's garbage collector allows none either, and most connections past their deadline are closed.
+// IsOver reports whether the entry in a slot belongs to a connection that has ended, so that no
+// failover needs it, as of the latest sweep. Unlike the decision to restore an entry, IsOver allows
+// no extra time for the owner to publish a later deadline. The program's garbage collector allows
+// none either, and most connections past their deadline are closed.
 func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
 
-// Lapsed returns how many entries stay out of the kernel map because their connections have expired or have lost a dependent.
+// Lapsed returns how many entries stay out of the kernel map because their connections have expired
+// or have lost a dependent.
 func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
 
-// Applies reports whether the map's elements, or their parents, store a deadline that the agent checks before it restores them.
+// Applies reports whether the map's elements, or their parents, store a deadline that the agent
+// checks before it restores them.
 func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
 
-// Refills reports whether the kernel map has been replaced by a new one that the agent has yet to fill. The agent writes the
-// stored entries after the first scan of the new map.
+// Refills reports whether the kernel map has been replaced by a new one that the agent has yet to
+// fill. The agent writes the stored entries after the first scan of the new map.
 func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbound }
 
-// WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it restores or reports.
+// WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it
+// restores or reports.
 func (d *Deadlines) WantsSweep() bool {
 	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.LRU.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }
 
-// BeginSweep clears the requests for a sweep, because a pass of Restorer.Sweep over all entries is about to begin.
+// BeginSweep clears the requests for a sweep, because a pass of Restorer.Sweep over all entries is
+// about to begin.
 func (d *Deadlines) BeginSweep() { d.wanted, d.crowded = false, d.crowded && !d.hasSpace() }
 
-// EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began, and decides about the entries
-// that the kernel map lacks. Those of expired connections stay out. Evicted dependents of this member that have lost their
-// connection are deleted. Other entries that waited for the sweep, such as static port forwards, are written.
+// EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began,
+// and decides about the entries that the kernel map lacks. Those of expired connections stay out.
+// Evicted dependents of this member that have lost their connection are deleted. Other entries that
+// waited for the sweep, such as static port forwards, are written.
 func (d *Deadlines) EndSweep(began, now int64) {
 	if !d.Applies() {
 		return
@@ -265,14 +275,14 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
 		if e, _ := d.m.Store.At(slot); e.Version.Member == d.m.member && d.hasSpace() {
-			// The map has space again, so the evicted entry stops counting as missing: no takeover needs an evicted entry that
-			// this member owns.
+			// The map has space again, so the evicted entry stops counting as missing: no takeover
+			// needs an evicted entry that this member owns.
 			d.m.keys.unset(slot, flagMissed)
 		}
 		switch {
 		case !d.hasPassed(slot), d.m.Standby.now:
-			// On a standby, a sweep must not change which entries a later takeover writes. A standby sweeps, for example, in a
-			// rehearsal (a dry run of a failover).
+			// On a standby, a sweep must not change which entries a later takeover writes. A
+			// standby sweeps, for example, in a rehearsal (a dry run of a failover).
 		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
 		default:
@@ -293,8 +303,8 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	}
 }
 
-// clear queues the writes of all entries that were left out of the kernel map because of deadlines, and forgets the results of
-// the sweeps.
+// clear queues the writes of all entries that were left out of the kernel map because of deadlines,
+// and forgets the results of the sweeps.
 func (d *Deadlines) clear() {
 	for slot := range d.m.keys.all() {
 		if d.isOmitted(slot) {

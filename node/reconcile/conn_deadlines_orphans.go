@@ -7,20 +7,24 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A program's garbage collector deletes a connection together with its dependents. If the owner's LRU map has already evicted a
-// dependent, there is nothing to delete, and no tombstone results. The other hosts keep their copies of the dependent, which
-// their collectors cannot find without the parent. The same happens if the agent only scans the map, and mistakes a delete from a
-// full map for an eviction. So the owner's agent makes the tombstone of such an orphan if its own kernel map lacks the element.
+// A program's garbage collector deletes a connection together with its dependents. If the owner's
+// LRU map has already evicted a dependent, there is nothing to delete, and no tombstone results.
+// The other hosts keep their copies of the dependent, which their collectors cannot find without
+// the parent. The same happens if the agent only scans the map, and mistakes a delete from a full
+// map for an eviction. So the owner's agent makes the tombstone of such an orphan if its own kernel
+// map lacks the element.
 //
-// An orphan is a dependent whose connection's root, the entry with the deadline, is deleted. Only two kinds of dependents
-// qualify: one with a link back to that root, and one whose parent in the same map has such a link (for example, a NAT's entry
-// for replies). A static port forward has no link to the connections that use it, and so is never an orphan. Before an orphan is
-// deleted, a sweep over all connections must show that no other connection refers to it.
+// An orphan is a dependent whose connection's root, the entry with the deadline, is deleted. Only
+// two kinds of dependents qualify: one with a link back to that root, and one whose parent in the
+// same map has such a link (for example, a NAT's entry for replies). A static port forward has no
+// link to the connections that use it, and so is never an orphan. Before an orphan is deleted, a
+// sweep over all connections must show that no other connection refers to it.
 //
-// HAZARD: the owner's agent stops between the collection and that sweep. The copies then stay until their maps evict them.
+// HAZARD: the owner's agent stops between the collection and that sweep. The copies then stay until
+// their maps evict them.
 
-// merging is called just before the store merges e. If e deletes or replaces part of a connection, merging marks the dependents
-// that lose their connection as orphans.
+// merging is called just before the store merges e. If e deletes or replaces part of a connection,
+// merging marks the dependents that lose their connection as orphans.
 func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	m := d.m
 	if !m.options.Deadlines || !m.options.Keeps || d.Of != nil && !e.Deleted {
@@ -32,9 +36,9 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	}
 	for to, key := range m.Conns.links.dependents(cur) {
 		if d.Of == nil && to.Conns.Deadlines.Of != nil {
-			// cur has no deadline itself, but links to the map of its root, which has deadlines. Once cur is replaced, no link
-			// leads from the root to the dependents of cur. A later delete of the root would miss them, so they are marked as
-			// orphans now.
+			// cur has no deadline itself, but links to the map of its root, which has deadlines.
+			// Once cur is replaced, no link leads from the root to the dependents of cur. A later
+			// delete of the root would miss them, so they are marked as orphans now.
 			d.orphanDependents(cur, now)
 			return
 		}
@@ -55,7 +59,8 @@ func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
 	return false
 }
 
-// orphanDependents marks the dependents of e that are in e's own map as orphans, that is, as having lost their connection.
+// orphanDependents marks the dependents of e that are in e's own map as orphans, that is, as having
+// lost their connection.
 func (d *Deadlines) orphanDependents(e crdt.Entry, now int64) {
 	for to, key := range d.m.Conns.links.dependents(e) {
 		if to == d.m {
@@ -64,7 +69,8 @@ func (d *Deadlines) orphanDependents(e crdt.Entry, now int64) {
 	}
 }
 
-// orphan marks the entry of a key as an orphan, until the entry changes or turns out to have another parent.
+// orphan marks the entry of a key as an orphan, until the entry changes or turns out to have
+// another parent.
 func (d *Deadlines) orphan(key []byte, now int64) {
 	if slot, known := d.m.Store.Find(key); known && d.Applies() && d.m.keys.last(orphanedAt, slot) == 0 {
 		d.m.keys.advance(orphanedAt, slot, now)
@@ -72,11 +78,13 @@ func (d *Deadlines) orphan(key []byte, now int64) {
 	}
 }
 
-// checkOrphan requests a sweep if the entry in a slot is an evicted orphan of this member, which the sweep may then delete. It is
-// called both for the eviction and for the parent's delete, because the agent can see those in either order.
+// checkOrphan requests a sweep if the entry in a slot is an evicted orphan of this member, which
+// the sweep may then delete. It is called both for the eviction and for the parent's delete,
+// because the agent can see those in either order.
 func (d *Deadlines) checkOrphan(slot crdt.Slot) { d.wanted = d.wanted || d.isLostOrphan(slot) }
 
-// isLostOrphan reports whether the entry in a slot is an orphan that this member owns and that the kernel has evicted.
+// isLostOrphan reports whether the entry in a slot is an orphan that this member owns and that the
+// kernel has evicted.
 func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 	m := d.m
 	if m.keys.last(orphanedAt, slot) == 0 || !m.Capacity.evicts() || m.restored != nil || m.Standby.now {
@@ -87,17 +95,18 @@ func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
 }
 
-// awaitsTombstone reports whether an entry became an orphan so recently that a tombstone from its owner can still be expected.
-// The wait ends with the first sweep that begins at least Options.Kept after the entry became an orphan. If no tombstone has come
-// by then, the owner still has the element.
+// awaitsTombstone reports whether an entry became an orphan so recently that a tombstone from its owner
+// can still be expected. The wait ends with the first sweep that begins at least Options.Kept after the
+// entry became an orphan. If no tombstone has come by then, the owner still has the element.
 func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
 	at := d.m.keys.last(orphanedAt, slot)
 	return at != 0 && time.Duration(d.swept-at) < d.m.options.Kept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// endOrphans deletes the entries of this member's evicted orphans (dependents whose connection was deleted) if the latest sweep
-// has found them in no other connection. It deletes nothing from the kernel map, where a new connection may have the key by now.
-// Each tombstone is only just newer than its entry, so any later write wins over it.
+// endOrphans deletes the entries of this member's evicted orphans (dependents whose connection was
+// deleted) if the latest sweep has found them in no other connection. It deletes nothing from the
+// kernel map, where a new connection may have the key by now. Each tombstone is only just newer
+// than its entry, so any later write wins over it.
 func (d *Deadlines) endOrphans(now int64) {
 	m, ended := d.m, 0
 	for slot := range m.keys.all() {

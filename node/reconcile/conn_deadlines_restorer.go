@@ -6,19 +6,20 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// maxParts limits how many entries the Restorer collects for one connection when it follows links. A real connection has one to
-// three elements.
+// maxParts limits how many entries the Restorer collects for one connection when it follows links.
+// A real connection has one to three elements.
 const maxParts = 8
 
-// Restorer decides whether entries that the kernel maps lack are written again, or stay out because their connection's deadline
-// has passed. It works on all maps of a host. A connection is an entry with a deadline, called its root, together with the root's
-// direct and indirect dependents.
+// Restorer decides whether entries that the kernel maps lack are written again, or stay out because
+// their connection's deadline has passed. It works on all maps of a host. A connection is an entry
+// with a deadline, called its root, together with the root's direct and indirect dependents.
 //
-// A root can be decided at once, by its deadline. A dependent does not name its parents, and can have several. So unless it is
-// restored together with a root, a dependent waits for a sweep through all roots.
+// A root can be decided at once, by its deadline. A dependent does not name its parents, and can
+// have several. So unless it is restored together with a root, a dependent waits for a sweep
+// through all roots.
 //
-// Dependents are written before their parents. If a new connection takes the key of a dependent, the old parents are not
-// restored.
+// Dependents are written before their parents. If a new connection takes the key of a dependent,
+// the old parents are not restored.
 type Restorer struct {
 	// Lookup returns what a kernel map holds for a key, or false if that is not known.
 	Lookup func(m *Map, key []byte) (Content, bool)
@@ -38,15 +39,16 @@ func (p part) entry() crdt.Entry {
 	return e
 }
 
-// restoration is a connection that is queued to be restored. Its entries are written from last to first, in the order that
-// Restorer.connection returns. The field parts says how many entries at the start of that list may still need a write.
+// restoration is a connection that is queued to be restored. Its entries are written from last to
+// first, in the order that Restorer.connection returns. The field parts says how many entries at
+// the start of that list may still need a write.
 type restoration struct {
 	root  part
 	parts int
 }
 
-// connection returns root and all its direct and indirect dependents, with parents first. It returns nil if root has no
-// deadline. The result is valid until the next call.
+// connection returns root and all its direct and indirect dependents, with parents first. It
+// returns nil if root has no deadline. The result is valid until the next call.
 func (r *Restorer) connection(root part) []part {
 	if e, known := root.m.Store.At(root.slot); !known || root.m.Conns.Deadlines.of(e) == 0 {
 		return nil
@@ -63,7 +65,8 @@ func (r *Restorer) connection(root part) []part {
 	return r.parts
 }
 
-// isLive reports whether a connection has a deadline that has not expired at wall, see Deadlines.isExpired.
+// isLive reports whether a connection has a deadline that has not expired at wall, see
+// Deadlines.isExpired.
 func isLive(parts []part, wall int64) bool {
 	return slices.ContainsFunc(parts, func(p part) bool {
 		e, d := p.entry(), &p.m.Conns.Deadlines
@@ -71,9 +74,9 @@ func isLive(parts []part, wall int64) bool {
 	})
 }
 
-// Sweep visits the connections whose roots (the entries with the deadline) are in the slots [from, to) of m. It marks their
-// entries as expired or as needed, and queues for restoring each live connection of which a kernel map lacks an entry. The
-// present is now in boot time, and wall in wall time.
+// Sweep visits the connections whose roots (the entries with the deadline) are in the slots [from, to)
+// of m. It marks their entries as expired or as needed, and queues for restoring each live connection
+// of which a kernel map lacks an entry. The present is now in boot time, and wall in wall time.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt
@@ -95,8 +98,8 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	}
 }
 
-// Take queues the connections of m that have gone missing from the kernel map since the last call, so that Step checks their
-// deadlines and restores them.
+// Take queues the connections of m that have gone missing from the kernel map since the last call,
+// so that Step checks their deadlines and restores them.
 func (r *Restorer) Take(m *Map) {
 	for _, slot := range m.Conns.Deadlines.roots {
 		r.queue = append(r.queue, restoration{part{m, slot}, maxParts})
@@ -107,8 +110,8 @@ func (r *Restorer) Take(m *Map) {
 // Due reports whether any connection is queued for Step.
 func (r *Restorer) Due() bool { return len(r.queue) > 0 }
 
-// Step queues the write of at most one entry of each queued connection. If it returns true, carry out the writes that Map.Ready
-// returns for each map, and call Step again.
+// Step queues the write of at most one entry of each queued connection. If it returns true, carry
+// out the writes that Map.Ready returns for each map, and call Step again.
 func (r *Restorer) Step(wall, now int64) (wrote bool) {
 	queue := r.queue
 	r.queue = nil
@@ -118,7 +121,8 @@ func (r *Restorer) Step(wall, now int64) (wrote bool) {
 	return wrote
 }
 
-// step queues the write of the next missing entry of one connection, dependents first, and reports whether it did.
+// step queues the write of the next missing entry of one connection, dependents first, and reports
+// whether it did.
 func (r *Restorer) step(next restoration, wall, now int64) bool {
 	root, parts := next.root, r.connection(next.root)
 	if len(parts) == 0 {
@@ -159,9 +163,10 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	return true
 }
 
-// isTaken reports whether a program of this host has reused the dependent p for a new connection, so that the old connection must
-// not be restored. Only another member's connection can lose a dependent in this way. The argument root is the version of the old
-// connection's root entry, and only a reuse after that version counts. kernel is what the dependent's element holds, and booted
+// isTaken reports whether a program of this host has reused the dependent p for a new connection,
+// so that the old connection must not be restored. Only another member's connection can lose a
+// dependent in this way. The argument root is the version of the old connection's root entry, and
+// only a reuse after that version counts. kernel is what the dependent's element holds, and booted
 // is the wall time of the host's boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	m, e := p.m, p.entry()
@@ -174,9 +179,9 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	return kernel.Present && !m.Values.Same(kernel, contentOf(e)) && m.Values.fingerprint(kernel) != m.keys.prior(p.slot)
 }
 
-// mayRestore reports whether the Restorer may write the entry p, whose key a lookup has not found in the kernel map. A program
-// may just have deleted the element, unseen by the agent so far. In that case p is written only if the map's policy would revert
-// the delete anyway.
+// mayRestore reports whether the Restorer may write the entry p, whose key a lookup has not found
+// in the kernel map. A program may just have deleted the element, unseen by the agent so far. In
+// that case p is written only if the map's policy would revert the delete anyway.
 func (p part) mayRestore() bool {
 	m := p.m
 	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||

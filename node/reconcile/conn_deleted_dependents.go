@@ -6,21 +6,24 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Connections can share a dependent. If a program opens a new connection and finds the dependent already in the map, it does not
-// write the dependent, so only the new parent shows that the dependent is needed. The agent may apply another host's delete of
-// the dependent before it has seen that parent, and no order of reads and writes rules that out.
+// Connections can share a dependent. If a program opens a new connection and finds the dependent
+// already in the map, it does not write the dependent, so only the new parent shows that the
+// dependent is needed. The agent may apply another host's delete of the dependent before it has
+// seen that parent, and no order of reads and writes rules that out.
 //
-// So the agent remembers the value of each dependent that it deletes, until it has seen all connections from before the delete.
-// If one of them refers to the dependent, and a lookup shows that no program has written the key, the agent restores the
-// dependent.
+// So the agent remembers the value of each dependent that it deletes, until it has seen all
+// connections from before the delete. If one of them refers to the dependent, and a lookup shows
+// that no program has written the key, the agent restores the dependent.
 //
-// HAZARD: the agent is killed meanwhile, or deletes more than maxDeletedDependents elements at once. The connection then lacks
-// the dependent. If the connection ends before the dependent is back, only expiry deletes the dependent.
+// HAZARD: the agent is killed meanwhile, or deletes more than maxDeletedDependents elements at
+// once. The connection then lacks the dependent. If the connection ends before the dependent is
+// back, only expiry deletes the dependent.
 
 // maxDeletedDependents bounds the memory of DeletedDependents when a whole map is flushed.
 const maxDeletedDependents = 1 << 16
 
-// DeletedDependents remembers the dependents that the agent is about to delete from the kernel map, or has just deleted.
+// DeletedDependents remembers the dependents that the agent is about to delete from the kernel map,
+// or has just deleted.
 type DeletedDependents struct {
 	options   *Options
 	store     *crdt.Store
@@ -45,9 +48,10 @@ func (r *DeletedDependents) Len() int { return len(r.elements) }
 // Latest returns the boot time at which the agent last deleted a remembered element, or 0.
 func (r *DeletedDependents) Latest() int64 { return r.latest }
 
-// Forget discards the values of deleted dependents that no connection has turned out to need. Call it each second. The argument
-// read is a boot time: the agent must have seen all connections that began on this host before then. Forget applies that time
-// only in its next call, when the lookups that confirm those connections are over.
+// Forget discards the values of deleted dependents that no connection has turned out to need. Call
+// it each second. The argument read is a boot time: the agent must have seen all connections that
+// began on this host before then. Forget applies that time only in its next call, when the lookups
+// that confirm those connections are over.
 func (r *DeletedDependents) Forget(read int64) {
 	before := r.read
 	r.read = read
@@ -62,8 +66,8 @@ func (r *DeletedDependents) Forget(read int64) {
 	}
 }
 
-// replacing remembers the value of the dependent cur if e is a tombstone that is about to replace it. e comes from another member
-// or from expiry, never from a program of this host.
+// replacing remembers the value of the dependent cur if e is a tombstone that is about to replace
+// it. e comes from another member or from expiry, never from a program of this host.
 func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
 	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
@@ -77,7 +81,8 @@ func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound
 	r.elements[slot] = removal{value: bytes.Clone(cur.Value)}
 }
 
-// has reports whether the value of a deleted dependent is still remembered for the slot, so that it can be restored.
+// has reports whether the value of a deleted dependent is still remembered for the slot, so that it
+// can be restored.
 func (r *DeletedDependents) has(slot crdt.Slot) bool {
 	_, has := r.elements[slot]
 	return has
@@ -98,7 +103,8 @@ func (r *DeletedDependents) deleted(slot crdt.Slot, key []byte, at int64) {
 	}
 }
 
-// want notes that a connection of this host refers to a deleted dependent, which must therefore be restored.
+// want notes that a connection of this host refers to a deleted dependent, which must therefore be
+// restored.
 func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 	e, has := r.elements[slot]
 	if !has {
@@ -110,8 +116,8 @@ func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 	}
 }
 
-// restoreDependent writes a deleted dependent again if a connection of this host needs it. A lookup has just shown that the
-// kernel map lacks the key.
+// restoreDependent writes a deleted dependent again if a connection of this host needs it. A lookup
+// has just shown that the kernel map lacks the key.
 func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 	m, e := cs.m, cs.DeletedDependents.elements[slot]
 	if !e.wanted || e.at == 0 || m.Standby.now {
@@ -123,7 +129,8 @@ func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
 	}
 	m.keys.advance(usedHere, slot, now)
 	m.keys.advance(parentUsedAt, slot, now)
-	// The connection may have ended already. The dependent is therefore deleted again unless a parent refers to it.
+	// The connection may have ended already. The dependent is therefore deleted again unless a
+	// parent refers to it.
 	cs.ImpliedExpiry.strand(slot, now)
 	m.keys.wait(slot, absence)
 	m.Backlog.write(slot)

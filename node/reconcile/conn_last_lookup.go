@@ -6,24 +6,28 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The packets of a connection can move to this host at any time. The old owner's program then finds the connection idle, and may
-// delete it before a scan here has seen the packets. So with Options.IdleTimeout, the agent makes a "last lookup" of an element
-// just before it applies another member's delete. If a program has used the element, the element gets a new version instead.
+// The packets of a connection can move to this host at any time. The old owner's program then finds
+// the connection idle, and may delete it before a scan here has seen the packets. So with
+// Options.IdleTimeout, the agent makes a "last lookup" of an element just before it applies another
+// member's delete. If a program has used the element, the element gets a new version instead.
 //
-// Packets do not change a dependent, so its delete waits until the uses of its parents are known. Usually a parent is deleted at
-// the same time, and the parent's last lookup gives the answer. Otherwise the dependent waits for a scan of all parents.
+// Packets do not change a dependent, so its delete waits until the uses of its parents are known.
+// Usually a parent is deleted at the same time, and the parent's last lookup gives the answer.
+// Otherwise the dependent waits for a scan of all parents.
 //
-// HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones are then deleted early, and a
-// connection in use lacks its dependent until DeletedDependents has restored it.
+// HAZARD: the kernel map is nearly full, or more than maxLastLookups elements wait. The oldest ones
+// are then deleted early, and a connection in use lacks its dependent until DeletedDependents has
+// restored it.
 
-// maxLastLookups is how many elements may wait for the lookup before their delete. It stays below maxDeletedDependents, because
-// DeletedDependents also remembers the value of each waiting element.
+// maxLastLookups is how many elements may wait for the lookup before their delete. It stays below
+// maxDeletedDependents, because DeletedDependents also remembers the value of each waiting element.
 const maxLastLookups = maxDeletedDependents / 2
 
-// LastLookups delays other members' deletes until a last lookup has shown that no program of this host uses the element.
+// LastLookups delays other members' deletes until a last lookup has shown that no program of this
+// host uses the element.
 //
-// The waiting keys are "parked": they are in Unsettled, but no lookup is scheduled for them there. Any other event for such a key
-// schedules an ordinary lookup, which then decides.
+// The waiting keys are "parked": they are in Unsettled, but no lookup is scheduled for them there.
+// Any other event for such a key schedules an ordinary lookup, which then decides.
 type LastLookups struct {
 	options   *Options
 	store     *crdt.Store
@@ -36,15 +40,15 @@ type LastLookups struct {
 	links     *Links
 
 	all lastLookupQueue
-	// released holds the dependents of which a parent was deleted without having been used. They need not wait for a scan of all
-	// parents. Each of them is also in LastLookups.all.
+	// released holds the dependents of which a parent was deleted without having been used. They
+	// need not wait for a scan of all parents. Each of them is also in LastLookups.all.
 	released lastLookupQueue
 	budget   int  // The next Ready may look up this many of the elements that are due.
 	hurried  bool // Dependents are deleted without waiting for the uses of their parents to be known, see Hurry.
 }
 
-// lastLookupQueue holds keys that wait for the lookup before their delete, oldest first. A key stays in the queue even if another
-// event has ended its wait.
+// lastLookupQueue holds keys that wait for the lookup before their delete, oldest first. A key
+// stays in the queue even if another event has ended its wait.
 type lastLookupQueue struct {
 	keys  []lastLookupKey
 	until int64 // boot time: the keys that arrived before this time are due
@@ -72,8 +76,8 @@ func (e *LastLookups) clear() {
 	e.all, e.released, e.budget, e.hurried = lastLookupQueue{}, lastLookupQueue{}, 0, false
 }
 
-// add queues a key whose entry has just been deleted, and that has no other lookup pending. The argument held is the fingerprint
-// that the element has as long as no program uses it.
+// add queues a key whose entry has just been deleted, and that has no other lookup pending. The
+// argument held is the fingerprint that the element has as long as no program uses it.
 func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
 	k := lastLookupKey{string(key), &unsettledKey{held: held}, now}
 	// Any queued or failed write of this key is obsolete, because its entry has just been deleted.
@@ -87,9 +91,9 @@ func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int6
 	return k.u
 }
 
-// replacing notes that a tombstone is about to be merged over cur. Normally the dependents of cur wait until a lookup has shown
-// that the element of cur is unused. If this host's program has deleted that element already, there will be no such lookup, so
-// the dependents stop waiting now.
+// replacing notes that a tombstone is about to be merged over cur. Normally the dependents of cur
+// wait until a lookup has shown that the element of cur is unused. If this host's program has
+// deleted that element already, there will be no such lookup, so the dependents stop waiting now.
 func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
 	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
@@ -97,7 +101,8 @@ func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now i
 	}
 }
 
-// releaseDependents lets the dependents of a deleted, unused parent have their last lookup without waiting for a scan.
+// releaseDependents lets the dependents of a deleted, unused parent have their last lookup without
+// waiting for a scan.
 func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	if !e.options.Keeps {
 		return
@@ -107,8 +112,9 @@ func (e *LastLookups) releaseDependents(parent crdt.Entry, now int64) {
 	}
 }
 
-// parentDeleted notes that a parent of the dependent key was deleted without having been used, so the dependent's own delete need
-// not wait for a scan. If the dependent's tombstone has not arrived yet, the time is remembered for when it does.
+// parentDeleted notes that a parent of the dependent key was deleted without having been used, so
+// the dependent's own delete need not wait for a scan. If the dependent's tombstone has not arrived
+// yet, the time is remembered for when it does.
 func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	if u := e.unsettled.find(key); u != nil && u.parked && len(e.released.keys) < maxLastLookups {
 		e.released.keys = append(e.released.keys, lastLookupKey{string(key), u, now})
@@ -117,31 +123,34 @@ func (e *LastLookups) parentDeleted(key []byte, now int64) {
 	}
 }
 
-// ParentsKnown lets the deletes of waiting dependents proceed. Call it when no deleted parent is about to be published again (see
-// Unsettled.Reviving). The argument scanned is the boot time up to which scans have shown all uses of parents.
+// ParentsKnown lets the deletes of waiting dependents proceed. Call it when no deleted parent is
+// about to be published again (see Unsettled.Reviving). The argument scanned is the boot time up to
+// which scans have shown all uses of parents.
 func (e *LastLookups) ParentsKnown(scanned, now int64) {
 	e.all.until, e.released.until = scanned-parentDelay, now // A parent's tombstone can come a little after that of its dependent.
 }
 
-// Hurry stops all dependents from waiting for their parents before they are deleted, because the agent is about to stop
-// replicating the map. A dependent that it left behind would stay indefinitely, since no program deletes one whose parent is
-// gone.
+// Hurry stops all dependents from waiting for their parents before they are deleted, because the
+// agent is about to stop replicating the map. A dependent that it left behind would stay
+// indefinitely, since no program deletes one whose parent is gone.
 func (e *LastLookups) Hurry() { e.hurried = true }
 
 // Due reports whether a dependent has waited long enough for the lookup that precedes its delete.
 func (e *LastLookups) Due() bool { return e.released.due() || e.all.due() }
 
-// Admit lets the next Map.Ready look up at most limit of the elements that have waited long enough, so that a burst of deletes
-// does not stall the event loop.
+// Admit lets the next Map.Ready look up at most limit of the elements that have waited long enough,
+// so that a burst of deletes does not stall the event loop.
 func (e *LastLookups) Admit(limit int) { e.budget = limit }
 
-// mayWait reports whether the given number of dependents can stay in the kernel map while they wait for their delete. They may
-// take at most half of the map's free capacity, because programs of this host may insert elements, too.
+// mayWait reports whether the given number of dependents can stay in the kernel map while they wait
+// for their delete. They may take at most half of the map's free capacity, because programs of this
+// host may insert elements, too.
 func (e *LastLookups) mayWait(elements int) bool {
 	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
 }
 
-// take returns at most limit keys that must be looked up now and deleted if unused. A key can occur twice.
+// take returns at most limit keys that must be looked up now and deleted if unused. A key can occur
+// twice.
 func (e *LastLookups) take(limit int) (keys []string) {
 	for len(keys) < limit {
 		switch {
@@ -158,16 +167,16 @@ func (e *LastLookups) take(limit int) (keys []string) {
 	return keys
 }
 
-// LookedUp takes the result of the lookup of a key in Ready.LastLookup. The slice kernel normally has one content. It has one for
-// each CPU if those differ, and none if the lookup has failed. LookedUp queues the delete of an unused element, and leaves all
-// other cases to an ordinary lookup.
+// LookedUp takes the result of the lookup of a key in Ready.LastLookup. The slice kernel normally has
+// one content. It has one for each CPU if those differ, and none if the lookup has failed. LookedUp
+// queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
 func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	u := e.unsettled.keys[key]
 	slot, _ := e.store.Find([]byte(key))
 	switch {
 	case u == nil || !u.parked:
-		// The key is not waiting any more: it was in Ready.LastLookup twice and has been handled, or the element's running timer
-		// has shown a use (Conns.TimerRuns).
+		// The key is not waiting any more: it was in Ready.LastLookup twice and has been handled,
+		// or the element's running timer has shown a use (Conns.TimerRuns).
 	case len(kernel) != 1 || kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
 		e.unsettled.schedule(key, u, now)
 	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
@@ -195,9 +204,9 @@ const (
 	endUnclear                   // a program of this host may be using the element, so the lookup waits for Options.Refresh
 )
 
-// classifyDelete returns why the tombstone e deletes the entry cur, assuming that e is newer. If the element must be looked up
-// before it is deleted, held is the fingerprint (Values.heldFingerprint) that the element has as long as no program uses it.
-// Otherwise held is 0.
+// classifyDelete returns why the tombstone e deletes the entry cur, assuming that e is newer. If
+// the element must be looked up before it is deleted, held is the fingerprint
+// (Values.heldFingerprint) that the element has as long as no program uses it. Otherwise held is 0.
 func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (how endCause, held fingerprint) {
 	m := cs.m
 	switch u := m.Unsettled.find(e.Key); {
@@ -210,40 +219,45 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 		// The element is from before the agents ran, so its version does not say when it was last used.
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Preexisting.watched) < int64(m.options.Refresh):
-		// The entry has expired by its version, but this host got or read it only a moment ago. The element may then be in use in
-		// spite of the old version: a clock was behind, this host was suspended, or the agent has just started.
+		// The entry has expired by its version, but this host got or read it only a moment ago. The
+		// element may then be in use in spite of the old version: a clock was behind, this host was
+		// suspended, or the agent has just started.
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
 	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)):
-		// This host owns the connection or may be using it, and the deleting member did not know of that use.
+		// This host owns the connection or may be using it, and the deleting member did not know of
+		// that use.
 		how = endUnclear
 	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
 	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
 		how = endElsewhere
 	case m.Standby.incoming && m.options.connects():
-		// This host is taking over the traffic, and the old host deletes entries without knowing which are in use here.
+		// This host is taking over the traffic, and the old host deletes entries without knowing
+		// which are in use here.
 		how = endByProxy
 	default:
 		return endDeleted, 0
 	}
-	// A standby may delay the write of cur until a takeover. The element then has an older value, whose difference from cur would
-	// be mistaken for a use. Such an element is deleted without a lookup.
+	// A standby may delay the write of cur until a takeover. The element then has an older value, whose
+	// difference from cur would be mistaken for a use. Such an element is deleted without a lookup.
 	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
 		if held = m.keys.moved(slot); held == 0 {
 			held = m.Values.heldFingerprint(contentOf(cur))
 		}
 		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) {
-			// cur is not written yet, so an unused element still has the value of an earlier entry. Compare with that value.
+			// cur is not written yet, so an unused element still has the value of an earlier entry.
+			// Compare with that value.
 			held = m.keys.prior(slot)
 		}
 	}
 	return how, held
 }
 
-// deleteUnused schedules a lookup of a key whose entry is deleted. The element is then deleted unless a program uses it. The
-// argument held is the fingerprint of the element if it is unused, and how is the cause of the delete.
+// deleteUnused schedules a lookup of a key whose entry is deleted. The element is then deleted
+// unless a program uses it. The argument held is the fingerprint of the element if it is unused,
+// and how is the cause of the delete.
 func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how endCause, now int64) *unsettledKey {
 	m := cs.m
 	if how == endElsewhere && m.Unsettled.find(key) == nil {
@@ -265,27 +279,30 @@ func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how 
 	return u
 }
 
-// spared is the value of unsettledKey.held for an element whose entry is deleted, but that has turned out to be in use and must
-// stay. That field normally holds a value's fingerprint, which never equals spared.
+// spared is the value of unsettledKey.held for an element whose entry is deleted, but that has
+// turned out to be in use and must stay. That field normally holds a value's fingerprint, which
+// never equals spared.
 const spared = absence
 
-// park adds a key to the keys that need a lookup, but schedules none. LastLookups decides when the key is looked up.
+// park adds a key to the keys that need a lookup, but schedules none. LastLookups decides when the
+// key is looked up.
 func (s *Unsettled) park(key string, u *unsettledKey) {
 	s.keys[key], u.parked = u, true
 	s.parked++
 }
 
-// spare notes that an element is in use although its entry is deleted. It schedules a lookup, which publishes the element
-// again.
+// spare notes that an element is in use although its entry is deleted. It schedules a lookup, which
+// publishes the element again.
 func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
-	// The lookup may already be scheduled for a later time. Clearing the flag lets it be scheduled for now.
+	// The lookup may already be scheduled for a later time. Clearing the flag lets it be scheduled
+	// for now.
 	u.held, u.scheduled = spared, false
 	s.schedule(string(key), u, now)
 	s.spared = append(s.spared, string(key))
 }
 
-// Reviving reports whether an element whose entry is deleted has turned out to be in use, and is not published again yet. Until
-// it is, the agent does not know which dependents it needs.
+// Reviving reports whether an element whose entry is deleted has turned out to be in use, and is
+// not published again yet. Until it is, the agent does not know which dependents it needs.
 func (s *Unsettled) Reviving() bool {
 	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
 	return len(s.spared) > 0

@@ -8,36 +8,43 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A connection is often several elements, in one map or in several, and its packets change only one of them, the parent. Nothing
-// in the others, its dependents, shows that they are in use. A link, configured by a line of the option "keeps", leads from a
-// parent to a dependent. The caller follows the links of each parent that is used on any host, and passes the dependents to Keep:
+// A connection is often several elements, in one map or in several, and its packets change only one
+// of them, the parent. Nothing in the others, its dependents, shows that they are in use. A link,
+// configured by a line of the option "keeps", leads from a parent to a dependent. The caller
+// follows the links of each parent that is used on any host, and passes the dependents to Keep:
 //
-//   - They get the owner of their parent. So the connection has one owner, and FateOwn undoes the deletes of all other hosts.
+//   - They get the owner of their parent. So the connection has one owner, and FateOwn undoes the
+//     deletes of all other hosts.
 //   - They do not expire here, and this member refuses their expiry on another member.
-//   - They get a new version now and then, because other members may not know the links. Without Options.Expire, only their
-//     owner gives them one.
-//   - A dependent whose entry has expired stays in the kernel map until the agent has seen all uses of parents up to that time
-//     (Uses.SetWatermark). So an agent that has stalled first sees what is in use, and Keep revives the entry.
+//   - They get a new version now and then, because other members may not know the links. Without
+//     Options.Expire, only their owner gives them one.
+//   - A dependent whose entry has expired stays in the kernel map until the agent has seen all uses
+//     of parents up to that time (Uses.SetWatermark). So an agent that has stalled first sees what
+//     is in use, and Keep revives the entry.
 //
-// A new version must be sent and saved like any change. But a dependent that has a recent version and the right owner gets none,
-// so most calls of Keep only read the store.
+// A new version must be sent and saved like any change. But a dependent that has a recent version
+// and the right owner gets none, so most calls of Keep only read the store.
 //
-// Another member may have changed the dependent's value, and that write may still be on its way here. A version from Keep carries
-// the old value, and must not win over that write. So it never gets the present time. It is either just after the entry's version
-// (two logical steps), or has the time up to which this member has received all writes of the others.
+// Another member may have changed the dependent's value, and that write may still be on its way
+// here. A version from Keep carries the old value, and must not win over that write. So it never
+// gets the present time. It is either just after the entry's version (two logical steps), or has
+// the time up to which this member has received all writes of the others.
 
 const (
-	// renewalsPerExpire is how often within Options.Expire a dependent gets a new version from the member that uses its parent.
-	// The other members renew it half as often, in case that member's configuration lacks the link.
+	// renewalsPerExpire is how often within Options.Expire a dependent gets a new version from the
+	// member that uses its parent. The other members renew it half as often, in case that member's
+	// configuration lacks the link.
 	renewalsPerExpire = 8
-	// parentDelay is how long the delete of a dependent waits before it checks again whether all uses of parents are known.
+	// parentDelay is how long the delete of a dependent waits before it checks again whether all
+	// uses of parents are known.
 	parentDelay = int64(time.Second)
 )
 
-// Keep keeps the dependent with the given key alive, because one of its parents is in use. It may renew the dependent, give it
-// the parent's owner, or revive it after a delete. The argument by is the version that the parent got for that use. now is the
-// present boot time, and wall the present wall time. Keep returns the slot of the dependent's entry, or false if the store has no
-// entry or a tombstone.
+// Keep keeps the dependent with the given key alive, because one of its parents is in use. It may
+// renew the dependent, give it the parent's owner, or revive it after a delete. The argument by is
+// the version that the parent got for that use. now is the present boot time, and wall the present
+// wall time. Keep returns the slot of the dependent's entry, or false if the store has no entry or
+// a tombstone.
 func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, bool) {
 	m := cs.m
 	slot, known := m.Store.Find(key)
@@ -46,20 +53,21 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		// The dependent's entry is deleted. The variable recent says whether the parent's use revives the entry. A pre-existing
-		// parent on another host proves no use, and reviving the dependent for such a parent would make this member the owner.
+		// The dependent's entry is deleted. The variable recent says whether the parent's use
+		// revives the entry. A pre-existing parent on another host proves no use, and reviving the
+		// dependent for such a parent would make this member the owner.
 		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isPreexisting(by))
 		if m.options.Expire == 0 {
-			// The tombstone may be in the name of the parent's owner, as after that owner was absent. The owner then revives the
-			// dependent itself, and so keeps owning it.
+			// The tombstone may be in the name of the parent's owner, as after that owner was
+			// absent. The owner then revives the dependent itself, and so keeps owning it.
 			//
-			// If the dependent is from before this host's agent ran, a use on another host does not revive it. That use does not
-			// show that the dependent's value here is correct.
+			// If the dependent is from before this host's agent ran, a use on another host does not
+			// revive it. That use does not show that the dependent's value here is correct.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
 		}
 		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
-			// The host that receives the connection's packets revives the dependent. If this host did so, too, it would become
-			// the owner.
+			// The host that receives the connection's packets revives the dependent. If this host
+			// did so, too, it would become the owner.
 			recent = false
 		}
 		if recent && by.Member == m.member && !isPreexisting(by) {
@@ -68,12 +76,14 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
 		case m.options.impliesExpiry() && isPreexisting(by) && u.older != nil && u.older.Present:
-			// The parent is from before the agent ran, so the dependent is revived with a version of that kind, too. An ordinary
-			// version would tell the other members that this host carries traffic.
+			// The parent is from before the agent ran, so the dependent is revived with a version
+			// of that kind, too. An ordinary version would tell the other members that this host
+			// carries traffic.
 			cs.Preexisting.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterPreexisting(e.Version), now)
 			m.Unsettled.again(key, now)
 		default:
-			// Record the parent's use. Otherwise the revived entry would count as never having had a parent, and never expire.
+			// Record the parent's use. Otherwise the revived entry would count as never having had
+			// a parent, and never expire.
 			m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0))
 			m.Unsettled.spare(key, u, now)
 		}
@@ -86,9 +96,9 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
-	// A parent from before the agents ran proves no use, and renews nothing. A dependent from before the agents ran is renewed
-	// only if its parent is used by this member, or by the member that published the dependent. Any other member's element may
-	// have another value.
+	// A parent from before the agents ran proves no use, and renews nothing. A dependent from
+	// before the agents ran is renewed only if its parent is used by this member, or by the member
+	// that published the dependent. Any other member's element may have another value.
 	if isPreexisting(by) || isPreexisting(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
@@ -101,15 +111,16 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, isPreexisting(e.Version)
 	if !here && m.options.Expire == 0 {
-		// Without expiry by age, another host's use needs no renewal here. A renewal would also harm: the owner's delete is dated
-		// just after the version that the owner knows, and would lose to a renewal that is still on its way.
+		// Without expiry by age, another host's use needs no renewal here. A renewal would also
+		// harm: the owner's delete is dated just after the version that the owner knows, and would
+		// lose to a renewal that is still on its way.
 		old = false
 	}
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.policy(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
-	// A host that does not know of this use dates its delete one logical step after the entry (Stamps.ofBackdatedDelete). The new
-	// version takes two steps, so that it wins over that delete.
+	// A host that does not know of this use dates its delete one logical step after the entry
+	// (Stamps.ofBackdatedDelete). The new version takes two steps, so that it wins over that delete.
 	next := crdt.Version{Time: e.Version.Time.Next().Next(), Member: by.Member}
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written, e.Version.Time.Wall+1)}
@@ -118,9 +129,10 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	return slot, true
 }
 
-// refuses reports whether the tombstone e, sent by the member from, must not delete the entry cur on this host. If so, it
-// publishes cur again with a newer version. It can refuse two kinds of tombstones: one that another member made in the name of an
-// owner that seemed absent (a delete by proxy), and one for an expiry by age.
+// refuses reports whether the tombstone e, sent by the member from, must not delete the entry cur
+// on this host. If so, it publishes cur again with a newer version. It can refuse two kinds of
+// tombstones: one that another member made in the name of an owner that seemed absent (a delete by
+// proxy), and one for an expiry by age.
 func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	m := cs.m
 	if cs.Preexisting.isCopy(slot) {
@@ -130,20 +142,20 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
 		if m.options.Expire > 0 && isPreexisting(cur.Version) {
-			// The version of cur is from before the agents ran, and has no real time. The new version gets the time of the last
-			// packet. Otherwise the entry could expire at once.
+			// The version of cur is from before the agents ran, and has no real time. The new
+			// version gets the time of the last packet. Otherwise the entry could expire at once.
 			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member {
-			// This host is taking over, but the owner may still get the packets. The new version is only just newer than the
-			// tombstone, so that the owner's writes win over it.
+			// This host is taking over, but the owner may still get the packets. The new version is
+			// only just newer than the tombstone, so that the owner's writes win over it.
 			v.Time = e.Version.Time.Next()
 			cs.ImpliedExpiry.strandIfDependent(slot, now)
 		}
 		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) {
-			// This member becomes the owner, so it must start the element's timer. Only the timer can delete the element, and the
-			// timer is stopped on all hosts but the owner.
+			// This member becomes the owner, so it must start the element's timer. Only the timer
+			// can delete the element, and the timer is stopped on all hosts but the owner.
 			m.out.used(slot, true)
 		}
 		return m.renew(slot, cur, v, now)
@@ -155,19 +167,21 @@ func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int
 		return false
 	}
 	cs.Activity.held = cs.Uses.hidden()
-	// The other members may have discarded the tombstone already, and would then reject a version that is only just newer. So
-	// prolong picks a version after this member's watermark, the time up to which this member has announced all its writes.
+	// The other members may have discarded the tombstone already, and would then reject a version
+	// that is only just newer. So prolong picks a version after this member's watermark, the time
+	// up to which this member has announced all its writes.
 	cs.prolong(slot, cur, cur.Version.Time, now)
 	return true
 }
 
-// prolong gives an entry a new version so that it does not expire, although no use of it is known. The version is later than the
-// given timestamp. It is also later than this member's watermark, the time up to which this member has announced all its writes.
+// prolong gives an entry a new version so that it does not expire, although no use of it is known.
+// The version is later than the given timestamp. It is also later than this member's watermark, the
+// time up to which this member has announced all its writes.
 func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	m := cs.m
 	if cs.endsHere(slot, e) {
-		// Only this host may delete the element, so the caller is asked to check the element's timer. The timer may be stopped,
-		// or may never have been started.
+		// Only this host may delete the element, so the caller is asked to check the element's
+		// timer. The timer may be stopped, or may never have been started.
 		m.out.used(slot, !cs.Owners.owns(e) && !m.options.Pair)
 		e.Version.Member = m.member
 		if cs.Uses.isOrphan(slot) {
@@ -177,9 +191,9 @@ func (cs *Conns) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now
 	m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(0, after), Member: e.Version.Member}, now)
 }
 
-// endsHere reports whether an element must not expire by age, and only this host's program may delete it, because the agent
-// cannot know whether it is in use. Packets may change nothing but the element's timer, or the element may have a parent that the
-// configuration does not link to it.
+// endsHere reports whether an element must not expire by age, and only this host's program may
+// delete it, because the agent cannot know whether it is in use. Packets may change nothing but the
+// element's timer, or the element may have a parent that the configuration does not link to it.
 func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	m := cs.m
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
@@ -188,8 +202,9 @@ func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	return cs.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
 }
 
-// hasActiveParent reports whether a dependent must survive its expiry on another member: either a parent is in use, or this host
-// wrote the dependent recently. A recently written element can look expired to others only if this host's clock is behind.
+// hasActiveParent reports whether a dependent must survive its expiry on another member: either a
+// parent is in use, or this host wrote the dependent recently. A recently written element can look
+// expired to others only if this host's clock is behind.
 func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	m := cs.m
 	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
@@ -197,19 +212,20 @@ func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool
 	}
 	within := func(at int64, d time.Duration) bool { return at != 0 && now-at < int64(cmp.Or(d, m.options.Kept)) }
 	if cur.Version.Member == m.member && m.options.Refresh == 0 && within(m.keys.recent(slot).since, m.options.Expire) {
-		// This host wrote the dependent recently. The rule does not apply with Options.Refresh, where a recent write can rightly
-		// have an old version, with the time of the last packet.
+		// This host wrote the dependent recently. The rule does not apply with Options.Refresh,
+		// where a recent write can rightly have an old version, with the time of the last packet.
 		return true
 	}
-	// An entry's version is older than its last use, so other members always expire the entry a little early. Refusing that
-	// expiry renews the entry for a whole Options.Expire, and the delay adds up along a chain of links. So an expiry is refused
-	// only in the first two thirds of Expire after the parent's use. In the last third, deleteUnused merely delays the element's
+	// An entry's version is older than its last use, so other members always expire the entry a
+	// little early. Refusing that expiry renews the entry for a whole Options.Expire, and the delay
+	// adds up along a chain of links. So an expiry is refused only in the first two thirds of
+	// Expire after the parent's use. In the last third, deleteUnused merely delays the element's
 	// delete until all of Expire has passed.
 	return within(m.keys.last(parentUsedAt, slot), m.options.Expire/3*2)
 }
 
-// endsLater reports whether Options.Expire is set, but e must not expire yet because its value has a time in the future, such as
-// the end of a ban.
+// endsLater reports whether Options.Expire is set, but e must not expire yet because its value has
+// a time in the future, such as the end of a ban.
 func (cs *Conns) endsLater(e crdt.Entry, now int64) bool {
 	m := cs.m
 	return m.options.Expire > 0 && cs.booted != 0 && m.Values.latest(e.Value) > cs.booted+now
@@ -229,9 +245,9 @@ func (r Links) dependents(e crdt.Entry) iter.Seq2[*Map, []byte] {
 // SetLinks says how to find the dependents of this map's entries.
 func (cs *Conns) SetLinks(r Links) { cs.links = r }
 
-// searchDependents schedules lookups of the dependents of the entry in a slot, after a program has inserted or deleted its
-// element. The program has probably done the same to the dependents. Until the next scan of their maps, the agent would know
-// only half of the connection.
+// searchDependents schedules lookups of the dependents of the entry in a slot, after a program has
+// inserted or deleted its element. The program has probably done the same to the dependents. Until
+// the next scan of their maps, the agent would know only half of the connection.
 func (f *Preexisting) searchDependents(slot crdt.Slot, now int64) {
 	e, _ := f.m.Store.At(slot)
 	for to, key := range f.m.Conns.links.dependents(e) {

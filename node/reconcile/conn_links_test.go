@@ -7,8 +7,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// TestKeepLosesNoWrite lets another host change a dependent twice in a short time, while this member renews it knowing only the
-// first change. The second change must win, even if this host's clock is ahead.
+// TestKeepLosesNoWrite lets another host change a dependent twice in a short time, while this
+// member renews it knowing only the first change. The second change must win, even if this host's
+// clock is ahead.
 func TestKeepLosesNoWrite(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 4 * time.Second} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -29,8 +30,9 @@ func TestKeepLosesNoWrite(t *testing.T) {
 	}
 }
 
-// TestKeepAfterCut lets another host change a dependent during a partition, while this host goes on using the dependent's parent
-// for a long time. The change must win when it arrives, and the dependent must not expire here before that.
+// TestKeepAfterCut lets another host change a dependent during a partition, while this host goes on
+// using the dependent's parent for a long time. The change must win when it arrives, and the
+// dependent must not expire here before that.
 func TestKeepAfterCut(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	if _, won, err := m.Receive(remoteEntry(1, agingStart), "other", false, agingStart); !won || err != nil {
@@ -60,8 +62,8 @@ func TestKeepAfterCut(t *testing.T) {
 	}
 }
 
-// TestKeepRefusesExpiry lets a dependent expire on another member while its parent is in use here. The dependent must stay, and
-// get a newer version for the other members.
+// TestKeepRefusesExpiry lets a dependent expire on another member while its parent is in use here.
+// The dependent must stay, and get a newer version for the other members.
 func TestKeepRefusesExpiry(t *testing.T) {
 	for idle, want := range map[time.Duration]bool{time.Minute: true, 3 * time.Hour: false} {
 		m := newMap(Options{Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -79,8 +81,9 @@ func TestKeepRefusesExpiry(t *testing.T) {
 	}
 }
 
-// TestExpiredInOwnName stalls an agent while a program uses a connection. The other members renew the dependent in this member's
-// name for a while, and then let it expire. The dependent must stay here if its parent is in use now.
+// TestExpiredInOwnName stalls an agent while a program uses a connection. The other members renew
+// the dependent in this member's name for a while, and then let it expire. The dependent must stay
+// here if its parent is in use now.
 func TestExpiredInOwnName(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 40 * time.Second, Kept: 10 * time.Second})
@@ -110,8 +113,8 @@ func TestExpiredInOwnName(t *testing.T) {
 	}
 }
 
-// TestDeletedElsewhereWhileKept lets two hosts each use a parent of the same dependent. The other host does not know of this
-// host's use, and deletes the dependent when its own use is over.
+// TestDeletedElsewhereWhileKept lets two hosts each use a parent of the same dependent. The other
+// host does not know of this host's use, and deletes the dependent when its own use is over.
 func TestDeletedElsewhereWhileKept(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -147,8 +150,9 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 	}
 }
 
-// TestEarlyExpiryAddsNoTime lets a dependent expire a little early on another member. The element must stay here for
-// Options.Expire after its parent's last use, and no longer, unless a parent is used again.
+// TestEarlyExpiryAddsNoTime lets a dependent expire a little early on another member. The element
+// must stay here for Options.Expire after its parent's last use, and no longer, unless a parent is
+// used again.
 func TestEarlyExpiryAddsNoTime(t *testing.T) {
 	for _, keptAgain := range []bool{false, true} {
 		m := newMap(Options{Expire: time.Minute, Kept: 10 * time.Second})

@@ -1,30 +1,34 @@
 package reconcile
 
-// ages reports whether the age of an entry matters in this map. It does if a use renews entries, if they live only as long as a
-// parent, or if an idle time or a timer deletes them.
+// ages reports whether the age of an entry matters in this map. It does if a use renews entries, if
+// they live only as long as a parent, or if an idle time or a timer deletes them.
 func (o *Options) ages() bool {
 	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.IdleTimeout > 0 || o.movesTimers()
 }
 
-// connects reports whether the elements are parts of connections: each has one owner, and gets new versions while it is in use.
+// connects reports whether the elements are parts of connections: each has one owner, and gets new
+// versions while it is in use.
 func (o *Options) connects() bool { return o.OneHost && o.ages() || o.Kept > 0 }
 
-// owned reports whether each entry belongs to the one host that last wrote or used it, its owner. An example of entries without
-// owners is a table of rules that an active host and its standby share: a delete on the active host is always replicated.
+// owned reports whether each entry belongs to the one host that last wrote or used it, its owner.
+// An example of entries without owners is a table of rules that an active host and its standby
+// share: a delete on the active host is always replicated.
 func (o *Options) owned() bool {
 	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers())
 }
 
-// impliesExpiry reports whether the agent deletes the entries that no program will ever delete, such as the idle connections of
-// a host that has died. Options.IdleTimeout turns this implied expiry on, unless Options.Expire deletes all old entries anyway.
+// impliesExpiry reports whether the agent deletes the entries that no program will ever delete,
+// such as the idle connections of a host that has died. Options.IdleTimeout turns this implied
+// expiry on, unless Options.Expire deletes all old entries anyway.
 func (o *Options) impliesExpiry() bool { return o.IdleTimeout > 0 && o.Expire == 0 }
 
-// endsByOthers reports whether this host's programs cannot be relied on to delete an element that was replicated from another
-// host. They cannot find a dependent once its parent is gone, and a timer that the agent has stopped never fires.
+// endsByOthers reports whether this host's programs cannot be relied on to delete an element that
+// was replicated from another host. They cannot find a dependent once its parent is gone, and a
+// timer that the agent has stopped never fires.
 func (o *Options) endsByOthers() bool { return o.Kept > 0 || o.movesTimers() }
 
-// tracksUse reports whether the options, or a bpf_timer in the value, suggest that elements are deleted once no packet uses
-// them.
+// tracksUse reports whether the options, or a bpf_timer in the value, suggest that elements are
+// deleted once no packet uses them.
 func (o *Options) tracksUse() bool {
 	return o.Refresh > 0 || o.Kept > 0 || o.IdleTimeout > 0 || o.Timer > 0 || o.HasTimer
 }

@@ -6,30 +6,34 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// The owner of an entry is the member that its version names: the one whose host last wrote or used the element. While the owner
-// is in the cluster, only its deletes are replicated (FateOwn). Without the owner, another member deletes the entry by proxy: it
-// makes the tombstone that the owner would have made, with the next version and in the owner's name. It does so in three cases:
+// The owner of an entry is the member that its version names: the one whose host last wrote or used
+// the element. While the owner is in the cluster, only its deletes are replicated (FateOwn).
+// Without the owner, another member deletes the entry by proxy: it makes the tombstone that the
+// owner would have made, with the next version and in the owner's name. It does so in three cases:
 //
 //   - A program deletes the element, and the owner has left the cluster, was removed or is forgotten.
 //   - The owner has been absent for Options.IdleTimeout, and no other host has used the element.
-//   - A member that has missed a delete sends the entry again after its tombstone was collected, see Stamps.TombstoneFor.
+//   - A member that has missed a delete sends the entry again after its tombstone was collected,
+//     see Stamps.TombstoneFor.
 //
-// All members make the same tombstone, and any later use wins over it. The owner's program may still be forwarding while its
-// agent is down. So the owner refuses a tombstone in its name for an element that its kernel map has, and publishes the element
-// again. It needs no saved state for that. If the connection has ended after all, the owner's own cleanup deletes the entry.
+// All members make the same tombstone, and any later use wins over it. The owner's program may
+// still be forwarding while its agent is down. So the owner refuses a tombstone in its name for an
+// element that its kernel map has, and publishes the element again. It needs no saved state for
+// that. If the connection has ended after all, the owner's own cleanup deletes the entry.
 //
-// HAZARD: an owner that runs an earlier release applies such a tombstone, and keeps the element only if it sees a use. So a
-// member of such a release does not count as absent while it is expected back.
+// HAZARD: an owner that runs an earlier release applies such a tombstone, and keeps the element only if
+// it sees a use. So a member of such a release does not count as absent while it is expected back.
 
-// Presence is what this member knows about whether another member is alive. The zero value means that it is alive, or may be.
+// Presence is what this member knows about whether another member is alive. The zero value means
+// that it is alive, or may be.
 type Presence struct {
 	AbsentSince int64 // boot time: when any member last had contact with the absent member; 0 if the member is alive
 	Gone        bool  // the member is absent, and has left, was removed or is forgotten
 	Unmet       bool  // this agent has just started, and does not know yet whether the member is alive
 }
 
-// Owners knows which owners of entries are absent. It also recognises a delete by proxy: a tombstone that another member has
-// made in an absent owner's name.
+// Owners knows which owners of entries are absent. It also recognises a delete by proxy: a
+// tombstone that another member has made in an absent owner's name.
 type Owners struct {
 	options     *Options
 	store       *crdt.Store
@@ -44,7 +48,8 @@ type Owners struct {
 	known map[string]Presence          // a cache of the answers of ask
 }
 
-// Update sets the function that returns the Presence of a member. Owners caches each answer until the next Update.
+// Update sets the function that returns the Presence of a member. Owners caches each answer until
+// the next Update.
 func (o *Owners) Update(ask func(member string) Presence) {
 	o.ask = ask
 	clear(o.known)
@@ -65,15 +70,16 @@ func (o *Owners) Presence(member string) Presence {
 	return p
 }
 
-// Owns reports whether a key's entry has a version of this member: the element was last written or used here, or pre-existed
-// here.
+// Owns reports whether a key's entry has a version of this member: the element was last written or
+// used here, or pre-existed here.
 func (o *Owners) Owns(key []byte) bool {
 	e, known := o.store.Get(key)
 	return known && e.Version.Member == o.member
 }
 
-// owns reports whether this host has written or used an element last. An element that was in the kernel map before the agent
-// started (a pre-existing one) does not count, because any host can have written it.
+// owns reports whether this host has written or used an element last. An element that was in the
+// kernel map before the agent started (a pre-existing one) does not count, because any host can
+// have written it.
 func (o *Owners) owns(e crdt.Entry) bool {
 	return e.Version.Member == o.member && !isPreexisting(e.Version)
 }
@@ -82,9 +88,9 @@ func (o *Owners) isAbsent(member string) bool {
 	return o.options.owned() && o.Presence(member).AbsentSince != 0
 }
 
-// byProxy returns the version of the tombstone with which another member deletes an entry in its owner's name. v is the entry's
-// version. If v marks an element from before the agents ran, so does the result, and each host that had the key then refuses the
-// tombstone.
+// byProxy returns the version of the tombstone with which another member deletes an entry in its
+// owner's name. v is the entry's version. If v marks an element from before the agents ran, so does
+// the result, and each host that had the key then refuses the tombstone.
 func byProxy(v crdt.Version) crdt.Version {
 	if isPreexisting(v) && v.Time.Wall != 0 {
 		v.Time.Logical += preexistingStep - 1
@@ -92,22 +98,25 @@ func byProxy(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
 }
 
-// endsByProxy reports whether the tombstone e would delete an element that belongs to this host, although this member had no
-// part in the delete. For example, another member took this one for dead, and deleted in its name. cur is the stored entry, and
-// from is the sender of e. wall and now are the present as wall time and as boot time.
+// endsByProxy reports whether the tombstone e would delete an element that belongs to this host,
+// although this member had no part in the delete. For example, another member took this one for
+// dead, and deleted in its name. cur is the stored entry, and from is the sender of e. wall and now
+// are the present as wall time and as boot time.
 func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bool {
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
-		// The tombstone is old enough to be an expiry, so this host applies it, too. The exception is a pre-existing element that
-		// has had a recent packet: no agent was running to publish that use. A time in the future, such as the end of a ban,
-		// proves no packet, so it does not protect the element from a tombstone in another member's name.
+		// The tombstone is old enough to be an expiry, so this host applies it, too. The exception
+		// is a pre-existing element that has had a recent packet: no agent was running to publish
+		// that use. A time in the future, such as the end of a ban, proves no packet, so it does
+		// not protect the element from a tombstone in another member's name.
 		idle := time.Duration(wall - o.lastPacket(cur))
 		return cur.Version.Member == o.member && isPreexisting(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
 	}
 	switch {
-	// Entries have no owners here, but the sender may be configured differently, and delete in this member's name.
+	// Entries have no owners here, but the sender may be configured differently, and delete in this
+	// member's name.
 	case !o.options.owned():
 		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
 	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
@@ -120,9 +129,10 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 		// A member that has just sent e is alive, whatever its cached Presence says.
 		absent := from != e.Version.Member && o.isAbsent(e.Version.Member)
 		return o.options.impliesExpiry() && absent || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
-	// The tombstone names another member. A new owner would have used the element first, so its tombstone would have a later
-	// time. A tombstone whose time directly follows this member's version is from an earlier release, which answers in that way
-	// when it receives an entry whose tombstone it has collected.
+	// The tombstone names another member. A new owner would have used the element first, so its
+	// tombstone would have a later time. A tombstone whose time directly follows this member's
+	// version is from an earlier release, which answers in that way when it receives an entry whose
+	// tombstone it has collected.
 	case e.Version.Member != o.member:
 		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
 	case e.Version == cur.Version: // A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
@@ -131,9 +141,10 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	return true
 }
 
-// hasEndedHere reports whether a program has deleted another member's element while this host was receiving the traffic in a
-// handover, and no packet has used the element since. The agent restores such an element. But it must not refuse the owner's
-// later delete, because a new connection may have the port by then. u is the state of the key's pending lookup, or nil.
+// hasEndedHere reports whether a program has deleted another member's element while this host was
+// receiving the traffic in a handover, and no packet has used the element since. The agent restores
+// such an element. But it must not refuse the owner's later delete, because a new connection may
+// have the port by then. u is the state of the key's pending lookup, or nil.
 func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) bool {
 	if cur.Version.Member == o.member || o.options.Refresh == 0 { // Without Options.Refresh, the agent cannot detect a packet.
 		return false
@@ -142,24 +153,26 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 	return missing || o.keys.last(undoneAt, slot) > o.keys.last(usedHere, slot)
 }
 
-// isLaterConnection reports whether an element that the agent found at its start is a newer connection than the one that the
-// tombstone e deleted. That is so if the element's last packet came more than Options.IdleTimeout after e, and the element has
-// been idle for less than Options.IdleTimeout. wall is the present wall time.
+// isLaterConnection reports whether an element that the agent found at its start is a newer
+// connection than the one that the tombstone e deleted. That is so if the element's last packet
+// came more than Options.IdleTimeout after e, and the element has been idle for less than
+// Options.IdleTimeout. wall is the present wall time.
 func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	packet, timeout := o.values.latest(found.Value), o.options.IdleTimeout
 	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
 }
 
-// outlivesTombstone reports whether an element stays in a kernel map that the agent has just opened, although its entry e is a
-// tombstone in this member's name. Another member may have made the tombstone in that name while the agent had no kernel map. Or
-// the tombstone belongs to the earlier kernel map, and the element is a new connection.
+// outlivesTombstone reports whether an element stays in a kernel map that the agent has just
+// opened, although its entry e is a tombstone in this member's name. Another member may have made
+// the tombstone in that name while the agent had no kernel map. Or the tombstone belongs to the
+// earlier kernel map, and the element is a new connection.
 func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
 	return e.Deleted && e.Version.Member == o.member && o.options.connects() && o.options.Updates == FateSpread && !o.options.Copies
 }
 
-// abandoned returns the boot time since which the owner of the live entry e is absent, if no program is left to delete the entry
-// and the agent must do so. Otherwise it returns 0. An entry whose value has a time after wall, such as the end of a ban, is not
-// abandoned.
+// abandoned returns the boot time since which the owner of the live entry e is absent, if no
+// program is left to delete the entry and the agent must do so. Otherwise it returns 0. An entry
+// whose value has a time after wall, such as the end of a ban, is not abandoned.
 func (o *Owners) abandoned(slot crdt.Slot, e crdt.Entry, wall int64) int64 {
 	if !o.options.impliesExpiry() {
 		return 0

@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestDeleteOfWhatOthersUse ends a connection of this host, together with a dependent that another host has used since for a
-// connection of its own. This agent did not know of that use, because of a partition or because it was not running. The
-// dependent must stay.
+// TestDeleteOfWhatOthersUse ends a connection of this host, together with a dependent that another
+// host has used since for a connection of its own. This agent did not know of that use, because of
+// a partition or because it was not running. The dependent must stay.
 func TestDeleteOfWhatOthersUse(t *testing.T) {
 	options := Options{Deletes: FateOwn, OneHost: true, Kept: 10 * time.Second}
 	for _, running := range []bool{true, false} {
@@ -50,8 +50,8 @@ func TestDeleteOfWhatOthersUse(t *testing.T) {
 	}
 }
 
-// TestExpiredTooSoon covers a host whose clock is behind, so that an element which it has just written looks expired to another
-// member.
+// TestExpiredTooSoon covers a host whose clock is behind, so that an element which it has just
+// written looks expired to another member.
 func TestExpiredTooSoon(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: time.Minute, Kept: 10 * time.Second})
 	now := agingStart
@@ -81,8 +81,9 @@ func TestOwnExpiry(t *testing.T) {
 	}
 }
 
-// TestDropEvictedConnection lets an LRU map evict a connection of this host, and the member then remove the entry from the store
-// to save memory (LRU.Drop). Another host has used the connection meanwhile, and that use must win when it arrives.
+// TestDropEvictedConnection lets an LRU map evict a connection of this host, and the member then
+// remove the entry from the store to save memory (LRU.Drop). Another host has used the connection
+// meanwhile, and that use must win when it arrives.
 func TestDropEvictedConnection(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	for _, kind := range []mapwatch.Kind{mapwatch.Updated, mapwatch.Evicted} {
@@ -104,9 +105,10 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 }
 
-// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later. The kernel's reports of the two
-// changes arrive in reverse order. The tombstone of a connection gets a time just after the stored entry's, so the tombstone is
-// older than the change. The element must stay deleted nevertheless.
+// TestLateRecordOfUse lets a program change an element, and another CPU delete it a moment later.
+// The kernel's reports of the two changes arrive in reverse order. The tombstone of a connection
+// gets a time just after the stored entry's, so the tombstone is older than the change. The element
+// must stay deleted nevertheless.
 func TestLateRecordOfUse(t *testing.T) {
 	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)

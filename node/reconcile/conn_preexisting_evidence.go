@@ -9,7 +9,8 @@ import (
 // Writers is a set of members whose programs change maps.
 type Writers map[string]bool
 
-// Add adds the members that have written or used a live entry of a store. Members with equal stores get the same result.
+// Add adds the members that have written or used a live entry of a store. Members with equal stores
+// get the same result.
 func (w Writers) Add(store *crdt.Store) {
 	last := ""
 	for slot := range store.Slots() {
@@ -20,7 +21,8 @@ func (w Writers) Add(store *crdt.Store) {
 	}
 }
 
-// evidence is the kind of observation that decides between two pre-existing elements. The strongest kind comes first.
+// evidence is the kind of observation that decides between two pre-existing elements. The strongest
+// kind comes first.
 type evidence uint8
 
 const (
@@ -28,14 +30,16 @@ const (
 	byWrites                  // programs change this map on one of the two hosts only
 	byTraffic                 // only one of the two hosts has programs that change any map at all
 	byBytes                   // one element is a blank if single bytes are compared, instead of words of 4 bytes
-	// One value has the later time. That is weak, because a loader may write the present time into unused elements.
+	// One value has the later time. That is weak, because a loader may write the present time into
+	// unused elements.
 	byTime
 	byName // there is no evidence, and the member whose name sorts first wins
 )
 
-// weigh decides between the values a and b, which memberA and memberB had under one key before their agents ran. order is
-// positive if a wins. writers has the members whose programs change this map, and anywhere those whose programs change any map.
-// weigh reads only replicated data, because two members with different results would outbid each other indefinitely.
+// weigh decides between the values a and b, which memberA and memberB had under one key before
+// their agents ran. order is positive if a wins. writers has the members whose programs change this
+// map, and anywhere those whose programs change any map. weigh reads only replicated data, because
+// two members with different results would outbid each other indefinitely.
 func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhere Writers) (order int, by evidence) {
 	orders := [...]int{
 		byContent: fuller(a, b, false),
@@ -53,12 +57,13 @@ func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhe
 	return 0, byName
 }
 
-// fuller returns 1 if b looks like a blank of a, a value that a loader has prepared and no program has filled in. That is so if
-// a is nonzero in each word of 4 bytes in which b is, and in at least one more. Nonzero words may differ, as an ID or the time
-// of loading does. fuller returns -1 if a is a blank of b, and else 0.
+// fuller returns 1 if b looks like a blank of a, a value that a loader has prepared and no program
+// has filled in. That is so if a is nonzero in each word of 4 bytes in which b is, and in at least
+// one more. Nonzero words may differ, as an ID or the time of loading does. fuller returns -1 if a
+// is a blank of b, and else 0.
 //
-// With inWords, a word also counts as zero if it is the other value's word with some bytes zeroed. Two numbers can look like
-// that by chance.
+// With inWords, a word also counts as zero if it is the other value's word with some bytes zeroed.
+// Two numbers can look like that by chance.
 func fuller(a, b []byte, inWords bool) int {
 	var moreA, moreB bool
 	for at := 0; at < min(len(a), len(b)); at += 4 {

@@ -2,16 +2,18 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// If the configuration changes a map's fields, the map gets a new store, because the old entries no longer fit. The first scan
-// then takes all elements for pre-existing, so an outdated replica on another host would be as good as the original. To prevent
-// that, the writes and deletes of this host retain their times from the old store. Such a version is called recalled. It is no
-// sign of present traffic. It wins over a pre-existing element, unless only that element's host carries traffic.
+// If the configuration changes a map's fields, the map gets a new store, because the old entries no
+// longer fit. The first scan then takes all elements for pre-existing, so an outdated replica on
+// another host would be as good as the original. To prevent that, the writes and deletes of this host
+// retain their times from the old store. Such a version is called recalled. It is no sign of present
+// traffic. It wins over a pre-existing element, unless only that element's host carries traffic.
 //
-// HAZARD: the change may also give the keys another form, or a tombstone may be collected before the last host is reconfigured.
-// The key then counts as pre-existing, and the rules of conn_preexisting.go decide.
+// HAZARD: the change may also give the keys another form, or a tombstone may be collected before
+// the last host is reconfigured. The key then counts as pre-existing, and the rules of
+// conn_preexisting.go decide.
 
-// recalledBit is set in the logical time of a version whose time was carried over from before the map's fields were
-// reconfigured.
+// recalledBit is set in the logical time of a version whose time was carried over from before the
+// map's fields were reconfigured.
 const recalledBit = 1 << 24
 
 func isRecalled(v crdt.Version) bool { return v.Time.Logical&recalledBit != 0 && !isPreexisting(v) }
@@ -22,14 +24,15 @@ type recalled struct {
 	own, deleted bool
 }
 
-// Recall remembers the time of an entry from before the map's fields were reconfigured, so that the element keeps its age in the
-// new store. The kernel map must be the same. Call Recall before the first scan. It does not retain the memory of e.
+// Recall remembers the time of an entry from before the map's fields were reconfigured, so that the
+// element keeps its age in the new store. The kernel map must be the same. Call Recall before the
+// first scan. It does not retain the memory of e.
 func (f *Preexisting) Recall(e crdt.Entry) {
 	o, own := &f.m.options, e.Version.Member == f.m.member
 	switch {
 	case isPreexisting(e.Version):
-	// Of other members' entries, remember only the tombstones whose keys the agent has deleted from this kernel map. If the
-	// kernel map has such a key again, a program of this host has written it.
+	// Of other members' entries, remember only the tombstones whose keys the agent has deleted from
+	// this kernel map. If the kernel map has such a key again, a program of this host has written it.
 	case !own && (!e.Deleted || Dropped(e) || o.SendOnly):
 	case o.Expire > 0: // With the old time, an element could expire although it is in use: the old fields may have hidden the use.
 	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
@@ -41,9 +44,10 @@ func (f *Preexisting) Recall(e crdt.Entry) {
 	}
 }
 
-// versionOf returns the version of an element for which the store has no entry: a pre-existing version, or one based on the time
-// that Recall has remembered. That time is advanced by two logical steps, because a program may have changed the element since.
-// A standby uses no remembered time of a live entry, because its connections have moved to the other host.
+// versionOf returns the version of an element for which the store has no entry: a pre-existing
+// version, or one based on the time that Recall has remembered. That time is advanced by two
+// logical steps, because a program may have changed the element since. A standby uses no remembered
+// time of a live entry, because its connections have moved to the other host.
 func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	if r, known := f.recalled[string(key)]; known && (r.deleted || !f.m.Standby.Idle()) {
 		t := r.time.Next().Next()
@@ -53,9 +57,10 @@ func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	return f.m.Stamps.imported()
 }
 
-// endRecall puts this member's tombstones from before the reconfiguration of the fields into the new store, unless the first
-// scan has found their keys. The active host of a pair does so for the tombstones of all members: if the standby was
-// reconfigured first, the active host has meanwhile deleted entries in the standby's name.
+// endRecall puts this member's tombstones from before the reconfiguration of the fields into the
+// new store, unless the first scan has found their keys. The active host of a pair does so for the
+// tombstones of all members: if the standby was reconfigured first, the active host has meanwhile
+// deleted entries in the standby's name.
 func (f *Preexisting) endRecall() {
 	m := f.m
 	active := m.options.Pair && m.Standby.alone()

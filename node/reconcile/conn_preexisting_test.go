@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestPreexistingTombstoneAfterUse lets another host delete its pre-existing element before it has merged this host's use of
-// the key.
+// TestPreexistingTombstoneAfterUse lets another host delete its pre-existing element before it has
+// merged this host's use of the key.
 func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	m, now := newMap(Options{Deletes: FateOwn, OneHost: true}), agingStart
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
@@ -20,8 +20,9 @@ func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	}
 }
 
-// TestKeepOfPreexisting checks that a pre-existing dependent of this member gets an ordinary version if this host uses its
-// parent. A use on another host, or a parent that is itself pre-existing, must leave the dependent's version pre-existing.
+// TestKeepOfPreexisting checks that a pre-existing dependent of this member gets an ordinary
+// version if this host uses its parent. A use on another host, or a parent that is itself
+// pre-existing, must leave the dependent's version pre-existing.
 func TestKeepOfPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	used := crdt.Timestamp{Wall: now}
@@ -42,8 +43,9 @@ func TestKeepOfPreexisting(t *testing.T) {
 	}
 }
 
-// TestPartnerOfPreexistingIsPreexisting covers an element that is replicated only once an entry refers to it. If that entry is
-// pre-existing, the element must count as pre-existing, too, even if the entry's version has a wall time.
+// TestPartnerOfPreexistingIsPreexisting covers an element that is replicated only once an entry
+// refers to it. If that entry is pre-existing, the element must count as pre-existing, too, even if
+// the entry's version has a wall time.
 func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, found := range map[crdt.Timestamp]bool{
@@ -61,9 +63,10 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingParentSparesNothing lets another member refuse the delete of its pre-existing connection, and publish the
-// connection again. The parent arrives here before the dependent. Its arrival is not a use of the connection, so this member must
-// not revive the deleted dependent and become its owner.
+// TestPreexistingParentSparesNothing lets another member refuse the delete of its pre-existing
+// connection, and publish the connection again. The parent arrives here before the dependent. Its
+// arrival is not a use of the connection, so this member must not revive the deleted dependent and
+// become its owner.
 func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
@@ -85,8 +88,8 @@ func TestPreexistingParentSparesNothing(t *testing.T) {
 	}
 }
 
-// TestOverwrittenTimeIsCounted checks that Overrides counts a pre-existing element that differs from the winning entry only in
-// a time, because the element is overwritten.
+// TestOverwrittenTimeIsCounted checks that Overrides counts a pre-existing element that differs
+// from the winning entry only in a time, because the element is overwritten.
 func TestOverwrittenTimeIsCounted(t *testing.T) {
 	m, now := newMap(Options{Refresh: time.Second}), agingStart
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -100,9 +103,10 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 	}
 }
 
-// TestPartnerOfRecalledIsPreexisting covers an element that is replicated only once an entry refers to it. If that entry is from
-// before a reconfiguration of the fields, the element must count as pre-existing. With a fresh version, an old element would win
-// over what other hosts have written since.
+// TestPartnerOfRecalledIsPreexisting covers an element that is replicated only once an entry refers
+// to it. If that entry is from before a reconfiguration of the fields, the element must count as
+// pre-existing. With a fresh version, an old element would win over what other hosts have written
+// since.
 func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	m := newMap(Options{})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
@@ -114,9 +118,10 @@ func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	}
 }
 
-// TestPreexistingBeforeTheRole lets an agent that has no saved state and no role yet send a pre-existing element. Another member
-// answers that the key was deleted. The element must stay only if it has had a recent packet. Its version must remain
-// pre-existing, so that it overwrites no other host's write.
+// TestPreexistingBeforeTheRole lets an agent that has no saved state and no role yet send a
+// pre-existing element. Another member answers that the key was deleted. The element must stay only
+// if it has had a recent packet. Its version must remain pre-existing, so that it overwrites no
+// other host's write.
 func TestPreexistingBeforeTheRole(t *testing.T) {
 	for at, stays := range map[time.Duration]bool{-30 * time.Second: true, -30 * time.Minute: false, time.Hour: false} {
 		m, now := newMap(Options{OneHost: true, Pair: true, Refresh: 5 * time.Second, Expire: time.Minute}), agingStart

@@ -6,9 +6,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// afterPreexisting returns a version that wins over v, but still marks its element as one from before the agents ran. Its time
-// is recent enough that no member has collected the tombstones of that time. It is also early enough to lose to each write that
-// has not reached this member yet.
+// afterPreexisting returns a version that wins over v, but still marks its element as one from
+// before the agents ran. Its time is recent enough that no member has collected the tombstones of
+// that time. It is also early enough to lose to each write that has not reached this member yet.
 func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: preexistingFrom}
 	if t.Wall == v.Time.Wall {
@@ -17,20 +17,21 @@ func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: t, Member: s.member}
 }
 
-// ofRestore returns the version with which the agent restores a deleted dependent. The argument ended is the version of the
-// dependent's tombstone. Another host may have given the key to a new connection since the delete, so the result loses to each
-// write that this member may not have received yet.
+// ofRestore returns the version with which the agent restores a deleted dependent. The argument ended
+// is the version of the dependent's tombstone. Another host may have given the key to a new connection
+// since the delete, so the result loses to each write that this member may not have received yet.
 func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
 	return crdt.Version{Time: crdt.Timestamp{Wall: max(ended.Time.Wall, s.progress.Complete(s.member), s.progress.Floor()) + 1}, Member: s.member}
 }
 
-// ofUse returns the version with which this host publishes that it has used an element. If the value stores the time of the last
-// packet, the version gets that time, not the time of the scan. So the host that used the element last becomes its owner,
-// whichever host scans first.
+// ofUse returns the version with which this host publishes that it has used an element. If the
+// value stores the time of the last packet, the version gets that time, not the time of the scan.
+// So the host that used the element last becomes its owner, whichever host scans first.
 func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 	if s.options.OneHost && !s.values.untimed() {
 		at, by := s.values.later(kernel.Value, e.Value)
-		// A time in the future is a deadline, which each packet moves on. The version advances as far as the deadline has.
+		// A time in the future is a deadline, which each packet moves on. The version advances as
+		// far as the deadline has.
 		if at >= wall {
 			at = madeAt(e.Version) + int64(by)
 		}
@@ -41,15 +42,17 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 	return s.version(wall, e.Version.Time)
 }
 
-// TombstoneFor returns the tombstone to send back to a member that has sent e, after Map.Receive has refused e with
-// crdt.ErrDeleted. wall is the present.
+// TombstoneFor returns the tombstone to send back to a member that has sent e, after Map.Receive
+// has refused e with crdt.ErrDeleted. wall is the present.
 //
-// The tombstone of a long-idle connection is collected at once, because the tombstone has the time of the connection's last use.
-// So a member that has missed the delete learns of it only by this answer.
+// The tombstone of a long-idle connection is collected at once, because the tombstone has the time of
+// the connection's last use. So a member that has missed the delete learns of it only by this answer.
 //
-// A tombstone with exactly the version of e means that e has expired. A member on whose host e's parent is in use refuses that
-// tombstone. If e is too recent to have expired, a program has deleted it, and the tombstone gets the next version. The owner may
-// have had no part in that delete, so the tombstone is in the owner's name, which lets the owner refuse it (see conn_owners.go).
+// A tombstone with exactly the version of e means that e has expired. A member on whose host e's
+// parent is in use refuses that tombstone. If e is too recent to have expired, a program has
+// deleted it, and the tombstone gets the next version. The owner may have had no part in that
+// delete, so the tombstone is in the owner's name, which lets the owner refuse it (see
+// conn_owners.go).
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {

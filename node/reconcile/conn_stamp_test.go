@@ -10,9 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestMissedEnd covers an element that has been idle for longer than members keep tombstones. One member deletes it, and the
-// other member misses the delete and sends the element again. The members must agree at once. If a program deleted the element,
-// both must delete it. If it expired on a member that did not know its last use, both must have it again.
+// TestMissedEnd covers an element that has been idle for longer than members keep tombstones. One
+// member deletes it, and the other member misses the delete and sends the element again. The
+// members must agree at once. If a program deleted the element, both must delete it. If it expired
+// on a member that did not know its last use, both must have it again.
 func TestMissedEnd(t *testing.T) {
 	const remembered, idle, expire = time.Hour, 90 * time.Minute, 3 * time.Hour
 	for _, expired := range []bool{false, true} {

@@ -14,13 +14,16 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// These tests simulate one connection of a NAT on two hosts. The connection has two or three elements, each in its own map. The
-// first is the session, whose last byte is the time of its last packet. No packet changes the other two, called the answer and
-// the binding. Both hosts have all elements. The packets come to one host, and move to the other. Each host has an agent, and a
-// cleanup daemon or timers that delete what looks idle there. Any of these may stall, and the hosts may be cut off from each
-// other for any time, but packets always arrive. The host without packets may die and come back empty.
+// These tests simulate one connection of a NAT on two hosts. The connection has two or three
+// elements, each in its own map. The first is the session, whose last byte is the time of its last
+// packet. No packet changes the other two, called the answer and the binding. Both hosts have all
+// elements. The packets come to one host, and move to the other. Each host has an agent, and a
+// cleanup daemon or timers that delete what looks idle there. Any of these may stall, and the hosts
+// may be cut off from each other for any time, but packets always arrive. The host without packets
+// may die and come back empty.
 //
-// The law: on the host that gets the packets, all elements stay. Once the packets have ended, no host has any element.
+// The law: on the host that gets the packets, all elements stay. Once the packets have ended, no
+// host has any element.
 
 const (
 	connectionRefresh = 5 * time.Second
@@ -143,7 +146,8 @@ func (c *connection) packet() {
 	}
 }
 
-// askTimer calls TimerRuns if the session's timer is running, as the event loop does in a scan and before a lookup.
+// askTimer calls TimerRuns if the session's timer is running, as the event loop does in a scan and
+// before a lookup.
 func (c *connection) askTimer(h *endpoint) {
 	if h.kernel[0].Present && h.maps[0].Conns.AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
@@ -155,7 +159,8 @@ func (h *endpoint) isWhole() bool {
 	return !slices.ContainsFunc(h.kernel, func(c Content) bool { return !c.Present })
 }
 
-// carryOut does the writes and other work that a host's Maps ask for in their Ready, as the event loop does.
+// carryOut does the writes and other work that a host's Maps ask for in their Ready, as the event
+// loop does.
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
@@ -201,7 +206,8 @@ func (c *connection) carryOut(h *endpoint) {
 	}
 }
 
-// keep tells the maps of the session's dependents that the session was used, once for each of the given versions.
+// keep tells the maps of the session's dependents that the session was used, once for each of the
+// given versions.
 func (c *connection) keep(h *endpoint, used ...crdt.Version) {
 	for _, by := range used {
 		for _, m := range h.maps[1:] { // Each element has a link to the next one.
@@ -285,8 +291,8 @@ func (c *connection) tell(from int) {
 	c.carryOut(to)
 }
 
-// connectionSteps lists the events of the simulation. Each function returns false if its event is impossible in the present
-// state.
+// connectionSteps lists the events of the simulation. Each function returns false if its event is
+// impossible in the present state.
 var connectionSteps = []struct {
 	name string
 	do   func(c *connection) bool
@@ -303,8 +309,8 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
-		// Do not move the packets to a host on which the answer (the element in map 1) has expired and is about to be deleted.
-		// Without links, nothing would revive that element.
+		// Do not move the packets to a host on which the answer (the element in map 1) has expired
+		// and is about to be deleted. Without links, nothing would revive that element.
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}
@@ -314,8 +320,8 @@ var connectionSteps = []struct {
 	{"the other dies", func(c *connection) bool {
 		c.hosts[1-c.carrier] = c.boot(c.hosts[1-c.carrier].name)
 		c.died = !c.died
-		// Where each member believes that the other has left, a restart can leave an entry behind: see the HAZARD in
-		// conn_implied_expiry.go.
+		// Where each member believes that the other has left, a restart can leave an entry behind:
+		// see the HAZARD in conn_implied_expiry.go.
 		return c.died && !c.gone
 	}},
 	{"clean a", func(c *connection) bool { return c.clean(0) }},
@@ -342,7 +348,8 @@ func (c *connection) clean(host int) bool {
 	return true
 }
 
-// tellConnection replays the given steps from the beginning. It returns nil if the last step cannot happen.
+// tellConnection replays the given steps from the beginning. It returns nil if the last step cannot
+// happen.
 func tellConnection(kind natKind, steps []byte) (*connection, error) {
 	c := newConnection(kind)
 	for i, step := range steps {
@@ -414,8 +421,9 @@ func (c *connection) fingerprint() string {
 	return b.String()
 }
 
-// TestMovedConnection moves the packets from host a to host b, and lets both hosts refresh the connection. Whichever version is
-// newer, b must stay the owner, and the cleanup on a must delete nothing.
+// TestMovedConnection moves the packets from host a to host b, and lets both hosts refresh the
+// connection. Whichever version is newer, b must stay the owner, and the cleanup on a must delete
+// nothing.
 func TestMovedConnection(t *testing.T) {
 	for _, story := range []string{
 		"packet, move, packet, scan b, scan a, a tells b, clean a, turn a, a tells b",
@@ -429,8 +437,8 @@ func TestMovedConnection(t *testing.T) {
 	}
 }
 
-// TestConnectionWithoutOwner replays sequences of steps in which the connection's owner is absent. They are longer than those
-// that TestExploreConnection tries by default.
+// TestConnectionWithoutOwner replays sequences of steps in which the connection's owner is absent.
+// They are longer than those that TestExploreConnection tries by default.
 func TestConnectionWithoutOwner(t *testing.T) {
 	for _, story := range []string{
 		"packet, scan a, packet, a tells b, scan b, packet, turn b", // b must not renew what a's cleanup is about to delete
@@ -439,8 +447,8 @@ func TestConnectionWithoutOwner(t *testing.T) {
 	}
 }
 
-// holdLaw replays the comma-separated steps in story, and then lets time pass without packets. It fails the test if the host that
-// gets the packets loses an element, or if an element remains in the end.
+// holdLaw replays the comma-separated steps in story, and then lets time pass without packets. It fails
+// the test if the host that gets the packets loses an element, or if an element remains in the end.
 func holdLaw(t *testing.T, kind natKind, story string) {
 	t.Helper()
 	var steps []byte
@@ -462,8 +470,8 @@ func holdLaw(t *testing.T, kind natKind, story string) {
 	}
 }
 
-// TestExploreConnection checks, for all orders of the steps, that the host with the packets keeps all elements of a connection,
-// and that no element remains once the packets have ended.
+// TestExploreConnection checks, for all orders of the steps, that the host with the packets keeps
+// all elements of a connection, and that no element remains once the packets have ended.
 func TestExploreConnection(t *testing.T) {
 	need.Long(t)
 	for _, kind := range natKinds {

@@ -6,20 +6,22 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// undoneDeletes is how often the agent must have restored the same element after a local delete before it reports that. One or
-// two such deletes are normal: this host's cleanup is often just ahead of the owner's.
+// undoneDeletes is how often the agent must have restored the same element after a local delete
+// before it reports that. One or two such deletes are normal: this host's cleanup is often just
+// ahead of the owner's.
 const undoneDeletes = 3
 
 const (
-	// undoneElements limits for how many elements Undone counts deletes. When the limit is reached, Undone starts over with
-	// other elements once it has watched these for long enough.
+	// undoneElements limits for how many elements Undone counts deletes. When the limit is reached,
+	// Undone starts over with other elements once it has watched these for long enough.
 	undoneElements = 4096
-	// undoingLasts is how long after the latest undone delete the problem is still reported. Some cleanups run only every few
-	// minutes.
+	// undoingLasts is how long after the latest undone delete the problem is still reported. Some
+	// cleanups run only every few minutes.
 	undoingLasts = 10 * time.Minute
 )
 
-// Undone detects that the agent keeps restoring the same elements, which a cleanup on this host keeps deleting.
+// Undone detects that the agent keeps restoring the same elements, which a cleanup on this host
+// keeps deleting.
 type Undone struct {
 	options *Options
 	owners  *Owners
@@ -49,9 +51,9 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	}
 	c.count++
 	u.deletes[slot] = c
-	// The last-packet times that are replicated to this host lag behind the owner's by up to twice Options.Refresh. So this
-	// host's cleanup may delete an element that much earlier than the owner's cleanup does. While the owner is alive, that is
-	// normal and is not reported.
+	// The last-packet times that are replicated to this host lag behind the owner's by up to twice
+	// Options.Refresh. So this host's cleanup may delete an element that much earlier than the
+	// owner's cleanup does. While the owner is alive, that is normal and is not reported.
 	early := 2 * max(u.options.Refresh, u.options.Kept/2)
 	if c.count >= undoneDeletes && (u.owners.isAbsent(u.owners.store.VersionAt(slot).Member) || time.Duration(now-c.since) > early) {
 		u.latest.slot, u.latest.at = slot, now
@@ -68,7 +70,8 @@ func (u *Undone) ended(slot crdt.Slot) {
 	}
 }
 
-// Owner returns the owner of an element whose deletes the agent keeps undoing, or "" if there is no such element.
+// Owner returns the owner of an element whose deletes the agent keeps undoing, or "" if there is no
+// such element.
 func (u *Undone) Owner(now int64) string {
 	if u.latest.at == 0 || time.Duration(now-u.latest.at) > undoingLasts || u.options.Deletes != FateOwn {
 		return ""

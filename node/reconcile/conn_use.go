@@ -9,32 +9,34 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// lateRefreshes is by how many periods of Options.Refresh the agent may lag in noticing that this host uses an element. A program
-// deletes an element only after at least four such periods without a packet. So when another member deletes an element, the
-// element is not in use here if this host had not used it up to lateRefreshes periods ago.
+// lateRefreshes is by how many periods of Options.Refresh the agent may lag in noticing that this
+// host uses an element. A program deletes an element only after at least four such periods without
+// a packet. So when another member deletes an element, the element is not in use here if this host
+// had not used it up to lateRefreshes periods ago.
 const lateRefreshes = 3
 
-// Uses knows which elements the programs of this host use, and which dependents have a parent in use. It only answers
-// questions: Conns refreshes and deletes the entries.
+// Uses knows which elements the programs of this host use, and which dependents have a parent in
+// use. It only answers questions: Conns refreshes and deletes the entries.
 //
-// An element was used if it has changed between two snapshots, and the agent did not make that change. The times in the element
-// cannot prove a use: they may come from a host whose clock is wrong, or from before this host's clock was set. So Uses depends
-// on no wall clock, and each use counts once.
+// An element was used if it has changed between two snapshots, and the agent did not make that change.
+// The times in the element cannot prove a use: they may come from a host whose clock is wrong, or from
+// before this host's clock was set. So Uses depends on no wall clock, and each use counts once.
 type Uses struct {
 	options  *Options
 	values   *Values
 	keys     *keyTable
 	activity *Activity
 
-	// Every use of a parent between the boot times firstWatermark and watermark was reported to the parent's dependents
-	// (Conns.Keep). Both are 0 until the first SetWatermark.
+	// Every use of a parent between the boot times firstWatermark and watermark was reported to the
+	// parent's dependents (Conns.Keep). Both are 0 until the first SetWatermark.
 	firstWatermark, watermark int64
 	misled                    bool  // any dependent may be in use unnoticed, for example because a link leads to wrong keys
 	written                   int64 // boot time: when a program last wrote an element
 	changed                   int64 // boot time: when a scan last saw a use
 }
 
-// A snapshot is a hash of what an element held when the agent last read or wrote it, with two flag bits. 0 means unknown.
+// A snapshot is a hash of what an element held when the agent last read or wrote it, with two flag
+// bits. 0 means unknown.
 type snapshot uint32
 
 const (
@@ -78,9 +80,10 @@ func (u *Uses) shows(kernel Content) snapshot {
 	return snapshotOf(u.values.heldFingerprint(kernel))
 }
 
-// saw stores a new snapshot of an element, taken at the boot time at. It reports whether the element has a use that no version
-// has published yet. A use is a difference from the previous snapshot or, if there is none, from the argument unused: the
-// snapshot that the element would have if no program had touched it.
+// saw stores a new snapshot of an element, taken at the boot time at. It reports whether the
+// element has a use that no version has published yet. A use is a difference from the previous
+// snapshot or, if there is none, from the argument unused: the snapshot that the element would have
+// if no program had touched it.
 func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	was := u.keys.seen(slot)
 	if u.values.untimed() && was&^snapshotUnpublished != is {
@@ -95,8 +98,8 @@ func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	return was&snapshotUnpublished != 0
 }
 
-// inserted notes that a program has written an element at the boot time at. For a dependent, the write counts as a use, because
-// nothing else may ever show that the element belongs to this host.
+// inserted notes that a program has written an element at the boot time at. For a dependent, the
+// write counts as a use, because nothing else may ever show that the element belongs to this host.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	u.keys.reset(stoppedCopyAt, slot)
 	if u.keys.reset(strandedAt, slot); c.Present {
@@ -107,12 +110,13 @@ func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// Latest returns the boot time at which a program of this host last wrote or used an element, or 0 if none has since the agent
-// started. A delete is not a use.
+// Latest returns the boot time at which a program of this host last wrote or used an element, or 0
+// if none has since the agent started. A delete is not a use.
 func (u *Uses) Latest() int64 { return max(u.written, u.changed) }
 
-// isOrphan reports whether a program of this host has written a dependent that no parent has ever referred to. It is true only
-// in a map without Options.Refresh, where scans cannot see that the dependent itself is used.
+// isOrphan reports whether a program of this host has written a dependent that no parent has ever
+// referred to. It is true only in a map without Options.Refresh, where scans cannot see that the
+// dependent itself is used.
 func (u *Uses) isOrphan(slot crdt.Slot) bool {
 	return u.options.Kept > 0 && u.options.Refresh == 0 && u.keys.last(usedHere, slot) != 0 && u.keys.last(parentUsedAt, slot) == 0
 }
@@ -120,10 +124,11 @@ func (u *Uses) isOrphan(slot crdt.Slot) bool {
 // published notes that an element's version includes all its known uses.
 func (u *Uses) published(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^snapshotUnpublished) }
 
-// wrote stores the snapshot of an element that the agent has just written. The argument kernel is the element's new content.
+// wrote stores the snapshot of an element that the agent has just written. The argument kernel is
+// the element's new content.
 func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
-	// Store no snapshot if none is needed, or if it would have to cover fields that are not replicated: the agent has not read
-	// those fields.
+	// Store no snapshot if none is needed, or if it would have to cover fields that are not
+	// replicated: the agent has not read those fields.
 	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present {
 		u.keys.see(slot, 0)
 	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
@@ -133,25 +138,27 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
-// reread corrects an element's snapshot after a host-specific number in the element, such as an interface index, has changed its
-// meaning. The element's bytes are unchanged, but they translated to the content was before, and translate to is now. Without the
-// correction, the next scan would take that difference for a use.
+// reread corrects an element's snapshot after a host-specific number in the element, such as an
+// interface index, has changed its meaning. The element's bytes are unchanged, but they translated
+// to the content was before, and translate to is now. Without the correction, the next scan would
+// take that difference for a use.
 func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	if seen := u.keys.seen(slot); seen&^snapshotUnpublished == u.shows(was) {
 		u.keys.see(slot, u.shows(is)|seen&snapshotUnpublished)
 	}
 }
 
-// Altered notes that the agent has added to the counters of an element, which the next scan must not take for a use.
+// Altered notes that the agent has added to the counters of an element, which the next scan must
+// not take for a use.
 func (u *Uses) Altered(slot crdt.Slot) {
 	if u.values.untimed() && u.options.OneHost {
 		u.keys.see(slot, u.keys.seen(slot)&snapshotUnpublished)
 	}
 }
 
-// used reports whether a program of this host has used an element since its entry e was made. kernel is the element's content,
-// which differs from e at most in the fields that a mere use changes. at and wall are the time of the read, as boot time and as
-// wall time.
+// used reports whether a program of this host has used an element since its entry e was made.
+// kernel is the element's content, which differs from e at most in the fields that a mere use
+// changes. at and wall are the time of the read, as boot time and as wall time.
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
 	is := u.shows(kernel)
 	if u.values.untimed() {
@@ -168,16 +175,17 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	if !u.saw(slot, is, snapshotOf(u.keys.moved(slot)), at) {
 		return false
 	}
-	// Another host may have used the element later than this host. Only the times can show that, and they are useless if the
-	// entry's version lies in the future.
+	// Another host may have used the element later than this host. Only the times can show that,
+	// and they are useless if the entry's version lies in the future.
 	packet, _ := u.values.later(kernel.Value, e.Value)
 	return packet == 0 || packet > madeAt(e.Version) || madeAt(e.Version) > wall
 }
 
-// mayBeInUse reports whether programs of this host have lately used an element or a parent of it. It is also true if that is
-// unknown, because the agent has stalled, has just started, or has not scanned since the last takeover. tookOver is the boot time
-// of that takeover. The argument found says that the map had elements before the agent started: only the second scan shows which
-// of those elements have a parent in use.
+// mayBeInUse reports whether programs of this host have lately used an element or a parent of it.
+// It is also true if that is unknown, because the agent has stalled, has just started, or has not
+// scanned since the last takeover. tookOver is the boot time of that takeover. The argument found
+// says that the map had elements before the agent started: only the second scan shows which of
+// those elements have a parent in use.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
 	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
 		return true
@@ -186,7 +194,8 @@ func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool 
 	return lately > 0 && (now-u.watermark > lately || last != 0 && now-last < lately)
 }
 
-// idle returns for how long an element without time fields has certainly been idle, as of the boot time at.
+// idle returns for how long an element without time fields has certainly been idle, as of the boot
+// time at.
 func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	if u.keys.seen(slot) == 0 {
 		return 0
@@ -194,9 +203,9 @@ func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	return time.Duration(at - u.keys.last(sameSince, slot))
 }
 
-// revives reports whether a program uses an element whose entry is deleted, so that the element must stay. held is the
-// fingerprint that the element has as long as no program uses it. If a use is known already, held is the constant spared. kernel
-// is the element's content, read at the boot time at.
+// revives reports whether a program uses an element whose entry is deleted, so that the element must
+// stay. held is the fingerprint that the element has as long as no program uses it. If a use is known
+// already, held is the constant spared. kernel is the element's content, read at the boot time at.
 func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
 	switch seen := u.keys.seen(slot); {
 	case held == spared:
@@ -212,8 +221,8 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	}
 }
 
-// SetWatermark notes that each use of a parent before the boot time at has been reported to its dependents (Conns.Keep), as far
-// as this host can know of it.
+// SetWatermark notes that each use of a parent before the boot time at has been reported to its
+// dependents (Conns.Keep), as far as this host can know of it.
 func (u *Uses) SetWatermark(at int64) {
 	if u.firstWatermark == 0 {
 		u.firstWatermark = max(at, 1) // 0 means none, but the boot time can be 0 just after a boot.
@@ -221,12 +230,13 @@ func (u *Uses) SetWatermark(at int64) {
 	u.watermark = at
 }
 
-// SetMisled sets whether the use of a parent can go unreported to its dependents, because a link may compute wrong keys or
-// because scans cannot detect that use. If so, any element may be in use.
+// SetMisled sets whether the use of a parent can go unreported to its dependents, because a link
+// may compute wrong keys or because scans cannot detect that use. If so, any element may be in use.
 func (u *Uses) SetMisled(misled bool) { u.misled = misled }
 
-// mayExpire reports whether an element that is old enough may expire. It may not if a parent, or an element that could be its
-// parent, has been in use within Options.Expire. The uses before the first SetWatermark are unknown.
+// mayExpire reports whether an element that is old enough may expire. It may not if a parent, or an
+// element that could be its parent, has been in use within Options.Expire. The uses before the
+// first SetWatermark are unknown.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
 	if u.options.Kept == 0 {
 		return !u.hidden()

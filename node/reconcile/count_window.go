@@ -8,9 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some programs limit a client's rate by time windows: the value has a counter and the start or end of the window, and the
-// program resets the counter with each window. Windows start at different moments on each host, so no single counter value is
-// right on all hosts.
+// Some programs limit a client's rate by time windows: the value has a counter and the start or end
+// of the window, and the program resets the counter with each window. Windows start at different
+// moments on each host, so no single counter value is right on all hosts.
 //
 // Each host publishes the total that its own programs have counted. A Window adds the growth of
 // other hosts' totals to the counter, under one rule: a count is added only if it was provably made
@@ -23,8 +23,9 @@ import (
 // counted twice. All other counts are dropped, which lets traffic through. The loss is a few times
 // the interval between reads, so elements in which several hosts count are read often (Urgency).
 //
-// HAZARD: a member's clock is set, and an entry of that member is delayed before this member has measured the new clock offset.
-// A window can then get counts from before its start, by at most the smaller of the clock step and the delay.
+// HAZARD: a member's clock is set, and an entry of that member is delayed before this member has
+// measured the new clock offset. A window can then get counts from before its start, by at most the
+// smaller of the clock step and the delay.
 
 // A host is considered to be counting in an element for activeSpan after its latest count.
 const activeSpan = int64(3 * time.Second)
@@ -51,7 +52,8 @@ type windowCPU struct {
 	weight  float64   // how much programs have counted lately, relative to the other CPUs
 	arrived []float64 // counts of other hosts that arrived after the last read
 	waiting []float64 // counts of other hosts that arrived before the last read, and wait for a packet
-	// due are counts of other hosts that may be added, because a later packet has proven that the window was still running.
+	// due are counts of other hosts that may be added, because a later packet has proven that the
+	// window was still running.
 	due []uint64
 }
 
@@ -62,7 +64,8 @@ type report struct {
 	totals []uint64
 }
 
-// NewWindow returns the Window of an element that has a value for each of cpus CPUs, with the given number of counters in each.
+// NewWindow returns the Window of an element that has a value for each of cpus CPUs, with the given
+// number of counters in each.
 func NewWindow(counters, cpus int) *Window {
 	w := &Window{cpus: make([]windowCPU, cpus), fresh: make([]uint64, counters), rate: make([]float64, counters)}
 	for i := range w.cpus {
@@ -75,7 +78,8 @@ func NewWindow(counters, cpus int) *Window {
 // Report takes the totals of another host. at must not be later than the moment at which that host read
 // them. The Window retains the slice totals.
 //
-// Each CPU gets a share in proportion to its own counts, because all packets of a client may come to one CPU.
+// Each CPU gets a share in proportion to its own counts, because all packets of a client may come
+// to one CPU.
 func (w *Window) Report(author Author, at int64, totals []uint64) {
 	w.reportedAt = max(w.reportedAt, at)
 	next := report{author, at, totals}
@@ -103,8 +107,8 @@ func (w *Window) Report(author Author, at int64, totals []uint64) {
 	}
 }
 
-// Prepare fills in one operation for each CPU. The operation reads the element, and adds the counts of other hosts that are
-// proven to belong to the current window.
+// Prepare fills in one operation for each CPU. The operation reads the element, and adds the counts
+// of other hosts that are proven to belong to the current window.
 func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	for cpu, c := range w.cpus {
 		ops[cpu].CPU, ops[cpu].Only = cpu, c.since
@@ -112,8 +116,8 @@ func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	}
 }
 
-// Read takes the results of the operations of Prepare, which ended before now. It reports whether counts of other hosts are
-// ready to be added by the next operations.
+// Read takes the results of the operations of Prepare, which ended before now. It reports whether
+// counts of other hosts are ready to be added by the next operations.
 func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 	for i := range w.rate {
 		w.rate[i] *= max(0, 1-time.Duration(now-w.readAt).Seconds())
@@ -122,17 +126,19 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 		c, counted := &w.cpus[cpu], false
 		same := op.Since == c.since
 		for i, count := range op.Counts {
-			// A program's non-atomic addition can undo the agent's, so a counter can fall within a window.
+			// A program's non-atomic addition can undo the agent's, so a counter can fall within a
+			// window.
 			by := max(count, c.counts[i]) - c.counts[i]
 			switch {
-			// At the first read, the counter may include other hosts' counts, so none of it is taken as this host's.
+			// At the first read, the counter may include other hosts' counts, so none of it is
+			// taken as this host's.
 			case w.readAt == 0:
 				by = 0
 			case !same && count < c.counts[i]:
 				by = count
-			// The window's time has changed, but the counter has not fallen. Either the program stores the time of the last
-			// packet there, or a new window has already counted as much as the earlier one. Only the growth is certain, or at
-			// least one packet.
+			// The window's time has changed, but the counter has not fallen. Either the program
+			// stores the time of the last packet there, or a new window has already counted as much
+			// as the earlier one. Only the growth is certain, or at least one packet.
 			case !same:
 				by = max(by, min(count, 1))
 			}
@@ -170,8 +176,9 @@ func (w *Window) weigh(cpu int, by uint64) {
 	w.cpus[cpu].weight += float64(by)
 }
 
-// advance is called after a read that found the same window as before. If the program has counted a packet since the previous
-// read, the other hosts' counts that had arrived by that read become due to be added. It reports whether any counts are due.
+// advance is called after a read that found the same window as before. If the program has counted a
+// packet since the previous read, the other hosts' counts that had arrived by that read become due
+// to be added. It reports whether any counts are due.
 func (c *windowCPU) advance(counted bool) (due bool) {
 	for i := range c.due {
 		if c.due[i] = 0; counted {
@@ -184,9 +191,9 @@ func (c *windowCPU) advance(counted bool) (due bool) {
 	return due
 }
 
-// Exchange updates entry, the list of numbers that this host publishes for the element. The first half of the list has this
-// host's total for each counter. The second half has the totals of about a second before, which only members of earlier
-// releases read.
+// Exchange updates entry, the list of numbers that this host publishes for the element. The first
+// half of the list has this host's total for each counter. The second half has the totals of about
+// a second before, which only members of earlier releases read.
 func (w *Window) Exchange(entry []uint64) {
 	n := len(w.fresh)
 	if w.own == nil {
@@ -204,20 +211,21 @@ func (w *Window) Exchange(entry []uint64) {
 	}
 }
 
-// Shared reports whether both this host and another host have added to the element's counters within the last activeSpan.
+// Shared reports whether both this host and another host have added to the element's counters
+// within the last activeSpan.
 func (w *Window) Shared(now int64) bool {
 	return min(w.countedAt, w.reportedAt) > max(0, now-activeSpan)
 }
 
-// Urgency estimates how much programs have counted since the last call of Polled. The caller reads the most urgent elements
-// first.
+// Urgency estimates how much programs have counted since the last call of Polled. The caller reads
+// the most urgent elements first.
 func (w *Window) Urgency(now int64) float64 { return (w.rate[0] + 1) * float64(now-w.polledAt) }
 
 // Polled notes that the caller is about to read and publish the element.
 func (w *Window) Polled(now int64) { w.polledAt = now }
 
-// Has reports whether nothing is left to read or publish for a CPU: its window time and counters are unchanged since the last
-// Read, and this host's counts are published.
+// Has reports whether nothing is left to read or publish for a CPU: its window time and counters
+// are unchanged since the last Read, and this host's counts are published.
 func (w *Window) Has(cpu int, since uint64, counts []uint64) bool {
 	return w.countedAt <= w.polledAt && w.cpus[cpu].since == since && slices.Equal(w.cpus[cpu].counts, counts)
 }

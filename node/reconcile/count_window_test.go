@@ -20,8 +20,8 @@ func newWindowRig(cpus int) *windowRig {
 	return &windowRig{Window: NewWindow(1, cpus), now: int64(time.Hour), since: slices.Repeat([]uint64{1}, cpus), counts: make([]uint64, cpus)}
 }
 
-// read simulates one read of the element by the agent, in which the kernel also adds other hosts' counts. It returns the result
-// of Window.Read.
+// read simulates one read of the element by the agent, in which the kernel also adds other hosts'
+// counts. It returns the result of Window.Read.
 func (r *windowRig) read() bool {
 	ops := make([]mapwatch.WindowOp, len(r.counts))
 	for cpu := range ops {
@@ -37,7 +37,8 @@ func (r *windowRig) read() bool {
 	return r.Read(ops, r.now)
 }
 
-// hear reports to the Window that another host's total has grown by n, as of age ago. It then reads the element.
+// hear reports to the Window that another host's total has grown by n, as of age ago. It then reads
+// the element.
 func (r *windowRig) hear(n int64, age time.Duration) {
 	r.other += uint64(n)
 	r.Report(Author{1}, r.now-int64(age), []uint64{r.other})
@@ -57,7 +58,8 @@ func (r *windowRig) want(t *testing.T, when string, counts ...uint64) {
 	}
 }
 
-// TestWindow checks that an element gets only those counts of other hosts that were provably made during its window.
+// TestWindow checks that an element gets only those counts of other hosts that were provably made
+// during its window.
 func TestWindow(t *testing.T) {
 	r := newWindowRig(1)
 	r.read()

@@ -1,9 +1,11 @@
 package reconcile
 
-// Each event shows something about a key: a record, an element that a scan has read, another member's entry, or a lookup. The
-// method that takes the event writes down what is known as facts, passes them to decide, and carries out the verdict.
+// Each event shows something about a key: a record, an element that a scan has read, another
+// member's entry, or a lookup. The method that takes the event writes down what is known as facts,
+// passes them to decide, and carries out the verdict.
 
-// facts are what an event shows about a key. The zero value means that the kernel map has what the store says.
+// facts are what an event shows about a key. The zero value means that the kernel map has what the
+// store says.
 type facts struct {
 	holds  holding
 	cause  cause
@@ -16,8 +18,8 @@ type holding uint8
 
 const (
 	holdsEntry holding = iota // the kernel's content equals the entry
-	// holdsMoved means that the kernel's content equals the entry, but a write is due: the element's times are outdated, or the
-	// write saves the element from eviction (lru_rewrite.go).
+	// holdsMoved means that the kernel's content equals the entry, but a write is due: the
+	// element's times are outdated, or the write saves the element from eviction (lru_rewrite.go).
 	holdsMoved
 	holdsDue     // the kernel's content equals the entry, but the entry is due for a new version
 	holdsKnown   // the kernel's content differs from the entry for a known reason, which needs no action

@@ -15,7 +15,8 @@ const (
 )
 
 // List detects three dangers to a blocklist or a similar map, so that the user can be warned:
-//   - A program deletes most entries of other members at once (a purge), which removes them from all hosts.
+//   - A program deletes most entries of other members at once (a purge), which removes them from
+//     all hosts.
 //   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
 //   - Deleted elements return after a restart without state.
 type List struct {
@@ -32,24 +33,26 @@ type List struct {
 	began, latest int64 // boot times of the first and the latest delete in the current series of deletes
 }
 
-// NeedsTombstones reports whether only tombstones keep deleted elements from returning after a restart without state. It is
-// false where something else removes an element that has returned, such as its owner's cleanup or an eviction.
+// NeedsTombstones reports whether only tombstones keep deleted elements from returning after a
+// restart without state. It is false where something else removes an element that has returned,
+// such as its owner's cleanup or an eviction.
 func (l *List) NeedsTombstones() bool {
 	return !l.options.owned() && l.options.Kept == 0 && !l.capacity.lru && !l.fixed
 }
 
-// ExpiresUnowned reports whether entries expire unless some host writes them again, in a map whose elements have neither an
-// owner nor a parent.
+// ExpiresUnowned reports whether entries expire unless some host writes them again, in a map whose
+// elements have neither an owner nor a parent.
 func (l *List) ExpiresUnowned() bool {
 	return l.options.Expire > 0 && !l.options.owned() && l.options.Kept == 0
 }
 
-// HasPreexisting reports whether the kernel map had elements of unknown age when the agent first read it.
+// HasPreexisting reports whether the kernel map had elements of unknown age when the agent first
+// read it.
 func (l *List) HasPreexisting() bool { return l.conns.hasImported() }
 
-// MissesRenewals reports whether Options.Expire deletes an element although a program keeps writing it with the same value. The
-// argument recorded says that hooks report the result of each update. The result is false for values with a time field, because
-// each renewal changes that field.
+// MissesRenewals reports whether Options.Expire deletes an element although a program keeps writing
+// it with the same value. The argument recorded says that hooks report the result of each update.
+// The result is false for values with a time field, because each renewal changes that field.
 func (l *List) MissesRenewals(recorded bool) bool {
 	if o := l.options; o.Expire == 0 || o.Updates != FateSpread || o.tracksUse() || l.values.steady != nil {
 		return false
@@ -65,9 +68,10 @@ func (l *List) noteDelete(now int64) {
 	l.deleted, l.latest = l.deleted+1, now
 }
 
-// countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other members' entries. Deletes in
-// maps of connections do not count, because after a failover a cleanup rightly deletes all connections of the other host. Nor
-// do deletes count with Options.EvictDeletes, or if the entry's writer is absent, which suggests a failover.
+// countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other
+// members' entries. Deletes in maps of connections do not count, because after a failover a cleanup
+// rightly deletes all connections of the other host. Nor do deletes count with
+// Options.EvictDeletes, or if the entry's writer is absent, which suggests a failover.
 func (l *List) countsDelete(key []byte) bool {
 	if o := l.options; o.OneHost || o.tracksUse() || o.EvictDeletes {
 		return false
@@ -87,9 +91,9 @@ func (l *List) isRemote(slot crdt.Slot) bool {
 	return known && !e.Deleted && e.Version.Member != l.member && !l.keys.alsoPreexisting(slot)
 }
 
-// TakePurge returns how many entries of other members the programs of this host have deleted, if a series of deletes
-// has ended by now and has removed most of those entries. Otherwise it returns 0. It returns each series once,
-// and may then read the whole store.
+// TakePurge returns how many entries of other members the programs of this host have deleted, if a
+// series of deletes has ended by now and has removed most of those entries. Otherwise it returns 0.
+// It returns each series once, and may then read the whole store.
 func (l *List) TakePurge(now int64) (deleted int) {
 	if time.Duration(now-l.latest) < purgePause && time.Duration(now-l.began) < purgeWindow {
 		return 0

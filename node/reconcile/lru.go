@@ -6,14 +6,15 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// An LRU map evicts keys to make space for others. That does not make the entry invalid: the host that inserted it may still
-// need it. So the entry stays in the store and on the other members. This member does not write it again until the key has a
-// newer entry, because that would evict another key. lru_cache.go has the exception, and lru_drop.go says how such entries
-// leave the store.
+// An LRU map evicts keys to make space for others. That does not make the entry invalid: the host that
+// inserted it may still need it. So the entry stays in the store and on the other members. This member
+// does not write it again until the key has a newer entry, because that would evict another key.
+// lru_cache.go has the exception, and lru_drop.go says how such entries leave the store.
 //
-// This file is the interface between the plain path (see the package documentation) and LRU maps. That path uses LRU only
-// through the methods here, and asks Capacity whether the map evicts at all. In another kind of map, a method here matters only
-// if its comment says so, or with the options of an LRU map.
+// This file is the interface between the plain path (see the package documentation) and LRU maps.
+// That path uses LRU only through the methods here, and asks Capacity whether the map evicts at
+// all. In another kind of map, a method here matters only if its comment says so, or with the
+// options of an LRU map.
 
 // LRU decides which entries an LRU map should hold, and which old entries the store drops.
 type LRU struct {
@@ -37,25 +38,28 @@ func (l *LRU) changed(slot crdt.Slot) {
 	l.Cache.changed(slot, e, e.Version.Member == m.member)
 }
 
-// wrote notes that a program or the agent has written an element, which moves it to the front of the kernel's order.
+// wrote notes that a program or the agent has written an element, which moves it to the front of
+// the kernel's order.
 func (l *LRU) wrote(slot crdt.Slot, c Content) { l.Cache.wrote(slot, c) }
 
-// left notes that an element has vanished, probably by eviction, while this host hands its traffic over to another one.
+// left notes that an element has vanished, probably by eviction, while this host hands its traffic
+// over to another one.
 func (l *LRU) left(slot crdt.Slot) { l.Cache.left(slot) }
 
-// pushedOut reports whether a missing element was probably evicted by the latest takeover, which wrote more entries than the
-// map holds.
+// pushedOut reports whether a missing element was probably evicted by the latest takeover, which
+// wrote more entries than the map holds.
 func (l *LRU) pushedOut(slot crdt.Slot) bool { return l.Cache.pushedOut(slot) }
 
-// wantsRewrite reports whether another member's entry is written again although the kernel map has it. The write saves the
-// element from eviction, see lru_rewrite.go.
+// wantsRewrite reports whether another member's entry is written again although the kernel map has
+// it. The write saves the element from eviction, see lru_rewrite.go.
 func (l *LRU) wantsRewrite(u *unsettledKey, owner string, kernel, entry Content) bool {
 	m := l.m
 	return u.rewrite && owner != m.member && !m.Standby.now && m.Values.holds(kernel, entry)
 }
 
-// skipsWrite reports whether the entry in a slot is a drop: a tombstone that only frees space in the store. A drop is never
-// written, so its element stays in the kernel map. Call skipsWrite only for an LRU map.
+// skipsWrite reports whether the entry in a slot is a drop: a tombstone that only frees space in
+// the store. A drop is never written, so its element stays in the kernel map. Call skipsWrite only
+// for an LRU map.
 func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	b := &l.m.Backlog
 	if e, _ := b.store.At(slot); !Dropped(e) {
@@ -66,16 +70,18 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	return true
 }
 
-// isBackdated reports whether t is the timestamp of a version that marks its entry as in use (see inUseStep). Such a version
-// keeps the wall time of an earlier write. isBackdated applies to maps of every type.
+// isBackdated reports whether t is the timestamp of a version that marks its entry as in use (see
+// inUseStep). Such a version keeps the wall time of an earlier write. isBackdated applies to maps
+// of every type.
 func (*LRU) isBackdated(t crdt.Timestamp) bool { return saysInUse(t) }
 
-// toleratesDeleted reports whether Map.Receive must not return crdt.ErrDeleted for e. The entry may only have been dropped from
-// the store to free space, and a member of an earlier release would answer the error by deleting its element.
+// toleratesDeleted reports whether Map.Receive must not return crdt.ErrDeleted for e. The entry may
+// only have been dropped from the store to free space, and a member of an earlier release would
+// answer the error by deleting its element.
 func (l *LRU) toleratesDeleted(e *crdt.Entry) bool { return l.Cache.peers.Earlier && l.readmits(*e) }
 
-// restored updates the Cache for e, an entry that the agent's earlier run has saved. If e is a drop (see Dropped), it does so
-// in maps of every type.
+// restored updates the Cache for e, an entry that the agent's earlier run has saved. If e is a drop
+// (see Dropped), it does so in maps of every type.
 func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 	m := l.m
 	if Dropped(*e) {
@@ -100,8 +106,8 @@ func (l *LRU) evict(slot crdt.Slot) {
 	m.Conns.evicted(slot)
 }
 
-// mergeDrop is Map.Receive for a drop, a tombstone that only frees space in the store. The key's element stays in the kernel
-// map.
+// mergeDrop is Map.Receive for a drop, a tombstone that only frees space in the store. The key's
+// element stays in the kernel map.
 func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
 	m := l.m
 	kernel := absence
@@ -127,9 +133,10 @@ func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 	return slot, true, nil
 }
 
-// readmits reports whether an entry with an unknown key may have been dropped from the store earlier, to free space. Such an
-// entry goes to the store but not to the kernel map: a returning member brings many of them, which would push the elements in
-// use out of a full kernel map. This applies to a map of any type from which a member has dropped entries.
+// readmits reports whether an entry with an unknown key may have been dropped from the store
+// earlier, to free space. Such an entry goes to the store but not to the kernel map: a returning
+// member brings many of them, which would push the elements in use out of a full kernel map. This
+// applies to a map of any type from which a member has dropped entries.
 func (l *LRU) readmits(e crdt.Entry) bool {
 	m := l.m
 	c, t := &l.Cache, e.Version.Time
@@ -140,9 +147,10 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 	return c.peers.Earlier || entries >= m.Capacity.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
 }
 
-// readmit takes an entry that may have been dropped earlier back into the store. It marks the entry as evicted, so that it is
-// not written to the kernel map. While a member of an earlier release is present, readmit never returns crdt.ErrDeleted,
-// because that member would react by deleting its element.
+// readmit takes an entry that may have been dropped earlier back into the store. It marks the entry
+// as evicted, so that it is not written to the kernel map. While a member of an earlier release is
+// present, readmit never returns crdt.ErrDeleted, because that member would react by deleting its
+// element.
 func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
 	m := l.m
 	merge := m.Store.Merge
@@ -157,15 +165,16 @@ func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 	return slot, won, err
 }
 
-// answersForDrop reports whether the tombstone e may stand for a drop, and so must not delete the element. After a member of an
-// earlier release has collected a drop, it replies to the live entry cur by sending an ordinary tombstone of the same version.
-// This applies to a map of any type from which a member has dropped entries.
+// answersForDrop reports whether the tombstone e may stand for a drop, and so must not delete the
+// element. After a member of an earlier release has collected a drop, it replies to the live entry
+// cur by sending an ordinary tombstone of the same version. This applies to a map of any type from
+// which a member has dropped entries.
 func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
 	return e.Deleted && !cur.Deleted && e.Version == cur.Version && l.Cache.peers.Earlier && l.Cache.Horizon() > 0 && l.m.options.Expire == 0
 }
 
-// reinsertCopy schedules another write of the entry in a slot, if the entry is another member's and the kernel has evicted its
-// element.
+// reinsertCopy schedules another write of the entry in a slot, if the entry is another member's and
+// the kernel has evicted its element.
 func (l *LRU) reinsertCopy(slot crdt.Slot, now int64) {
 	m := l.m
 	e, _ := m.Store.At(slot)

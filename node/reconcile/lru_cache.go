@@ -20,35 +20,41 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, the agent looks up each element that it writes, to set its timer, and the kernel takes that lookup for a
-// use. If each rewrite of an evicted entry led to further ones, they would displace all live connections. So on a host with
-// entries of its own, a rewrite does not count as an insertion, and causes no further rewrites.
+// With Options.Timer, the agent looks up each element that it writes, to set its timer, and the
+// kernel takes that lookup for a use. If each rewrite of an evicted entry led to further ones, they
+// would displace all live connections. So on a host with entries of its own, a rewrite does not
+// count as an insertion, and causes no further rewrites.
 //
-// HAZARD: a connection that has moved here counts as this host's own only after a scan has seen its use.
+// HAZARD: a connection that has moved here counts as this host's own only after a scan has seen its
+// use.
 //
-// A program's lookup leaves only one trace: the kernel spares the element. So an element counts as used once it has
-// outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
+// A program's lookup leaves only one trace: the kernel spares the element. So an element counts as
+// used once it has outlasted max_entries insertions, and the kernel has evicted one that was
+// inserted clearly later.
 //
-// A version with a new time would win over writes that this member has not received yet. So while it may lack writes of an
-// unreachable member (Peers.Unheard), the new version of a used element keeps its wall time, and only says that the entry is in
-// use: see inUseStep.
+// A version with a new time would win over writes that this member has not received yet. So while
+// it may lack writes of an unreachable member (Peers.Unheard), the new version of a used element
+// keeps its wall time, and only says that the entry is in use: see inUseStep.
 //
-// HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
-// versions, too. These win over a write that another host makes before a partition is noticed.
+// HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get
+// new versions, too. These win over a write that another host makes before a partition is noticed.
 
 const (
 	rankSamples = 4096 // how many entries are sampled to estimate the ranks of all
-	// A ranking pass reads each slot of the store, so it runs only after enough changes to pay for it. It runs at once when
-	// Cache.values exceeds both entries/entriesPerValue and slots/slotsPerValue. In the call of LRU.Maintain that is made once
-	// a second, it is enough that Cache.changes exceeds slots/slotsPerChange.
+	// A ranking pass reads each slot of the store, so it runs only after enough changes to pay for
+	// it. It runs at once when Cache.values exceeds both entries/entriesPerValue and
+	// slots/slotsPerValue. In the call of LRU.Maintain that is made once a second, it is enough
+	// that Cache.changes exceeds slots/slotsPerChange.
 	entriesPerValue, slotsPerValue, slotsPerChange = 12, 256, 1024
-	// These constants limit how often one version is written again after an eviction. Recent entries get more attempts, so that
-	// they are written last and remain if the map cannot hold all rewritten entries.
+	// These constants limit how often one version is written again after an eviction. Recent
+	// entries get more attempts, so that they are written last and remain if the map cannot hold
+	// all rewritten entries.
 	rewrites, recentRewrites = 1, 3
-	// Logical times above inUseFrom are reserved for versions that mark an entry as in use and stand for no write (see
-	// inUseStep). No clock counts that far.
+	// Logical times above inUseFrom are reserved for versions that mark an entry as in use and
+	// stand for no write (see inUseStep). No clock counts that far.
 	inUseFrom = 1 << 31
-	// A map still counts as large enough if it is smaller than that of another member by 1/sizeTolerance of that size.
+	// A map still counts as large enough if it is smaller than that of another member by
+	// 1/sizeTolerance of that size.
 	sizeTolerance = 20
 )
 
@@ -58,16 +64,17 @@ type Peers struct {
 	Living  int
 	Largest int // max_entries of the largest map of a living member
 	Awaited int // max_entries of the largest map of a member that is expected back
-	// Earlier means that a member of an earlier release is alive or expected back. It would take a drop, which should only free
-	// space in the store, for a delete of the element.
+	// Earlier means that a member of an earlier release is alive or expected back. It would take a
+	// drop, which should only free space in the store, for a delete of the element.
 	Earlier bool
 	Unheard bool // a member is or was unreachable, and this member may still lack its writes from that time
 }
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
 type Cache struct {
-	// Owns reports whether only the given member may drop its entries from the store, because it alone knows whether its kernel
-	// map still has the elements. If Owns is nil, any member may drop any entry.
+	// Owns reports whether only the given member may drop its entries from the store, because it
+	// alone knows whether its kernel map still has the elements. If Owns is nil, any member may
+	// drop any entry.
 	Owns func(member string) bool
 
 	options  *Options
@@ -92,16 +99,17 @@ type Cache struct {
 	changes  int     // how many entries were merged or evicted since the latest ranking pass
 	stale    bool    // a ranking pass is due, however few the changes are
 
-	// sweptMissed is how many recent entries were still missing after the latest check of all deadlines (Restorer.Sweep), which
-	// rules out expired connections.
+	// sweptMissed is how many recent entries were still missing after the latest check of all
+	// deadlines (Restorer.Sweep), which rules out expired connections.
 	sweptMissed int
 
 	horizon int64 // wall time: members may have dropped entries up to this time, see Horizon
 	dropped int64 // wall time: the time of the newest entry that was dropped, see DroppedUpTo
 }
 
-// position is a key's place in the order in which elements were inserted into the kernel map. The zero value means that the
-// element was already there at the first scan, or that the kernel map has never had it.
+// position is a key's place in the order in which elements were inserted into the kernel map. The
+// zero value means that the element was already there at the first scan, or that the kernel map has
+// never had it.
 type position struct {
 	at       uint32 // Cache.insertions when the element was last written
 	state    residence
@@ -120,8 +128,8 @@ const (
 	staysOut // the element is not written again until its entry gets a new version
 )
 
-// inUseStep returns the timestamp that follows t and only says that the entry is in use. It loses to each write that was made
-// since t.
+// inUseStep returns the timestamp that follows t and only says that the entry is in use. It loses
+// to each write that was made since t.
 func inUseStep(t crdt.Timestamp) crdt.Timestamp {
 	if t.Wall == 0 { // A version without a wall time, that of a pre-existing element, uses its logical time for another purpose.
 		t = crdt.Timestamp{Wall: 1}
@@ -130,15 +138,16 @@ func inUseStep(t crdt.Timestamp) crdt.Timestamp {
 	return t.Next()
 }
 
-// saysInUse reports whether a timestamp only marks its entry as in use, and stands for no write. inUseStep makes such
-// timestamps.
+// saysInUse reports whether a timestamp only marks its entry as in use, and stands for no write.
+// inUseStep makes such timestamps.
 func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseFrom }
 
-// recency returns a number that orders entries from old to new, as their versions do. A version that only marks its entry as in
-// use has an old wall time, so it counts as the newest entry at the moment at which this member first ranks it.
+// recency returns a number that orders entries from old to new, as their versions do. A version
+// that only marks its entry as in use has an old wall time, so it counts as the newest entry at the
+// moment at which this member first ranks it.
 //
-// The entries that one host had before its agent ran share a version, so their keys decide, in the same way on all members.
-// Their recency is negative.
+// The entries that one host had before its agent ran share a version, so their keys decide, in the
+// same way on all members. Their recency is negative.
 func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
 	if saysInUse(e.Version.Time) {
 		if c.keys.last(rankedAt, slot) == 0 {
@@ -164,8 +173,8 @@ func (c *Cache) restart() {
 	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
 }
 
-// changed notes that the store has the new entry e. It counts the change towards the next ranking pass, and updates the key's
-// position. own means that this member wrote e.
+// changed notes that the store has the new entry e. It counts the change towards the next ranking
+// pass, and updates the key's position. own means that this member wrote e.
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.changes++
 	switch {
@@ -182,15 +191,16 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 // vacated removes a deleted element from the order of insertion.
 func (c *Cache) vacated(slot crdt.Slot) {
 	p := c.keys.position(slot)
-	// The delete frees the element's space, so its insertion has brought no other element closer to eviction.
+	// The delete frees the element's space, so its insertion has brought no other element closer to
+	// eviction.
 	if p.state == written || p.state == inUse {
 		c.insertions--
 	}
 	*p = position{}
 }
 
-// noteValue notes that the store has the new live entry e. It resets the key's count of rewrites after evictions, and forgets
-// the time that recency has assigned to the previous entry.
+// noteValue notes that the store has the new live entry e. It resets the key's count of rewrites
+// after evictions, and forgets the time that recency has assigned to the previous entry.
 func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	p := c.keys.position(slot)
 	p.rewrites, p.own = 0, own
@@ -198,7 +208,8 @@ func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.keys.unrank(slot)
 }
 
-// wrote moves an element to the front of the order of insertion, because a program or the agent has written it.
+// wrote moves an element to the front of the order of insertion, because a program or the agent has
+// written it.
 func (c *Cache) wrote(slot crdt.Slot, content Content) {
 	if !c.capacity.lru || !content.Present {
 		return
@@ -224,7 +235,8 @@ func (c *Cache) evicted(slot crdt.Slot) {
 	}
 }
 
-// left notes that an element is gone from an LRU map, probably by eviction. A standby cannot tell an eviction from a delete.
+// left notes that an element is gone from an LRU map, probably by eviction. A standby cannot tell
+// an eviction from a delete.
 func (c *Cache) left(slot crdt.Slot) {
 	if !c.capacity.lru {
 		return
@@ -236,11 +248,12 @@ func (c *Cache) left(slot crdt.Slot) {
 	p.state = evicted
 }
 
-// since returns a lower bound of how many elements the kernel map has gained since the element at p was written.
+// since returns a lower bound of how many elements the kernel map has gained since the element at p
+// was written.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
-// pushedOut reports whether a missing element was probably evicted by the latest takeover, which wrote more entries than the
-// map holds.
+// pushedOut reports whether a missing element was probably evicted by the latest takeover, which
+// wrote more entries than the map holds.
 func (c *Cache) pushedOut(slot crdt.Slot) bool {
 	return c.overfilled && c.since(c.keys.position(slot)) >= c.capacity.limit-c.capacity.limit/10
 }
@@ -249,8 +262,9 @@ func (c *Cache) pushedOut(slot crdt.Slot) bool {
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
 	later := c.capacity.limit / 8
-	// The kernel adds a CPU's latest elements to its LRU list only when that CPU inserts more. Such elements can outlast newer
-	// ones without being used, so the margin (the variable later) is widened to allow for them.
+	// The kernel adds a CPU's latest elements to its LRU list only when that CPU inserts more. Such
+	// elements can outlast newer ones without being used, so the margin (the variable later) is
+	// widened to allow for them.
 	if c.capacity.evictsFrom > 0 {
 		later = max(later, min(3*(c.capacity.limit-c.capacity.evictsFrom), c.capacity.limit))
 	}
@@ -264,8 +278,8 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
 	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
-	// The step is odd, because the two entries of a connection often have adjacent slots. An even step would sample only one
-	// kind.
+	// The step is odd, because the two entries of a connection often have adjacent slots. An even
+	// step would sample only one kind.
 	step := crdt.Slot(c.entries/rankSamples) | 1
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
@@ -275,8 +289,8 @@ func (c *Cache) sample() {
 	slices.Sort(c.times)
 }
 
-// cut returns the recency of the entry that had the given rank at the latest ranking pass, or math.MinInt64 if there were fewer
-// entries.
+// cut returns the recency of the entry that had the given rank at the latest ranking pass, or
+// math.MinInt64 if there were fewer entries.
 func (c *Cache) cut(rank int) int64 {
 	if rank >= c.entries || len(c.times) == 0 {
 		return math.MinInt64
@@ -284,14 +298,16 @@ func (c *Cache) cut(rank int) int64 {
 	return c.times[len(c.times)-1-rank*len(c.times)/c.entries]
 }
 
-// line divides the entries into newer and older ones at some rank. The entries that one scan finds share a recency, so a line
-// can pass through them. Their keys then decide, in the same way on all members.
+// line divides the entries into newer and older ones at some rank. The entries that one scan finds
+// share a recency, so a line can pass through them. Their keys then decide, in the same way on all
+// members.
 type line struct {
 	recency int64
 	buckets int // breaks ties: an entry with exactly this recency counts as older if crdt.BucketOf(key) < buckets
 }
 
-// lineAt returns the line that separates the newest rank entries from all older ones, as of the latest ranking pass.
+// lineAt returns the line that separates the newest rank entries from all older ones, as of the
+// latest ranking pass.
 func (c *Cache) lineAt(rank int) line {
 	cut := c.cut(rank)
 	if cut == math.MinInt64 {
@@ -318,16 +334,17 @@ func (c *Cache) rank(recency int64) int {
 	return (len(c.times)-older-1)*c.entries/len(c.times) + c.unranked
 }
 
-// outOfOrder reports whether the kernel has evicted an entry of the given rank only because older entries were inserted after
-// it. Without records, a delete can look like an eviction, and must not be undone. So the element must have been there for some
-// time, and the map must still be well filled.
+// outOfOrder reports whether the kernel has evicted an entry of the given rank only because older
+// entries were inserted after it. Without records, a delete can look like an eviction, and must not be
+// undone. So the element must have been there for some time, and the map must still be well filled.
 func (c *Cache) outOfOrder(p *position, rank int) bool {
 	since := c.since(p)
 	return since > rank+c.capacity.limit/16 && since >= c.capacity.limit/4 && c.capacity.elements() >= c.capacity.evictsFrom/2
 }
 
-// isRecent reports whether an entry with the given recency is so new that the kernel map must have it. Elements that no program
-// has used yet can occupy only half of an LRU map, minus the free elements that the CPUs keep in reserve.
+// isRecent reports whether an entry with the given recency is so new that the kernel map must have
+// it. Elements that no program has used yet can occupy only half of an LRU map, minus the free
+// elements that the CPUs keep in reserve.
 func (c *Cache) isRecent(recency int64) bool {
 	recent := c.capacity.limit / 4
 	if c.capacity.evictsFrom > 0 {
@@ -337,9 +354,10 @@ func (c *Cache) isRecent(recency int64) bool {
 	return cut == math.MinInt64 || recency > max(cut, 0) // Pre-existing entries are never recent, because nobody knows when they were used.
 }
 
-// Demand returns how many entries the kernel map must hold if another member's map has the given size. A slightly smaller map
-// is accepted: programs size their maps by the host's memory, which differs a little between equal hosts. That difference
-// matters less than the kernel's inexact order of eviction.
+// Demand returns how many entries the kernel map must hold if another member's map has the given
+// size. A slightly smaller map is accepted: programs size their maps by the host's memory, which
+// differs a little between equal hosts. That difference matters less than the kernel's inexact
+// order of eviction.
 func (c *Cache) Demand(size int) int {
 	if size-size/sizeTolerance <= c.capacity.limit {
 		return min(size, c.capacity.limit)
@@ -347,30 +365,33 @@ func (c *Cache) Demand(size int) int {
 	return size
 }
 
-// Missing returns how many recent entries the kernel has evicted. excess is how many entries of the largest map of another
-// member do not fit here. They exceed either the size of this kernel map, or the part of it that the agent's writes can fill.
+// Missing returns how many recent entries the kernel has evicted. excess is how many entries of the
+// largest map of another member do not fit here. They exceed either the size of this kernel map, or
+// the part of it that the agent's writes can fill.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.capacity.lru || c.options.Apart {
 		return 0, c.FallbackExcess()
 	}
 	entries, _ := c.store.Len()
 	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.capacity.limit)
-	// The agent can fill only a part of the map, such as the list of one CPU. This host's programs can fill the rest, so only
-	// other members' entries must fit into that part.
+	// The agent can fill only a part of the map, such as the list of one CPU. This host's programs
+	// can fill the rest, so only other members' entries must fit into that part.
 	if c.capacity.writable < c.capacity.limit {
 		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // entries with no write attempt yet, as on a standby host
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.capacity.writable,
 			min(min(c.foreign, c.peers.Largest)-c.capacity.writable, c.keys.lost()))
 	}
-	// When a program deletes expired connections from a full map, a scan mistakes the deletes for evictions. So the result is
-	// capped at the number of entries that were still missing after the latest check for expired connections.
+	// When a program deletes expired connections from a full map, a scan mistakes the deletes for
+	// evictions. So the result is capped at the number of entries that were still missing after the
+	// latest check for expired connections.
 	if c.options.Deadlines {
 		return min(c.keys.missed, c.sweptMissed), excess
 	}
 	return c.keys.missed, excess
 }
 
-// IsOld reports whether the kernel map lacks e, the entry in a slot, and e is so old that a failover does not need it.
+// IsOld reports whether the kernel map lacks e, the entry in a slot, and e is so old that a
+// failover does not need it.
 func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	if !c.capacity.lru || c.keys.prior(slot) != absence {
 		return false
@@ -382,9 +403,10 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
-// MayEvict reports whether an eviction of e, the entry in a slot, is expected and would be no loss: the kernel map is full, and e
-// is not among the recent entries that the map must have (see isRecent). The result is false with Options.Apart, or if the map is
-// too small for another member's entries (see Missing). Unlike IsOld, MayEvict does not require the element to be missing.
+// MayEvict reports whether an eviction of e, the entry in a slot, is expected and would be no loss: the
+// kernel map is full, and e is not among the recent entries that the map must have (see isRecent). The
+// result is false with Options.Apart, or if the map is too small for another member's entries (see
+// Missing). Unlike IsOld, MayEvict does not require the element to be missing.
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
 	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))
@@ -393,21 +415,23 @@ func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 // Due reports whether LRU.Maintain has work that cannot wait for the call that is made once a second.
 func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.RankingDue() }
 
-// RankingDue reports whether so many entries have changed that the next LRU.Maintain ranks the whole store again.
+// RankingDue reports whether so many entries have changed that the next LRU.Maintain ranks the
+// whole store again.
 func (c *Cache) RankingDue() bool {
 	entries, _ := c.store.Len()
 	return (c.stale || c.values > max(entries/entriesPerValue, int(c.store.Slots())/slotsPerValue)) && c.hasOverflowed()
 }
 
-// hasOverflowed reports whether the kernel map is too small for all entries. Until then, ranks do not matter.
+// hasOverflowed reports whether the kernel map is too small for all entries. Until then, ranks do
+// not matter.
 func (c *Cache) hasOverflowed() bool {
 	entries, _ := c.store.Len()
 	return c.capacity.evicts() && (c.keys.evicted > 0 || entries > c.capacity.limit)
 }
 
-// Maintain keeps the most recent entries of an LRU map in the kernel map, and drops old entries to limit the size of the store.
-// Call it whenever Cache.Due is true, and once a second with thorough set. It reads the whole store only in a thorough call, or
-// after many changes.
+// Maintain keeps the most recent entries of an LRU map in the kernel map, and drops old entries to
+// limit the size of the store. Call it whenever Cache.Due is true, and once a second with thorough
+// set. It reads the whole store only in a thorough call, or after many changes.
 func (l *LRU) Maintain(thorough bool, now int64) {
 	m := l.m
 	c := &l.Cache
@@ -426,7 +450,8 @@ func (l *LRU) Maintain(thorough bool, now int64) {
 	c.evictions = c.evictions[:0]
 }
 
-// rankAll is the ranking pass: it ranks all entries, and renews, drops or rewrites each as its rank demands.
+// rankAll is the ranking pass: it ranks all entries, and renews, drops or rewrites each as its rank
+// demands.
 func (l *LRU) rankAll(now int64) {
 	m := l.m
 	c := &l.Cache
@@ -461,7 +486,8 @@ func (l *LRU) rankAll(now int64) {
 	l.renewUsed(used, now)
 }
 
-// reviewEvicted decides whether an evicted entry is written again, counts as missing, or is too old to matter.
+// reviewEvicted decides whether an evicted entry is written again, counts as missing, or is too old
+// to matter.
 func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
 	c := &l.Cache
@@ -471,7 +497,8 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
-	// Before the initial sync is done, the store lacks newer entries, so each entry would seem more recent than it is.
+	// Before the initial sync is done, the store lacks newer entries, so each entry would seem more
+	// recent than it is.
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly {
 		rank, limit := c.rank(recency), m.Capacity.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
@@ -491,18 +518,18 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 }
 
-// mayRenew reports whether an element may get a new version only because it is in use here. If only the owner may delete an
-// entry, this member renews only its own entries, because a new version would make it the owner. In a map where the age of
-// entries matters (Options.ages), a version already shows the last use. There, this member renews only its own entries that
-// were dropped from the store.
+// mayRenew reports whether an element may get a new version only because it is in use here. If only the
+// owner may delete an entry, this member renews only its own entries, because a new version would make
+// it the owner. In a map where the age of entries matters (Options.ages), a version already shows the
+// last use. There, this member renews only its own entries that were dropped from the store.
 func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
-	// The entry was dropped from the store. Restoring it would give it a new time, which could win over a write that this
-	// member has not received.
+	// The entry was dropped from the store. Restoring it would give it a new time, which could win
+	// over a write that this member has not received.
 	case e.Deleted && l.Cache.peers.Unheard:
 		return false
 	case m.options.ages():
@@ -511,15 +538,15 @@ func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	return own || m.options.Deletes != FateOwn
 }
 
-// renewUsed gives new versions to old entries whose elements are in use here, the oldest first. Other members then write these
-// entries again, which evicts further entries. To end this chain reaction, all members together renew at most one entry for
-// each new key.
+// renewUsed gives new versions to old entries whose elements are in use here, the oldest first.
+// Other members then write these entries again, which evicts further entries. To end this chain
+// reaction, all members together renew at most one entry for each new key.
 func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 	m := l.m
 	c := &l.Cache
 	price := max(c.peers.Living, 1)
-	// A renewed entry gets the time of a fairly new entry, not the present time, so that another member's write that has not
-	// arrived yet still wins.
+	// A renewed entry gets the time of a fairly new entry, not the present time, so that another
+	// member's write that has not arrived yet still wins.
 	wall := c.cut(m.Capacity.limit / 16)
 	if wall <= 0 || c.credit < price {
 		return
@@ -532,7 +559,8 @@ func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 		case e.Deleted:
 			l.undoDrop(slot, e.Key, now)
 		case c.peers.Unheard:
-			// The renewal keeps the entry's time, so that it wins over no write on the other side of a partition.
+			// The renewal keeps the entry's time, so that it wins over no write on the other side
+			// of a partition.
 			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)
 		default:
 			m.renew(slot, e, m.Stamps.version(wall, e.Version.Time), now)

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// overflow lets a program insert keys into an LRU map, which evicts the oldest. It returns the most entries that the
-// store has had.
+// overflow lets a program insert keys into an LRU map, which evicts the oldest. It returns the most
+// entries that the store has had.
 func overflow(maxEntries, keys int) (m *Map, most int) {
 	m = New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{}, "self",
 		crdt.NewClock(time.Hour), maphash.MakeSeed())
@@ -36,8 +36,8 @@ func overflow(maxEntries, keys int) (m *Map, most int) {
 	return m, most
 }
 
-// TestSampledRanks uses a store with more than rankSamples entries, so that ranks are only estimated. The newest entries must
-// stay in the store, and no entry may count as missing or be renewed.
+// TestSampledRanks uses a store with more than rankSamples entries, so that ranks are only estimated.
+// The newest entries must stay in the store, and no entry may count as missing or be renewed.
 func TestSampledRanks(t *testing.T) {
 	const maxEntries, keys = 3 * rankSamples, 12 * rankSamples
 	m, most := overflow(maxEntries, keys)
@@ -51,9 +51,10 @@ func TestSampledRanks(t *testing.T) {
 	}
 }
 
-// TestRewritesWithTimers delivers some entries before older ones, so that the kernel evicts them too early and the agent writes
-// them again. These rewrites evict a newer entry that arrived in the right order. With Options.Timer, the agent must not write
-// that newer entry again if the host has a connection of its own to protect.
+// TestRewritesWithTimers delivers some entries before older ones, so that the kernel evicts them
+// too early and the agent writes them again. These rewrites evict a newer entry that arrived in the
+// right order. With Options.Timer, the agent must not write that newer entry again if the host has
+// a connection of its own to protect.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries, newer, early, older = 1000, 300, 100, 200
 	for _, c := range []struct {
@@ -103,9 +104,10 @@ func TestRewritesWithTimers(t *testing.T) {
 	}
 }
 
-// TestForgottenDrop lets a member offer an entry that was dropped from the store, after the drop's tombstone has been
-// collected. The answer must be a drop, not a delete. While a member of an earlier release is present, there is no answer: the
-// store takes the entry back, and the kernel map does not get it.
+// TestForgottenDrop lets a member offer an entry that was dropped from the store, after the drop's
+// tombstone has been collected. The answer must be a drop, not a delete. While a member of an
+// earlier release is present, there is no answer: the store takes the entry back, and the kernel
+// map does not get it.
 func TestForgottenDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -118,7 +120,8 @@ func TestForgottenDrop(t *testing.T) {
 	if _, won, err := m.Receive(old, "other", false, now); !won || err != nil {
 		t.Errorf("not taken back: %v", err)
 	}
-	// A member of an earlier release answers with an ordinary tombstone for a drop that it has collected.
+	// A member of an earlier release answers with an ordinary tombstone for a drop that it has
+	// collected.
 	held, _ := m.Store.Get(number(399))
 	if _, won, err := m.Receive(crdt.Entry{Key: number(399), Version: held.Version, Deleted: true}, "other", false, now); !won {
 		t.Errorf("the answer loses: %v", err)
@@ -128,7 +131,8 @@ func TestForgottenDrop(t *testing.T) {
 	}
 }
 
-// BenchmarkOverflow compares an insertion into a full LRU map, with its eviction and drop, to one into an empty map.
+// BenchmarkOverflow compares an insertion into a full LRU map, with its eviction and drop, to one
+// into an empty map.
 func BenchmarkOverflow(b *testing.B) {
 	const keys = 1 << 19
 	for name, maxEntries := range map[string]int{"roomy": keys, "full": keys / 8} {
@@ -141,8 +145,8 @@ func BenchmarkOverflow(b *testing.B) {
 	}
 }
 
-// TestUseUndoesDrop checks that with Options.Refresh, an entry that was dropped from the store comes back once packets change
-// its element, which has stayed in the kernel map.
+// TestUseUndoesDrop checks that with Options.Refresh, an entry that was dropped from the store
+// comes back once packets change its element, which has stayed in the kernel map.
 func TestUseUndoesDrop(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Refresh: 10 * time.Second, OneHost: true})
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
@@ -164,8 +168,8 @@ func TestUseUndoesDrop(t *testing.T) {
 	}
 }
 
-// TestDropLeftToOwner checks that another member's old entries stay in the store if only that member may drop them
-// (Cache.Owns).
+// TestDropLeftToOwner checks that another member's old entries stay in the store if only that
+// member may drop them (Cache.Owns).
 func TestDropLeftToOwner(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -185,8 +189,8 @@ func TestDropLeftToOwner(t *testing.T) {
 	}
 }
 
-// TestDroppedEntriesComeBack lets a member return with entries that were dropped while it was away. This store has no trace of
-// these entries. They must push no element out of the full kernel map.
+// TestDroppedEntriesComeBack lets a member return with entries that were dropped while it was away.
+// This store has no trace of these entries. They must push no element out of the full kernel map.
 func TestDroppedEntriesComeBack(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -202,8 +206,9 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 	}
 }
 
-// TestUncollectedDrop covers a drop whose tombstone is old enough to be collected, but stays because the kernel map still has
-// the element. When a member sends the dropped entry, the Map must respond as if the tombstone had been collected.
+// TestUncollectedDrop covers a drop whose tombstone is old enough to be collected, but stays
+// because the kernel map still has the element. When a member sends the dropped entry, the Map must
+// respond as if the tombstone had been collected.
 func TestUncollectedDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)

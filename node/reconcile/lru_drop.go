@@ -6,21 +6,26 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Once every LRU map has evicted a key, no program will ever delete its entry, and the store would grow without bound. So
-// members drop the oldest entries from their stores, whoever wrote them. A drop is a tombstone with the time of the entry and
-// the member name dropMember: all members make the same one, and every later write wins over it.
+// Once every LRU map has evicted a key, no program will ever delete its entry, and the store would
+// grow without bound. So members drop the oldest entries from their stores, whoever wrote them. A
+// drop is a tombstone with the time of the entry and the member name dropMember: all members make
+// the same one, and every later write wins over it.
 //
-// A drop is never written to a kernel map. An element that is still there is called retained. Its key is marked as waiting, so
-// that no scan takes the element for a new one. The mark stays until the kernel evicts the element, a program changes it, or it
-// turns out to be in use (lru_cache.go, conn_age.go).
+// A drop is never written to a kernel map. An element that is still there is called retained. Its
+// key is marked as waiting, so that no scan takes the element for a new one. The mark stays until
+// the kernel evicts the element, a program changes it, or it turns out to be in use (lru_cache.go,
+// conn_age.go).
 //
-// Members of earlier releases take a drop for a delete. While there is such a member (Peers.Earlier), Maintain drops nothing.
-// The caller instead asks these members about the entries of Surplus, and passes to Drop those that their kernel maps lack.
+// Members of earlier releases take a drop for a delete. While there is such a member
+// (Peers.Earlier), Maintain drops nothing. The caller instead asks these members about the entries
+// of Surplus, and passes to Drop those that their kernel maps lack.
 
-// dropMember is the member name in the version of a drop. It is not a valid member ID, and sorts after all valid ones.
+// dropMember is the member name in the version of a drop. It is not a valid member ID, and sorts
+// after all valid ones.
 const dropMember = "~dropped"
 
-// dropLimit is how many entries one ranking pass drops at most, and how many it renews. That takes some 20 ms.
+// dropLimit is how many entries one ranking pass drops at most, and how many it renews. That takes
+// some 20 ms.
 const dropLimit = 64 << 10
 
 // Dropped reports whether e is a drop: a tombstone that leaves the key's elements in the kernel maps.
@@ -31,11 +36,13 @@ func dropOf(e crdt.Entry) crdt.Entry {
 	return crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time, Member: dropMember}}
 }
 
-// Capacity returns max_entries of the largest map of any member. The store stays below twice as many entries.
+// Capacity returns max_entries of the largest map of any member. The store stays below twice as
+// many entries.
 func (c *Cache) Capacity() int { return max(c.capacity.limit, c.peers.Largest, c.peers.Awaited) }
 
-// surplus returns a function that reports whether an entry is old enough to be dropped from the store. The member that wrote an
-// entry drops it at a lower rank than the others do, so that not all members send the same drop. See also Cache.Owns.
+// surplus returns a function that reports whether an entry is old enough to be dropped from the
+// store. The member that wrote an entry drops it at a lower rank than the others do, so that not
+// all members send the same drop. See also Cache.Owns.
 func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 	m := l.m
 	c, capacity := &l.Cache, l.Cache.Capacity()
@@ -57,8 +64,8 @@ func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 // leftTo reports whether only the given member may drop its entries, see Cache.Owns.
 func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(member) }
 
-// Surplus returns the entries that Maintain would drop from the store if no member of an earlier release were present. It
-// leaves out their values.
+// Surplus returns the entries that Maintain would drop from the store if no member of an earlier
+// release were present. It leaves out their values.
 func (l *LRU) Surplus() (entries []crdt.Entry) {
 	m := l.m
 	surplus := l.surplus()
@@ -78,8 +85,8 @@ func (l *LRU) Drop(e crdt.Entry, now int64) {
 	}
 }
 
-// retain is called instead of writing a drop to the kernel map. If the element is still there, retain marks its key, so that no
-// scan takes the element for a new one.
+// retain is called instead of writing a drop to the kernel map. If the element is still there,
+// retain marks its key, so that no scan takes the element for a new one.
 func (b *Backlog) retain(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
 	if b.keys.synced(slot); kernel != absence {
@@ -89,8 +96,8 @@ func (b *Backlog) retain(slot crdt.Slot) {
 	}
 }
 
-// undoDrop publishes an element again after its entry was dropped from the store. It schedules a lookup of the key, which then
-// treats the element as a local change.
+// undoDrop publishes an element again after its entry was dropped from the store. It schedules a
+// lookup of the key, which then treats the element as a local change.
 func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m := l.m
 	m.keys.synced(slot)
@@ -98,39 +105,42 @@ func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m.Unsettled.add(key, now)
 }
 
-// noteDrop advances the time up to which entries may have been dropped (Horizon), because the store has merged the drop e.
+// noteDrop advances the time up to which entries may have been dropped (Horizon), because the store
+// has merged the drop e.
 func (c *Cache) noteDrop(e crdt.Entry) {
 	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
 	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
 }
 
-// DroppedUpTo returns the wall time of the newest entry that was dropped, or 0 if none was. Tombstones up to that time may be
-// collected regardless of their age. Otherwise dropping entries would free no memory, because tombstones would replace them.
+// DroppedUpTo returns the wall time of the newest entry that was dropped, or 0 if none was.
+// Tombstones up to that time may be collected regardless of their age. Otherwise dropping entries
+// would free no memory, because tombstones would replace them.
 func (c *Cache) DroppedUpTo() int64 { return c.dropped }
 
-// Crowded reports whether the tombstones of dropped entries, which are not collected yet, keep the store above twice its
-// Capacity.
+// Crowded reports whether the tombstones of dropped entries, which are not collected yet, keep the
+// store above twice its Capacity.
 func (c *Cache) Crowded() bool {
 	entries, tombstones := c.store.Len()
 	return c.dropped > c.store.Progress().Floor() && entries+tombstones > 2*c.Capacity()
 }
 
-// Horizon returns the wall time up to which members may have dropped entries, or 0 if the map has never overflowed. A member
-// that joined later learns the horizon from the others.
+// Horizon returns the wall time up to which members may have dropped entries, or 0 if the map has
+// never overflowed. A member that joined later learns the horizon from the others.
 func (c *Cache) Horizon() int64 { return max(c.horizon, c.store.Progress().DroppedUpTo()) }
 
 // ResumeHorizon restores the Horizon of the agent's earlier run.
 func (c *Cache) ResumeHorizon(wall int64) { c.horizon = max(c.horizon, wall) }
 
-// mayHaveDropped reports whether an entry whose key the store has forgotten may have been dropped, not deleted.
+// mayHaveDropped reports whether an entry whose key the store has forgotten may have been dropped,
+// not deleted.
 func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
 	horizon := c.Horizon()
 	return horizon > 0 && e.Version.Time.Wall <= horizon
 }
 
-// TombstoneFor returns the tombstone to send to a member that offers e, an entry whose key this store has deleted and
-// forgotten. The tombstone is a drop if the key may have been dropped to free space. Otherwise it is the result of
-// Stamps.TombstoneFor.
+// TombstoneFor returns the tombstone to send to a member that offers e, an entry whose key this
+// store has deleted and forgotten. The tombstone is a drop if the key may have been dropped to free
+// space. Otherwise it is the result of Stamps.TombstoneFor.
 func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	tombstone := l.m.Stamps.TombstoneFor(e, wall)
 	if l.Cache.mayHaveDropped(e) {

@@ -6,15 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Packets look a dependent up without changing it. So the owner's LRU map spares the element, while the maps of other hosts
-// evict their copies by age. The agent therefore writes the copy of a used element again before the kernel can evict it.
+// Packets look a dependent up without changing it. So the owner's LRU map spares the element, while
+// the maps of other hosts evict their copies by age. The agent therefore writes the copy of a used
+// element again before the kernel can evict it.
 //
-// HAZARD: if new elements replace a quarter of the map within one Options.Refresh, the kernel can evict a copy first. The copy is
-// then missing until its parent gets a new version.
+// HAZARD: if new elements replace a quarter of the map within one Options.Refresh, the kernel can
+// evict a copy first. The copy is then missing until its parent gets a new version.
 
-// rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will. The argument by is the
-// version that the parent got for its latest use. A lookup comes first, because a program may have given the key to a new
-// connection.
+// rewriteCopy schedules the write of a dependent whose copy an LRU map has evicted, or soon will.
+// The argument by is the version that the parent got for its latest use. A lookup comes first,
+// because a program may have given the key to a new connection.
 func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
 	m := l.m
 	c, o := &l.Cache, &m.options
@@ -23,7 +24,8 @@ func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
 	case c.keys.waits(slot):
 		l.reinsertCopy(slot, now)
-	// The copy is far from eviction, even if every unreplicated element of the map is newer than the copy.
+	// The copy is far from eviction, even if every unreplicated element of the map is newer than
+	// the copy.
 	case c.since(c.keys.position(slot))+c.capacity.private() < c.capacity.limit/4:
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // This use of the parent has caused a write already.
 	default:

@@ -4,8 +4,9 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // An edit is a write that a person or a script requests of the agent.
 //
-// It is a local change that the kernel map does not have yet. The rules that undo a program's changes do not apply, and its
-// version has the present time. Members of every release therefore accept it, whoever owns the entry.
+// It is a local change that the kernel map does not have yet. The rules that undo a program's
+// changes do not apply, and its version has the present time. Members of every release therefore
+// accept it, whoever owns the entry.
 
 // Effect is what an edit does to the entry of its key.
 type Effect uint8
@@ -38,20 +39,23 @@ func (m *Map) effect(was, is Content) Effect {
 	return EffectChanged
 }
 
-// EditDeletesCount reports whether an operator's delete would take lasting effect. It returns false on standby if the agent
-// manages the map's timers, because the active host lets only its own timers delete elements.
+// EditDeletesCount reports whether an operator's delete would take lasting effect. It returns false
+// on standby if the agent manages the map's timers, because the active host lets only its own
+// timers delete elements.
 func (m *Map) EditDeletesCount() bool {
 	return !m.Standby.now || !m.Conns.startsTimers()
 }
 
-// Edit gives a key a new version with the content c, and queues the entry for the kernel map. wall is now as wall time. The
-// first scan must be over. Edit does not retain the memory of its arguments, and fails only if a size is wrong.
+// Edit gives a key a new version with the content c, and queues the entry for the kernel map. wall
+// is now as wall time. The first scan must be over. Edit does not retain the memory of its
+// arguments, and fails only if a size is wrong.
 func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
 	effect, prior := m.effect(was, c), m.Values.fingerprint(was)
-	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic delete and may refuse it. So
-	// the edit gets a later wall time than the entry, even if this host's clock is behind.
+	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic
+	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
+	// host's clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
 	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
 	if err != nil {
@@ -64,7 +68,8 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 		m.Conns.edited(slot)
 		m.keys.unset(slot, flagEvicted)
 	}
-	// An unchanged entry is written, too, because a program may have changed the element since the last scan.
+	// An unchanged entry is written, too, because a program may have changed the element since the
+	// last scan.
 	if !m.keys.waits(slot) {
 		m.keys.wait(slot, prior)
 	}

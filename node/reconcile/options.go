@@ -6,8 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Options say which changes are replicated, and how long entries live. With the zero value, all changes travel in both
-// directions.
+// Options say which changes are replicated, and how long entries live. With the zero value, all
+// changes travel in both directions.
 type Options struct {
 	Updates      Fate // the policy for updates by programs of this host
 	Deletes      Fate // the policy for their deletes; with FateUndo for both, this host only receives
@@ -22,8 +22,8 @@ type Options struct {
 
 	Refresh time.Duration // an element that is only used, not changed, gets a new version at most this often; 0: never
 	Expire  time.Duration // entries are deleted once they have had no new version for this long; 0: never
-	// Kept is the longest time that may pass before Conns.Keep reports a use of a parent. It is set only if the elements are
-	// dependents, which live as long as a parent that links to them is in use.
+	// Kept is the longest time that may pass before Conns.Keep reports a use of a parent. It is set
+	// only if the elements are dependents, which live as long as a parent that links to them is in use.
 	Kept   time.Duration
 	Keeps  bool          // the elements are parents: links lead from them to other elements
 	Timer  time.Duration // a bpf_timer deletes each element of this host that is idle for this long, see conn_timers.go; 0: no timer
@@ -32,7 +32,8 @@ type Options struct {
 
 	IdleTimeout time.Duration // entries are deleted if their owner is absent and no host has used them for this long; 0: never
 
-	// Deadlines says that each element or its parent stores when the connection expires. It excludes SendOnly and Apart.
+	// Deadlines says that each element or its parent stores when the connection expires. It
+	// excludes SendOnly and Apart.
 	Deadlines   bool
 	Connections bool // options or types suggest that the elements are connections: see Activity
 	HasTimer    bool // the values have a bpf_timer
@@ -55,16 +56,17 @@ func (f Fate) isLocal() bool { return f == FateStay || f == FateUndo }
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }
 
-// SetOptions replaces the options. Call Reconfigured next if Updates, EvictDeletes or SendOnly has changed, or if Deletes has
-// changed to or from FateStay: the contents of the kernel map still reflect the old options.
+// SetOptions replaces the options. Call Reconfigured next if Updates, EvictDeletes or SendOnly has
+// changed, or if Deletes has changed to or from FateStay: the contents of the kernel map still
+// reflect the old options.
 func (m *Map) SetOptions(o Options) {
 	m.Conns.optionsChanging(&o)
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 	m.hadOptions = m.hadOptions || !m.options.isPlain()
 }
 
-// policy returns whether a local change to the content c is replicated, stays local or is undone. slot is valid only if the
-// store has the key, which the argument known says.
+// policy returns whether a local change to the content c is replicated, stays local or is undone.
+// slot is valid only if the store has the key, which the argument known says.
 func (m *Map) policy(c Content, slot crdt.Slot, known bool) Fate {
 	policy := m.Standby.deletes(m.options.Deletes)
 	if c.Present {

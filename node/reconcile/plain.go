@@ -5,16 +5,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// This file has the shortcuts for the common case: a plain map, and keys that are in no doubt. A key is in doubt if it waits for a
-// lookup or a write, or if the order of a change to its other events is unknown. For any other key, each fact that Record, Receive
-// and Written would work out is known beforehand. So a batch of such keys only updates the store, and the history that orders
-// later events.
+// This file has the shortcuts for the common case: a plain map, and keys that are in no doubt. A key is
+// in doubt if it waits for a lookup or a write, or if the order of a change to its other events is
+// unknown. For any other key, each fact that Record, Receive and Written would work out is known
+// beforehand. So a batch of such keys only updates the store, and the history that orders later events.
 //
-// The shortcuts decide nothing. They stop at the first key for which decide could give another verdict, and leave it to the
-// general methods. TestShortcutsAgree holds that both ways end in the same state.
+// The shortcuts decide nothing. They stop at the first key for which decide could give another verdict,
+// and leave it to the general methods. TestShortcutsAgree holds that both ways end in the same state.
 
-// IsPlain reports whether the map is a plain hash map in ordinary operation: it has never had an option, its bytes need no
-// translation, its first scan is over, and it is not on standby or being taken over.
+// IsPlain reports whether the map is a plain hash map in ordinary operation: it has never had an
+// option, its bytes need no translation, its first scan is over, and it is not on standby or being
+// taken over.
 func (m *Map) IsPlain() bool {
 	return !m.hadOptions && !m.array && !m.Capacity.lru && m.totals == nil &&
 		m.Values.normal == nil && m.Numbers.Names == nil && m.Capacity.Private == nil &&
@@ -30,9 +31,10 @@ func (m *Map) inDoubt(key []byte, at crdt.Spot) bool {
 	return m.Unsettled.find(key) != nil || at.Known && m.keys.waiting > 0 && m.keys.waits(at.Slot)
 }
 
-// RecordPlain handles a prefix of changes as Record would, and returns its length. It stops at a change that is in doubt, or of another
-// kernel map than the first. Call Prefetch with the keys of the changes just before, and pass at most PrefetchKeys changes. The
-// map must be plain. wall converts boot time to wall time.
+// RecordPlain handles a prefix of changes as Record would, and returns its length. It stops at a
+// change that is in doubt, or of another kernel map than the first. Call Prefetch with the keys of
+// the changes just before, and pass at most PrefetchKeys changes. The map must be plain. wall
+// converts boot time to wall time.
 func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64, now int64) int {
 	for i := range changes {
 		c := &changes[i]
@@ -43,8 +45,8 @@ func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64
 	return len(changes)
 }
 
-// recordPlain is Record for a change that is later than all known events of its key. For any other change, it does nothing and
-// returns false.
+// recordPlain is Record for a change that is later than all known events of its key. For any other
+// change, it does nothing and returns false.
 func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) bool {
 	if c.Kind != mapwatch.Updated && c.Kind != mapwatch.Deleted || m.inDoubt(c.Key, at) {
 		return false
@@ -81,12 +83,14 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	return true
 }
 
-// ReceivePlain lets the clock observe a prefix of entries, handles it as Receive would, and returns its length. It stops at an
-// entry that is in doubt. Call Prefetch with the keys of the entries just before, and pass at most PrefetchKeys entries. The map
-// must be plain. wall is the present wall time, and the other arguments are those of Receive.
+// ReceivePlain lets the clock observe a prefix of entries, handles it as Receive would, and returns
+// its length. It stops at an entry that is in doubt. Call Prefetch with the keys of the entries
+// just before, and pass at most PrefetchKeys entries. The map must be plain. wall is the present
+// wall time, and the other arguments are those of Receive.
 //
-// The caller may call ReceivePlain while another goroutine still writes Ready.Write to the kernel map. ReceivePlain stops at any key
-// whose write is pending, so it never changes the memory that this goroutine reads.
+// The caller may call ReceivePlain while another goroutine still writes Ready.Write to the kernel
+// map. ReceivePlain stops at any key whose write is pending, so it never changes the memory that
+// this goroutine reads.
 func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall int64) int {
 	for i := range entries {
 		if e := &entries[i]; !m.receivePlain(e, m.Store.Seek(i, e.Key), from, joining, wall) {
@@ -96,10 +100,12 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 	return len(entries)
 }
 
-// receivePlain merges an entry of another member if comparing its version with that of the stored entry is enough to decide. If the
-// entry needs any further check, receivePlain changes no key and returns false, and the caller must pass the entry to Receive.
+// receivePlain merges an entry of another member if comparing its version with that of the stored
+// entry is enough to decide. If the entry needs any further check, receivePlain changes no key and
+// returns false, and the caller must pass the entry to Receive.
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
-	// Receive must handle a pre-existing element that may conflict with the key's entry, and an entry that may have been deleted.
+	// Receive must handle a pre-existing element that may conflict with the key's entry, and an
+	// entry that may have been deleted.
 	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {
 		return false
 	}
@@ -135,8 +141,8 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	return true
 }
 
-// writtenPlain is Written for one successful write of another member's entry, whose key is in no doubt otherwise. For any other
-// write, it does nothing and returns false. The map must be plain.
+// writtenPlain is Written for one successful write of another member's entry, whose key is in no
+// doubt otherwise. For any other write, it does nothing and returns false. The map must be plain.
 func (m *Map) writtenPlain(slot crdt.Slot, op *mapwatch.Op, start, end, wall int64) bool {
 	cell := m.keys.cell(slot)
 	if op.Err != nil || cell&allFlags != flagFresh || m.Unsettled.find(op.Key) != nil || m.keys.alsoPreexisting(slot) {

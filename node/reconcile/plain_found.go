@@ -1,8 +1,9 @@
 package reconcile
 
-// A difference that a scan has found counts only once a lookup has confirmed it, and all of the hooks' records from before that lookup
-// have arrived. Without hooks, there are no records to wait for. In a plain map, the caller then looks the keys up in the same
-// iteration (Ready.Found), and they are settled by the usual rules without ever being queued in Unsettled.
+// A difference that a scan has found counts only once a lookup has confirmed it, and all of the
+// hooks' records from before that lookup have arrived. Without hooks, there are no records to wait
+// for. In a plain map, the caller then looks the keys up in the same iteration (Ready.Found), and
+// they are settled by the usual rules without ever being queued in Unsettled.
 
 // found holds the differences that wait for ConfirmFound.
 type found struct {
@@ -17,8 +18,8 @@ type foundRead struct {
 	findings *Findings
 }
 
-// confirmsAtOnce queues a key for Ready.Found if it may bypass Unsettled, and reports whether it did. The argument kernel is
-// what a scan has read at the key, at the boot time at. findings may be nil.
+// confirmsAtOnce queues a key for Ready.Found if it may bypass Unsettled, and reports whether it did.
+// The argument kernel is what a scan has read at the key, at the boot time at. findings may be nil.
 func (m *Map) confirmsAtOnce(key []byte, kernel Content, at int64, findings *Findings) bool {
 	if !m.NoRecords || !m.IsPlain() || m.Unsettled.find(key) != nil {
 		return false
@@ -41,8 +42,9 @@ func (f *found) ask() []string {
 	return f.asked
 }
 
-// ConfirmFound takes the results of the lookups of Ready.Found, with nil for an unreadable key. A key whose lookup agrees with
-// the earlier read is settled. Any other key becomes unsettled. wall converts boot time to wall time.
+// ConfirmFound takes the results of the lookups of Ready.Found, with nil for an unreadable key. A
+// key whose lookup agrees with the earlier read is settled. Any other key becomes unsettled. wall
+// converts boot time to wall time.
 func (m *Map) ConfirmFound(lookups [][]Content, now int64, wall func(boot int64) int64) {
 	f := &m.found
 	var u unsettledKey

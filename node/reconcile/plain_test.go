@@ -74,8 +74,9 @@ func (w *twin) receive(entries []crdt.Entry, now int64) {
 	}
 }
 
-// carryOut carries out all that the Map asks for. The kernel refuses the key refused. The twin with shortcuts merges the first of
-// the entries next during the first write, and carryOut returns the others.
+// carryOut carries out all that the Map asks for. The kernel refuses the key refused. The twin with
+// shortcuts merges the first of the entries next during the first write, and carryOut returns the
+// others.
 func (w *twin) carryOut(refused int, next []crdt.Entry, now int64) (left []crdt.Entry) {
 	for r, more := w.Ready(math.MaxInt); more; r, more = w.Ready(math.MaxInt) {
 		if len(r.Found) > 0 {
@@ -170,7 +171,8 @@ func (s *twinStory) changes() (changes []mapwatch.Change) {
 	return changes
 }
 
-// entries returns entries of other members: mostly ordinary ones, but also those that only the general path may take.
+// entries returns entries of other members: mostly ordinary ones, but also those that only the
+// general path may take.
 func (s *twinStory) entries(store *crdt.Store) (entries []crdt.Entry) {
 	for range 1 + s.IntN(5) {
 		c := s.content()
@@ -204,8 +206,9 @@ func (s *twinStory) entries(store *crdt.Store) (entries []crdt.Entry) {
 	return entries
 }
 
-// TestShortcutsAgree passes the same random events to two Maps, of which one takes the shortcuts for plain maps. Both must ask for
-// the same and know the same after each event. That includes merges during a write, for which the other twin waits until Written.
+// TestShortcutsAgree passes the same random events to two Maps, of which one takes the shortcuts
+// for plain maps. Both must ask for the same and know the same after each event. That includes
+// merges during a write, for which the other twin waits until Written.
 func TestShortcutsAgree(t *testing.T) {
 	taken, events := 0, 0
 	for seed := range seed.Range(150) {
@@ -268,8 +271,8 @@ func TestShortcutsAgree(t *testing.T) {
 	}
 }
 
-// TestFoundKeysAgree scans a map without hooks, whose programs keep changing it. Confirming the differences at once must end as
-// queueing them in Unsettled does, if the lookups read the same.
+// TestFoundKeysAgree scans a map without hooks, whose programs keep changing it. Confirming the
+// differences at once must end as queueing them in Unsettled does, if the lookups read the same.
 func TestFoundKeysAgree(t *testing.T) {
 	for seed := range seed.Range(100) {
 		s, hashes := twinStory{rand.New(rand.NewPCG(seed, 2)), int64(time.Hour)}, maphash.MakeSeed()
@@ -317,9 +320,9 @@ func TestFoundKeysAgree(t *testing.T) {
 	}
 }
 
-// TestRefusalIsSavedBeforeNextWrite covers a write that the kernel refuses while the next entry is merged. Saving that next entry
-// also marks all saved entries as written. If the refusal were saved only later, a run after a kill would take the missing element
-// for a program's delete.
+// TestRefusalIsSavedBeforeNextWrite covers a write that the kernel refuses while the next entry is
+// merged. Saving that next entry also marks all saved entries as written. If the refusal were saved
+// only later, a run after a kill would take the missing element for a program's delete.
 func TestRefusalIsSavedBeforeNextWrite(t *testing.T) {
 	w := newTwin(true, maphash.MakeSeed())
 	w.receive([]crdt.Entry{remoteEntry(1, 10)}, 10)

@@ -6,13 +6,14 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Receive merges an entry that another member has sent, whose ID is from. It returns the entry's slot, and whether the entry
-// won. It does not retain the memory of e. The argument joining says that the sender has not completed a sync of this map since
-// it started.
+// Receive merges an entry that another member has sent, whose ID is from. It returns the entry's
+// slot, and whether the entry won. It does not retain the memory of e. The argument joining says
+// that the sender has not completed a sync of this map since it started.
 //
-// The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining sender also gets ErrDeleted for a
-// pre-existing element of its own whose key the store lacks, if the members had stopped waiting for that sender. The members may
-// have deleted the key and collected its tombstone meanwhile. Any other error means that e does not fit the map.
+// The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining sender
+// also gets ErrDeleted for a pre-existing element of its own whose key the store lacks, if the
+// members had stopped waiting for that sender. The members may have deleted the key and collected
+// its tombstone meanwhile. Any other error means that e does not fit the map.
 func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot crdt.Slot, won bool, err error) {
 	if m.totals != nil {
 		return m.totals.receive(e, from)
@@ -90,8 +91,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
-	// The tombstone of an expiry, or of a delete in the owner's name, does not have the time of the delete. So it must not be
-	// measured as replication lag.
+	// The tombstone of an expiry, or of a delete in the owner's name, does not have the time of the
+	// delete. So it must not be measured as replication lag.
 	if in.isBackdated() {
 		m.keys.unset(slot, flagFresh)
 	} else {
@@ -101,13 +102,15 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Conns.postponeDelete(slot, e.Key, in, waiting, older, now)
 		return slot, true, nil
 	}
-	// The agent never writes this map, so the entry's arrival stands in for the time at which the kernel got it.
+	// The agent never writes this map, so the entry's arrival stands in for the time at which the
+	// kernel got it.
 	if m.options.SendOnly {
 		m.keys.setSince(slot, now, now)
 	}
 	if verdict == verdictLookup {
-		// A scan or a hook has shown a local write whose value no lookup has confirmed yet. That write may be newer than e. If
-		// the write turns out to be older, settling the key queues e for the kernel map.
+		// A scan or a hook has shown a local write whose value no lookup has confirmed yet. That
+		// write may be newer than e. If the write turns out to be older, settling the key queues e
+		// for the kernel map.
 		if u.older == nil && !waiting {
 			u.older = older
 		}
@@ -123,8 +126,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	return slot, true, nil
 }
 
-// mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key the members may have deleted and
-// forgotten while they did not wait for that sender.
+// mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key
+// the members may have deleted and forgotten while they did not wait for that sender.
 func (m *Map) mayHaveMissedDelete(e *crdt.Entry, from string) bool {
 	return e.Version.Time.Wall == 0 && e.Version.Member == from && m.Store.Progress().MissedDeletes(from)
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestFoundThenDeletedElsewhere lets the first scan find a key that a program wrote while no agent ran. Another member's delete
-// arrives before the key is settled. An older delete must not undo the write, however long settling takes, and a newer one
-// must.
+// TestFoundThenDeletedElsewhere lets the first scan find a key that a program wrote while no agent
+// ran. Another member's delete arrives before the key is settled. An older delete must not undo the
+// write, however long settling takes, and a newer one must.
 func TestFoundThenDeletedElsewhere(t *testing.T) {
 	for _, newer := range []bool{false, true} {
 		m := newMap(Options{})

@@ -5,8 +5,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Record takes one change that the kernel has reported. wall is c.Captured as wall time. If the change became the key's entry,
-// Record returns its slot and true. It does not retain the memory of c.
+// Record takes one change that the kernel has reported. wall is c.Captured as wall time. If the change
+// became the key's entry, Record returns its slot and true. It does not retain the memory of c.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
 		m.Backlog.gainCapacity(1)
@@ -43,8 +43,8 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	return 0, false
 }
 
-// recordKey handles a record that does not say what the key holds now, by scheduling a lookup. It returns false for any other
-// record.
+// recordKey handles a record that does not say what the key holds now, by scheduling a lookup. It
+// returns false for any other record.
 func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	switch {
 	case c.Kind == mapwatch.Touched:
@@ -60,9 +60,9 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	return true
 }
 
-// recordFacts returns what a record shows about its key. The argument outlives says that the record is a removal on standby,
-// which leaves the entry alive. If two programs changed the key concurrently, the second result lists the contents that the
-// kernel map may hold now.
+// recordFacts returns what a record shows about its key. The argument outlives says that the record
+// is a removal on standby, which leaves the entry alive. If two programs changed the key
+// concurrently, the second result lists the contents that the kernel map may hold now.
 func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
 		return facts{holds: m.afterRemoval(c, slot, known, true), cause: onStandby}, nil
@@ -91,7 +91,8 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 			}
 		}
 	}
-	// If the key is settled and the value is unchanged, both programs wrote the same, and their order does not matter.
+	// If the key is settled and the value is unchanged, both programs wrote the same, and their
+	// order does not matter.
 	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
 	if m.mayCross(&r, c) && !settled && !m.options.Copies {
 		if k.holds == holdsEntry {
@@ -107,12 +108,14 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 	return k, crossed
 }
 
-// mayCross reports whether the change c may have been made before the key's latest recorded change, although its record came later.
+// mayCross reports whether the change c may have been made before the key's latest recorded change,
+// although its record came later.
 func (m *Map) mayCross(r *recent, c *mapwatch.Change) bool {
 	return r.captured >= m.Unsettled.watermark && r.captured != 0 && !r.context.Ordered(c.Context)
 }
 
-// afterRemoval returns what the kernel map holds after the record of an eviction, or of any removal on standby.
+// afterRemoval returns what the kernel map holds after the record of an eviction, or of any removal
+// on standby.
 func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
 	if !known {
 		return holdsKnown // The element's insertion was not replicated.
@@ -129,8 +132,8 @@ func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bo
 	return holdsChange
 }
 
-// unsettleRecord schedules a lookup for a record's key, because the record's order to another event is unknown, or because the
-// change must be undone.
+// unsettleRecord schedules a lookup for a record's key, because the record's order to another event
+// is unknown, or because the change must be undone.
 func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	u := m.Unsettled.add(c.Key, now)
 	switch {
@@ -148,8 +151,9 @@ func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	}
 }
 
-// stampRecord gives a recorded change a version, and merges it. The argument same says that the change leaves all relevant
-// bytes as they are. crossed lists the contents that programs wrote concurrently, if any.
+// stampRecord gives a recorded change a version, and merges it. The argument same says that the
+// change leaves all relevant bytes as they are. crossed lists the contents that programs wrote
+// concurrently, if any.
 func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, crossed []fingerprint, wall, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	var after crdt.Timestamp
@@ -162,18 +166,19 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	}
 	v := m.Stamps.ofChange(got, wall, after)
 	if known && m.Conns.deleteCameLater(slot, c.Captured) {
-		// A program has deleted the key since this change. The tombstone may carry an older time, so the change gets the zero
-		// time to make sure that it loses.
+		// A program has deleted the key since this change. The tombstone may carry an older time,
+		// so the change gets the zero time to make sure that it loses.
 		v.Time = crdt.Timestamp{}
 	}
 	return m.mergeRecord(c, v, same, before, crossed, now)
 }
 
-// timeToExceed returns the time that the version of a program's change must exceed. The program has made the change at the boot
-// time captured, and the kernel map has got the key's entry at the boot time since.
+// timeToExceed returns the time that the version of a program's change must exceed. The program has
+// made the change at the boot time captured, and the kernel map has got the key's entry at the boot
+// time since.
 //
-// A write made after the kernel got the store's entry is newer than that entry, even if the entry has a later timestamp. Any other
-// write is concurrent and keeps its own time.
+// A write made after the kernel got the store's entry is newer than that entry, even if the entry
+// has a later timestamp. Any other write is concurrent and keeps its own time.
 func (m *Map) timeToExceed(slot crdt.Slot, since, captured int64) (after crdt.Timestamp) {
 	cur := m.Store.VersionAt(slot)
 	if (cur.Member == m.member || m.options.SendOnly || m.keys.hadEntry(slot)) && captured >= since {
@@ -182,7 +187,8 @@ func (m *Map) timeToExceed(slot crdt.Slot, since, captured int64) (after crdt.Ti
 	return after
 }
 
-// before returns the fingerprint of what the other copies or CPUs of a known key hold when a program changes one of them.
+// before returns the fingerprint of what the other copies or CPUs of a known key hold when a
+// program changes one of them.
 func (m *Map) before(slot crdt.Slot) fingerprint {
 	if !m.options.Copies && !m.options.PerCPU {
 		return absence
@@ -191,7 +197,8 @@ func (m *Map) before(slot crdt.Slot) fingerprint {
 	return m.Values.fingerprint(contentOf(e))
 }
 
-// mergeRecord merges a recorded change with the version v. The other arguments are those of stampRecord.
+// mergeRecord merges a recorded change with the version v. The other arguments are those of
+// stampRecord.
 func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	if !got.Present {

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// touchedKey simulates one key whose hook cannot report the new value, and the part of the event loop that a Map needs. The key
-// starts with the value 1, which another member wrote long ago.
+// touchedKey simulates one key whose hook cannot report the new value, and the part of the event
+// loop that a Map needs. The key starts with the value 1, which another member wrote long ago.
 type touchedKey struct {
 	m      *Map
 	kernel Content
@@ -74,8 +74,8 @@ func (k *touchedKey) rest(t *testing.T) int {
 	return int(k.kernel.Value[7])
 }
 
-// TestTouchedAndReceived lets another member's entry arrive after a program has written the key, but before a lookup has read
-// the value. The later write must win.
+// TestTouchedAndReceived lets another member's entry arrive after a program has written the key,
+// but before a lookup has read the value. The later write must win.
 func TestTouchedAndReceived(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypePerCPUHash} {
 		for _, c := range []struct{ wall, want int }{{90, 7}, {110, 9}} {
@@ -90,8 +90,9 @@ func TestTouchedAndReceived(t *testing.T) {
 	}
 }
 
-// TestOvertakenCPUs lets the agent write another member's entry over a value that a program has just written for all CPUs. The
-// record arrives after that, and only the record still has the program's value.
+// TestOvertakenCPUs lets the agent write another member's entry over a value that a program has
+// just written for all CPUs. The record arrives after that, and only the record still has the
+// program's value.
 func TestOvertakenCPUs(t *testing.T) {
 	for _, c := range []struct{ wall, want int }{{90, 7}, {101, 9}} {
 		k := newTouchedKey(t, mapwatch.TypePerCPUHash)
@@ -103,7 +104,8 @@ func TestOvertakenCPUs(t *testing.T) {
 	}
 }
 
-// TestWaitsForCPUs checks that the agent postpones the write of a remote entry while a program updates one CPU after another.
+// TestWaitsForCPUs checks that the agent postpones the write of a remote entry while a program
+// updates one CPU after another.
 func TestWaitsForCPUs(t *testing.T) {
 	k := newTouchedKey(t, mapwatch.TypePerCPUHash)
 	k.record(7, 100, 100)
@@ -121,9 +123,10 @@ func TestWaitsForCPUs(t *testing.T) {
 	}
 }
 
-// TestCrossedByThreads lets one thread delete a key while another writes it. A second delete follows, whose record the agent does
-// not read. The key is then missing from the kernel map, but that does not prove that the first delete came after the write. If
-// the saved state claimed that order, the agent's next run would undo the second delete.
+// TestCrossedByThreads lets one thread delete a key while another writes it. A second delete
+// follows, whose record the agent does not read. The key is then missing from the kernel map, but
+// that does not prove that the first delete came after the write. If the saved state claimed that
+// order, the agent's next run would undo the second delete.
 func TestCrossedByThreads(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

@@ -2,31 +2,33 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but a difference between the
-// kernel map and a saved entry is undated: a program may have made it, or the agent may have written an entry that never reached
-// the disk. So the difference gets a version that wins over the saved entry, and loses to each write that the state may be
-// missing. An element without a saved entry gets a pre-existing version instead. An early ordinary version would not do, because
+// A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but
+// a difference between the kernel map and a saved entry is undated: a program may have made it, or the
+// agent may have written an entry that never reached the disk. So the difference gets a version that
+// wins over the saved entry, and loses to each write that the state may be missing. An element without
+// a saved entry gets a pre-existing version instead. An early ordinary version would not do, because
 // members refuse a new key that is older than the tombstones they have collected.
 //
-// HAZARD: a key changes during the stall, and a program changes it again while no agent runs and the kernel reports nothing. The
-// first change then wins, if another member has it.
+// HAZARD: a key changes during the stall, and a program changes it again while no agent runs and
+// the kernel reports nothing. The first change then wins, if another member has it.
 
-// Behind describes a saved state that lacks the latest changes of the kernel map, because the disk had stalled.
+// Behind describes a saved state that lacks the latest changes of the kernel map, because the disk
+// had stalled.
 type Behind struct {
 	Progress crdt.Report // Progress is the replication progress that was saved with the state.
 	Now      int64       // Now is the present wall time.
 	TookOver bool        // TookOver means that the state was saved before a takeover ended. A missing element is then not a delete.
 }
 
-// undated is a difference of unknown age between the kernel map and a saved state that lacks recent changes. It has the
-// element's content, and the latest version that the difference may get.
+// undated is a difference of unknown age between the kernel map and a saved state that lacks recent
+// changes. It has the element's content, and the latest version that the difference may get.
 type undated struct {
 	content fingerprint
 	version crdt.Version
 }
 
-// RestoreBehind announces that the saved entries lack the latest changes of the kernel map, because the disk had stalled. Call
-// it directly after BeginRestore.
+// RestoreBehind announces that the saved entries lack the latest changes of the kernel map, because
+// the disk had stalled. Call it directly after BeginRestore.
 func (m *Map) RestoreBehind(b Behind) {
 	if r := m.restored; r.stayed() {
 		r.behind, r.staleDeletes = &b, b.TookOver
@@ -45,15 +47,16 @@ func (b *Behind) completeUntil(member string) int64 {
 	return b.Progress.Floor
 }
 
-// wouldExpire reports whether a saved entry is old enough to expire at once. Its element may still be in use, because the disk
-// may have missed the entry's later versions.
+// wouldExpire reports whether a saved entry is old enough to expire at once. Its element may still
+// be in use, because the disk may have missed the entry's later versions.
 func (b *Behind) wouldExpire(e crdt.Entry, o *Options) bool {
 	return !e.Deleted && o.Expire > 0 && ageOf(e.Version, b.Now) >= o.Expire
 }
 
-// noteUndated handles a difference between the kernel map and a saved state that lacks recent changes, until the first scan is
-// over. The age of the difference is unknown, so noteUndated sets the latest version that it may get. That cannot wait for the
-// lookup that confirms the difference, because other members can replace the saved entry meanwhile.
+// noteUndated handles a difference between the kernel map and a saved state that lacks recent
+// changes, until the first scan is over. The age of the difference is unknown, so noteUndated sets
+// the latest version that it may get. That cannot wait for the lookup that confirms the difference,
+// because other members can replace the saved entry meanwhile.
 func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	if !m.restored.isBehind() || u.undated != nil {
 		return
@@ -65,8 +68,9 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	b := m.restored.behind
 	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved.Version))}
 	if m.options.Refresh > 0 && kernel.Present {
-		// Give the change the time of the element's last packet, so that an element in use does not expire early. Subtract
-		// Options.Refresh, so that an element that was merely replicated here loses to the owner's entry.
+		// Give the change the time of the element's last packet, so that an element in use does not
+		// expire early. Subtract Options.Refresh, so that an element that was merely replicated
+		// here loses to the owner's entry.
 		if packet := m.Values.latest(kernel.Value) - int64(m.options.Refresh); packet <= b.Now {
 			t.Wall = max(t.Wall, packet)
 		}
@@ -77,10 +81,12 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	u.undated = &undated{m.Values.fingerprint(kernel), crdt.Version{Time: t, Member: m.member}}
 }
 
-// backdate returns the version of the change that a lookup has read. That is v, unless the change has an unknown age because the
-// saved state lacked recent changes: it then gets the earlier version that noteUndated has set.
+// backdate returns the version of the change that a lookup has read. That is v, unless the change
+// has an unknown age because the saved state lacked recent changes: it then gets the earlier
+// version that noteUndated has set.
 func (m *Map) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
-	// Call noteUndated here, too: a record from before this run can cause a lookup before the first scan has read the key.
+	// Call noteUndated here, too: a record from before this run can cause a lookup before the first
+	// scan has read the key.
 	m.noteUndated(key, u, *u.lookup)
 	if d := u.undated; d != nil && u.touched == 0 && d.content == m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
 		return d.version

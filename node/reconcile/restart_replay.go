@@ -5,17 +5,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// The capture is the BPF programs and the ring buffer that report each change of a map as a record. If it is pinned, it outlives
-// the agent, and keeps each record until its change is on disk. So a run begins with records of the time before it, and gets all
-// of them before its first scan.
+// The capture is the BPF programs and the ring buffer that report each change of a map as a record.
+// If it is pinned, it outlives the agent, and keeps each record until its change is on disk. So a
+// run begins with records of the time before it, and gets all of them before its first scan.
 //
-// Most of these changes were made while no agent ran. They are newer than the saved entries, like any change that follows a
-// write. The other records are replayed: the earlier run may have saved their change already, or written an entry over it. It is
-// unknown when that run wrote which key. So the later timestamp wins, as it does between two hosts, and a lookup shows whether
-// the kernel map must be written. A second replay of a record changes nothing.
+// Most of these changes were made while no agent ran. They are newer than the saved entries, like
+// any change that follows a write. The other records are replayed: the earlier run may have saved
+// their change already, or written an entry over it. It is unknown when that run wrote which key.
+// So the later timestamp wins, as it does between two hosts, and a lookup shows whether the kernel
+// map must be written. A second replay of a record changes nothing.
 
-// ExpectReplay announces that a pinned ring buffer has records of changes from before this run, which began at the boot time
-// now. Call it after EndRestore. It reports whether the Map needs these records before its first scan.
+// ExpectReplay announces that a pinned ring buffer has records of changes from before this run,
+// which began at the boot time now. Call it after EndRestore. It reports whether the Map needs
+// these records before its first scan.
 func (m *Map) ExpectReplay(now int64) bool {
 	if m.restored.stayed() {
 		m.restored.began, m.restored.written = now, make(map[crdt.Slot][]fingerprint)
@@ -23,16 +25,17 @@ func (m *Map) ExpectReplay(now int64) bool {
 	return m.restored.stayed()
 }
 
-// replays reports whether the order of a recorded change and the saved entry in slot is unknown. That is so if the earlier run
-// may have handled the record already. It is also so if that run may have been killed between saving the entry and writing it to
-// the kernel. The record cannot show that, but the Standing that was saved with the entry does.
+// replays reports whether the order of a recorded change and the saved entry in slot is unknown.
+// That is so if the earlier run may have handled the record already. It is also so if that run may
+// have been killed between saving the entry and writing it to the kernel. The record cannot show
+// that, but the Standing that was saved with the entry does.
 func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
 	r := m.restored
 	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.mayBeUnwritten(slot) && !m.options.SendOnly)
 }
 
-// replay handles a record that the earlier run may have handled already: it merges the change if it is later than the entry, and
-// schedules a lookup of the key. The arguments are those of stampRecord.
+// replay handles a record that the earlier run may have handled already: it merges the change if it is
+// later than the entry, and schedules a lookup of the key. The arguments are those of stampRecord.
 func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fingerprint, wall, now int64) (_ crdt.Slot, won bool) {
 	r, got := m.restored, Content{c.Kind == mapwatch.Updated, c.Value}
 	cur, _ := m.Store.At(slot)
@@ -62,9 +65,9 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	return slot, won
 }
 
-// ofReplay returns the version of a recorded change that the earlier run may have handled already. The version gets the time of
-// the record, as it did in that run. The hybrid clock would return a time after all versions of that run, and so make an old
-// change look new.
+// ofReplay returns the version of a recorded change that the earlier run may have handled already.
+// The version gets the time of the record, as it did in that run. The hybrid clock would return a
+// time after all versions of that run, and so make an old change look new.
 func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
 	t := crdt.Timestamp{Wall: wall}
 	if t.Compare(after) <= 0 {

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestReplay covers a pinned ring that has the record of a write of the value 2, after an earlier run has saved the value 1.
+// TestReplay covers a pinned ring that has the record of a write of the value 2, after an earlier
+// run has saved the value 1.
 func TestReplay(t *testing.T) {
 	const saved, began = int64(time.Hour), int64(2 * time.Hour)
 	unfinished := Standing{Older: []Content{{true, number(3)}}}

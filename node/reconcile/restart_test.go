@@ -32,8 +32,9 @@ func TestRestoreSkipsObsoleteTombstones(t *testing.T) {
 	}
 }
 
-// TestStandingUntilWritten checks that the saved state records that the kernel may hold older content than the entry, until the
-// entry is written. That includes the time between the lookup that calls for the write and the write itself.
+// TestStandingUntilWritten checks that the saved state records that the kernel may hold older
+// content than the entry, until the entry is written. That includes the time between the lookup
+// that calls for the write and the write itself.
 func TestStandingUntilWritten(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
@@ -41,7 +42,8 @@ func TestStandingUntilWritten(t *testing.T) {
 	m.Ready(10)
 	m.Settle(now+1, now+1, asItIs)
 
-	// A scan read the key before the program's write. Another entry then arrives, and must wait for a lookup.
+	// A scan read the key before the program's write. Another entry then arrives, and must wait for
+	// a lookup.
 	m.Scanned(m.BeginScan(now, nil, false), number(1), number(0), 1, false, now, now+2)
 	newer := remoteEntry(1, now+3)
 	newer.Value = number(9)
@@ -68,9 +70,10 @@ func TestStandingUntilWritten(t *testing.T) {
 	}
 }
 
-// TestStandingAfterOverwrite checks that the Standing forgets the kernel's older content once the agent has overwritten that
-// content, even if the key still waits for a lookup. Otherwise, if the agent stopped before it wrote a later entry, the next run
-// would take the value that the agent wrote for a program's change.
+// TestStandingAfterOverwrite checks that the Standing forgets the kernel's older content once the
+// agent has overwritten that content, even if the key still waits for a lookup. Otherwise, if the
+// agent stopped before it wrote a later entry, the next run would take the value that the agent
+// wrote for a program's change.
 func TestStandingAfterOverwrite(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)

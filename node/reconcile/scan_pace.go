@@ -1,10 +1,11 @@
 package reconcile
 
 const (
-	// scanAhead is how many of a scan's differences may be unsettled. An unsettled key takes 400 bytes with pointers:
-	// a million of them miss every cache, and keep the garbage collector busy.
+	// scanAhead is how many of a scan's differences may be unsettled. An unsettled key takes 400
+	// bytes with pointers: a million of them miss every cache, and keep the garbage collector busy.
 	scanAhead = 8 << 10
-	// A scan stops waiting after this many checks in a row at which no key was settled, as when the capture stalls.
+	// A scan stops waiting after this many checks in a row at which no key was settled, as when the
+	// capture stalls.
 	scanPatience = 50
 )
 
@@ -16,8 +17,9 @@ type pace struct {
 	stalled  int    // how many checks in a row found no further settled key
 }
 
-// Ahead reports whether the scan has found too many differences that are not settled yet. The caller then pauses the scan until
-// CaughtUp returns true. Ahead is false once settling has stalled, see scanPatience. Ahead does not read the Map.
+// Ahead reports whether the scan has found too many differences that are not settled yet. The
+// caller then pauses the scan until CaughtUp returns true. Ahead is false once settling has
+// stalled, see scanPatience. Ahead does not read the Map.
 func (s *Scan) Ahead() bool {
 	return s.pace.differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
 }

@@ -12,16 +12,17 @@ const (
 	Origins                 // Origins is the number of kinds.
 )
 
-// RecentKey is a recently inserted element, which a program may soon change through a pointer, where no hook sees it.
+// RecentKey is a recently inserted element, which a program may soon change through a pointer,
+// where no hook sees it.
 type RecentKey struct {
 	Slot   crdt.Slot
 	Origin Origin
 }
 
-// A program often changes a new element through a pointer soon after its insertion, and no hook sees that. So the caller reads
-// recently inserted elements again between two scans. A difference only makes the key unsettled, as the next scan would. These
-// reads ignore missing elements, and elements that were only used. So they delete nothing, and only a program's write makes
-// this host an owner.
+// A program often changes a new element through a pointer soon after its insertion, and no hook sees
+// that. So the caller reads recently inserted elements again between two scans. A difference only makes
+// the key unsettled, as the next scan would. These reads ignore missing elements, and elements that
+// were only used. So they delete nothing, and only a program's write makes this host an owner.
 
 // noteRecent adds a key to Ready.Recent, if a change of its element would be replicated.
 func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
@@ -30,8 +31,8 @@ func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
 	}
 }
 
-// noteRecentRecord calls noteRecent for a change that a hook has reported. The key is new if the store has more live entries
-// than entriesBefore.
+// noteRecentRecord calls noteRecent for a change that a hook has reported. The key is new if the
+// store has more live entries than entriesBefore.
 func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 	if entries, _ := m.Store.Len(); entries > entriesBefore {
 		m.noteRecent(slot, Inserted)
@@ -40,8 +41,8 @@ func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 	}
 }
 
-// RecentKey returns the key in a slot of Ready.Recent, or nil if its entry is deleted or has not been written to the kernel
-// map.
+// RecentKey returns the key in a slot of Ready.Recent, or nil if its entry is deleted or has not
+// been written to the kernel map.
 func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
 		return e.Key
@@ -49,8 +50,9 @@ func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	return nil
 }
 
-// Reread takes what a lookup has just read at the RecentKey of a slot, with one content for each CPU. It reports whether that
-// is a change which was not known yet. The key is then due for a lookup at once.
+// Reread takes what a lookup has just read at the RecentKey of a slot, with one content for each
+// CPU. It reports whether that is a change which was not known yet. The key is then due for a
+// lookup at once.
 func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
 	e, _ := m.Store.At(slot)
 	if m.Unsettled.find(e.Key) != nil {
@@ -67,9 +69,9 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 	return false
 }
 
-// ScannedInserts works like Scanned, but handles only new keys. If the new keys are too many or the map is full, it leaves the
-// rest to the next regular scan and returns false. A regular scan limits its pace, and sends deletes before new keys (see
-// Scan.DeletesFirst).
+// ScannedInserts works like Scanned, but handles only new keys. If the new keys are too many or the
+// map is full, it leaves the rest to the next regular scan and returns false. A regular scan limits
+// its pace, and sends deletes before new keys (see Scan.DeletesFirst).
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
 	kb, vb := len(keys)/n, len(values)/n
 	entries, _ := m.Store.Len()

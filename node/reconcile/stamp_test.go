@@ -8,9 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLateRecordIsAboveTheFloor delivers a record whose time is older than the floor, the time up to which tombstones are
-// collected. The floor has reached this member's watermark. The change must get a version after the floor. Otherwise members
-// would take its entry for deleted, or its tombstone for obsolete.
+// TestLateRecordIsAboveTheFloor delivers a record whose time is older than the floor, the time up
+// to which tombstones are collected. The floor has reached this member's watermark. The change must
+// get a version after the floor. Otherwise members would take its entry for deleted, or its
+// tombstone for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300
 	for _, c := range []mapwatch.Change{{Kind: mapwatch.Updated, Value: number(2)}, {Kind: mapwatch.Deleted}} {
@@ -26,8 +27,9 @@ func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	}
 }
 
-// TestRefusalIsNoUse lets this member reject the expiry of an entry, by giving the entry a new version. That version lies just
-// after the watermark, so it looks recent, but it must not count as a use by packets.
+// TestRefusalIsNoUse lets this member reject the expiry of an entry, by giving the entry a new
+// version. That version lies just after the watermark, so it looks recent, but it must not count as
+// a use by packets.
 func TestRefusalIsNoUse(t *testing.T) {
 	const second = int64(time.Second)
 	m := newMap(Options{Expire: time.Minute, Connections: true, Refresh: 15 * time.Second, Static: true})

@@ -2,21 +2,25 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// During a handover, a connection that the outgoing host removes lives on in the store, because the removal may be a flush. But
-// if that host gives the connection's port to a new connection, the old one has really ended. It must then be deleted: its
-// cleanup on the incoming host would otherwise delete the dependent for that port, which the new connection needs.
+// During a handover, a connection that the outgoing host removes lives on in the store, because the
+// removal may be a flush. But if that host gives the connection's port to a new connection, the old
+// one has really ended. It must then be deleted: its cleanup on the incoming host would otherwise
+// delete the dependent for that port, which the new connection needs.
 //
-// Such a removed entry is called superseded. An entry is superseded if all of this holds for one of its dependents:
+// Such a removed entry is called superseded. An entry is superseded if all of this holds for one of
+// its dependents:
 //
 //   - A program has given the dependent another value since the entry's version.
 //   - The dependent has another parent in the entry's map, and that parent is in the kernel map.
-//   - No count of the parents (linkCount) has found two such parents at once, or a parent in another map, for this dependent or
-//     for many others. Otherwise connections share the dependent, and a new value does not mean a new connection.
+//   - No count of the parents (linkCount) has found two such parents at once, or a parent in
+//     another map, for this dependent or for many others. Otherwise connections share the
+//     dependent, and a new value does not mean a new connection.
 //
-// HAZARD: a port is reused after the last count before a flush, or around a restart of the agent. Ended connections then stay.
+// HAZARD: a port is reused after the last count before a flush, or around a restart of the agent.
+// Ended connections then stay.
 
-// Prune returns the Transfer that deletes the connections which this host has removed, and whose ports it has given to new
-// connections. It does nothing unless this host is handing its traffic over.
+// Prune returns the Transfer that deletes the connections which this host has removed, and whose ports
+// it has given to new connections. It does nothing unless this host is handing its traffic over.
 func Prune(m *Map, links Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() {
@@ -31,7 +35,8 @@ func Prune(m *Map, links Links) *Transfer {
 	return t
 }
 
-// linkCount counts, in repeated rounds, how many entries of one map refer to each dependent. It lasts for one handover.
+// linkCount counts, in repeated rounds, how many entries of one map refer to each dependent. It
+// lasts for one handover.
 type linkCount struct {
 	round   uint32
 	kept    map[*Map]*dependentMap
@@ -42,15 +47,17 @@ type linkCount struct {
 	flushed          bool  // showsFlush was true after an earlier round
 }
 
-// showsFlush reports whether the kernel map has lost more than half of its elements from one round of counting to the next. If
-// Uses.hidesUse is true, the loss is summed over consecutive rounds in which no program has written the map, because the timers
-// empty such a map gradually once the traffic has moved away.
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round
+// of counting to the next. If Uses.hidesUse is true, the loss is summed over consecutive rounds in
+// which no program has written the map, because the timers empty such a map gradually once the
+// traffic has moved away.
 func (c *linkCount) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
-// If more than one in rareSharing dependents of a map have several parents, no dependent of that map is trusted to have just one
-// parent. A few are tolerated, because a port that is reused during a scan looks like a dependent with two parents.
+// If more than one in rareSharing dependents of a map have several parents, no dependent of that
+// map is trusted to have just one parent. A few are tolerated, because a port that is reused during
+// a scan looks like a dependent with two parents.
 const rareSharing = 100
 
 // dependentMap holds the counts of a linkCount for one map of dependents.
@@ -64,8 +71,8 @@ type dependentCount struct {
 	shared bool
 }
 
-// count notes that the given round has found a parent of the element in a slot. A second parent in one round makes the element
-// shared.
+// count notes that the given round has found a parent of the element in a slot. A second parent in
+// one round makes the element shared.
 func (k *dependentMap) count(slot crdt.Slot, round uint32) {
 	if missing := int(slot) + 1 - len(k.elements); missing > 0 {
 		k.elements = append(k.elements, make([]dependentCount, missing)...)
@@ -79,7 +86,8 @@ func (k *dependentMap) count(slot crdt.Slot, round uint32) {
 	e.round = max(e.round, round)
 }
 
-// share notes that the dependent in a slot has several parents. It returns false if no round has found any parent of it.
+// share notes that the dependent in a slot has several parents. It returns false if no round has
+// found any parent of it.
 func (k *dependentMap) share(slot crdt.Slot) bool {
 	counted := int(slot) < len(k.elements) && k.elements[slot].round != 0
 	if counted && !k.elements[slot].shared {
@@ -89,8 +97,8 @@ func (k *dependentMap) share(slot crdt.Slot) bool {
 	return counted
 }
 
-// addParent registers m as a map whose entries have dependents in this map. It returns an empty dependentMap, in which m counts
-// the parents of these dependents.
+// addParent registers m as a map whose entries have dependents in this map. It returns an empty
+// dependentMap, in which m counts the parents of these dependents.
 func (c *linkCount) addParent(m *Map) *dependentMap {
 	if c.parents == nil {
 		c.parents = make(map[*Map]*dependentMap)
@@ -99,15 +107,16 @@ func (c *linkCount) addParent(m *Map) *dependentMap {
 	return c.parents[m]
 }
 
-// isExclusive reports whether the given round of counting, or a later one, has found a parent of the dependent in a slot, and
-// nothing suggests that connections share the dependent. k may be nil.
+// isExclusive reports whether the given round of counting, or a later one, has found a parent of
+// the dependent in a slot, and nothing suggests that connections share the dependent. k may be nil.
 func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
 }
 
-// begin starts the next round of counting the parents of m's dependents. It returns the function to call with each entry, and
-// the round's number. The first round also counts the parents that the kernel map lacks, because the agent may have been down
-// during a flush. It therefore cannot show that a port was reused.
+// begin starts the next round of counting the parents of m's dependents. It returns the function to
+// call with each entry, and the round's number. The first round also counts the parents that the
+// kernel map lacks, because the agent may have been down during a flush. It therefore cannot show
+// that a port was reused.
 func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	if c.round++; c.round == 1 {
 		c.kept = make(map[*Map]*dependentMap)
@@ -140,8 +149,8 @@ func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 	}, round
 }
 
-// supersedes reports whether the given round of counting shows that a new connection has taken over a dependent of the removed
-// entry e, so that e has really ended. booted is the wall time of the boot.
+// supersedes reports whether the given round of counting shows that a new connection has taken over a
+// dependent of the removed entry e, so that e has really ended. booted is the wall time of the boot.
 func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted int64) bool {
 	for to, key := range links(e) {
 		if slot, known := to.Store.Find(key); known && round > 1 && c.kept[to].isExclusive(slot, round) {
@@ -153,8 +162,8 @@ func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted i
 	return false
 }
 
-// noteWrite notes that a program of the outgoing host has given an element another value at the boot time at, which may mean
-// that its port was reused. The change is not merged yet.
+// noteWrite notes that a program of the outgoing host has given an element another value at the
+// boot time at, which may mean that its port was reused. The change is not merged yet.
 func (s *Standby) noteWrite(slot crdt.Slot, c Content, values *Values, at int64) {
 	if s.Outgoing() && c.Present {
 		if cur, _ := s.store.At(slot); !values.Same(contentOf(cur), c) {

@@ -2,22 +2,25 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// A takeover on the outgoing host undoes a handover. If the pair's shared IP address never moved, the connections that the host
-// removed meanwhile have ended, and must not be restored. If it did move, the removals may be a flush of live connections. They
-// count as deletes only if all of this holds:
+// A takeover on the outgoing host undoes a handover. If the pair's shared IP address never moved, the
+// connections that the host removed meanwhile have ended, and must not be restored. If it did move, the
+// removals may be a flush of live connections. They count as deletes only if all of this holds:
 //
-//   - Programs of this host have written or used an element during the handover. This is not required in a map without links in
-//     which packets change only timers, because no use shows there (hidesUse).
-//   - The incoming host has written and used none. If it is absent and cannot say so, this host's traffic has never paused.
+//   - Programs of this host have written or used an element during the handover. This is not
+//     required in a map without links in which packets change only timers, because no use shows
+//     there (hidesUse).
+//   - The incoming host has written and used none. If it is absent and cannot say so, this host's
+//     traffic has never paused.
 //   - No map has lost more than half of its elements between two counts of them (linkCount).
 //
-// HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host flushes at most half of a map.
-// The flushed connections are then deleted, as they would be without the agent. So are the connections that have timed out here
-// in a map that shows no use, or while the incoming host is absent and this host has had other traffic all along.
+// HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host
+// flushes at most half of a map. The flushed connections are then deleted, as they would be without
+// the agent. So are the connections that have timed out here in a map that shows no use, or while
+// the incoming host is absent and this host has had other traffic all along.
 
-// Undo holds the state for calling off a handover, after which the outgoing host is active again. It decides for all maps at once
-// whether the elements that the host removed during the handover count as deleted. Run Prune and Review for each map, and then
-// Delete.
+// Undo holds the state for calling off a handover, after which the outgoing host is active again.
+// It decides for all maps at once whether the elements that the host removed during the handover
+// count as deleted. Run Prune and Review for each map, and then Delete.
 type Undo struct {
 	Incoming bool // the other host is handing the traffic back to this one, and may still carry it
 
@@ -27,12 +30,13 @@ type Undo struct {
 	inconclusive bool // the traffic may have been on the other host, so the removals may be a flush
 }
 
-// hidesUse reports whether scans cannot detect a use because packets change only timers, and the map also has no link to the
-// other elements of a connection. Restoring an element of such a map may restore half of a connection, which is worse than losing
-// the connection.
+// hidesUse reports whether scans cannot detect a use because packets change only timers, and the
+// map also has no link to the other elements of a connection. Restoring an element of such a map
+// may restore half of a connection, which is worse than losing the connection.
 func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 
-// Review returns the Transfer that collects one map's signs of whether the traffic moved to the other host during the handover.
+// Review returns the Transfer that collects one map's signs of whether the traffic moved to the
+// other host during the handover.
 func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
@@ -47,9 +51,10 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	return t
 }
 
-// Delete returns the Transfer for the connections that this host removed from one map during the handover. If Review has found
-// that the traffic stayed on this host, the Transfer deletes these connections. Otherwise the takeover restores them, and the
-// Transfer makes this member their owner again: the other host's cleanup must not delete what packets may use here.
+// Delete returns the Transfer for the connections that this host removed from one map during the
+// handover. If Review has found that the traffic stayed on this host, the Transfer deletes these
+// connections. Otherwise the takeover restores them, and the Transfer makes this member their owner
+// again: the other host's cleanup must not delete what packets may use here.
 func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
 	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0

@@ -5,28 +5,31 @@ import (
 	"time"
 )
 
-// IdleWatermark is how old the watermark may get on a host without records, before the caller must call Map.Settle with a newer
-// one. The watermark is the time up to which all records have arrived.
+// IdleWatermark is how old the watermark may get on a host without records, before the caller must
+// call Map.Settle with a newer one. The watermark is the time up to which all records have arrived.
 const IdleWatermark = 5 * time.Second
 
 const (
-	// A watermark (the time up to which all records have arrived) that is older than stalledWatermark shows that the capture
-	// has stalled. The caller checks the age once a second, and the kernel gets another second to answer.
+	// A watermark (the time up to which all records have arrived) that is older than
+	// stalledWatermark shows that the capture has stalled. The caller checks the age once a second,
+	// and the kernel gets another second to answer.
 	stalledWatermark = int64(IdleWatermark + 2*time.Second)
-	// lookupDelay passes before an unsettled key is looked up, so that one lookup serves several writes. The delay never
-	// decides which write wins.
+	// lookupDelay passes before an unsettled key is looked up, so that one lookup serves several
+	// writes. The delay never decides which write wins.
 	lookupDelay = int64(2 * time.Millisecond)
-	// A lookup reads a value until two reads agree. If none do, rereadDelay passes before the next lookup.
+	// A lookup reads a value until two reads agree. If none do, rereadDelay passes before the next
+	// lookup.
 	rereadDelay = int64(10 * time.Millisecond)
-	// After trustScanAfter lookups in which no two reads agreed, the value that a scan has read counts instead.
+	// After trustScanAfter lookups in which no two reads agreed, the value that a scan has read
+	// counts instead.
 	trustScanAfter = 10
 	// touchInterval is the resolution of touchTimes.
 	touchInterval = int64(100 * time.Millisecond)
 )
 
-// unsettledKey is the state of a key that must be looked up in the kernel. There are three causes: a record came too close to a
-// write or to another record to tell their order, a record named the key without its value, or a scan found that kernel and
-// store differ.
+// unsettledKey is the state of a key that must be looked up in the kernel. There are three causes:
+// a record came too close to a write or to another record to tell their order, a record named the
+// key without its value, or a scan found that kernel and store differ.
 type unsettledKey struct {
 	due          int64     // boot time: the earliest moment for the next lookup
 	lookup       *Content  // what the latest lookup read; nil: the key must be looked up
@@ -38,8 +41,9 @@ type unsettledKey struct {
 	parked       bool      // the key's delete is queued in LastLookups, and no lookup is scheduled here
 	rewrite      bool      // write the entry even if the kernel map has it, to save it from eviction
 	scanned      *scanRead // what a scan has read at the key; nil once a record or a write has followed
-	// undated limits the version that a difference between the element and the saved entry may get. It is set only if the saved
-	// state already lacked recent changes of the kernel map when the agent stopped.
+	// undated limits the version that a difference between the element and the saved entry may get.
+	// It is set only if the saved state already lacked recent changes of the kernel map when the
+	// agent stopped.
 	undated *undated
 	scan    scanResult
 	older   *Content // what the kernel may still hold although it is older than the entry; nil: nothing
@@ -48,22 +52,26 @@ type unsettledKey struct {
 	cpu  uint32        // the CPU that ran the latest write whose value the hook could not report
 	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
 
-	// removedBy says who has removed the key according to the records: a program or the kernel. A removal on standby that leaves
-	// the entry alive (Standby.outlives) sets onStandby instead. A scan on standby also sets onStandby, if the element is missing
-	// or the key's entry is not written yet.
+	// removedBy says who has removed the key according to the records: a program or the kernel. A
+	// removal on standby that leaves the entry alive (Standby.outlives) sets onStandby instead. A scan
+	// on standby also sets onStandby, if the element is missing or the key's entry is not written yet.
 	removedBy [onStandby + 1]bool
 
-	// held is not 0 while the key's delete waits for a last lookup, which checks that no program uses the element
-	// (conn_last_lookup.go). It is normally the heldFingerprint that the element has if it is unused.
+	// held is not 0 while the key's delete waits for a last lookup, which checks that no program
+	// uses the element (conn_last_lookup.go). It is normally the heldFingerprint that the element
+	// has if it is unused.
 	held    fingerprint
 	endedAt int64 // boot time: when the delete began to wait for its last lookup
-	// had is an upper bound of how many elements the kernel map has held since a scan last read the key. The bound shows whether
-	// the kernel can have evicted the key. had is 0 unless a scan has found the key missing.
+	// had is an upper bound of how many elements the kernel map has held since a scan last read the
+	// key. The bound shows whether the kernel can have evicted the key. had is 0 unless a scan has
+	// found the key missing.
 	had int
 
-	// crossed are the contents of concurrent changes, whose records may not be in the order of the writes.
+	// crossed are the contents of concurrent changes, whose records may not be in the order of the
+	// writes.
 	crossed []fingerprint
-	// written are contents that the kernel map may hold instead of the entry after a restart of the agent, see restart_replay.go.
+	// written are contents that the kernel map may hold instead of the entry after a restart of the
+	// agent, see restart_replay.go.
 	written []fingerprint
 
 	findings *Findings // counts the key's outcome for a scan that a user has requested; nil: no such scan found the key
@@ -84,8 +92,9 @@ type scanRead struct {
 	at      int64 // boot time: when the scan read the key
 }
 
-// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the earliest first. A key is not queued
-// a second time when its lookup is postponed, so its unsettledKey.due may be later than the time in the heap.
+// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the earliest
+// first. A key is not queued a second time when its lookup is postponed, so its unsettledKey.due
+// may be later than the time in the heap.
 type lookupQueue []dueLookup
 
 type dueLookup struct {
@@ -116,11 +125,12 @@ func (q *lookupQueue) pop() (key string) {
 	return key
 }
 
-// touchTimes counts the keys that a record has named without their value, grouped by the time of that record. It gives the age
-// of the oldest such change without a pass over all keys.
+// touchTimes counts the keys that a record has named without their value, grouped by the time of
+// that record. It gives the age of the oldest such change without a pass over all keys.
 type touchTimes map[int64]int
 
-// count adds n to the number of keys that a record named at the boot time touched. n may be negative. The time 0 is ignored.
+// count adds n to the number of keys that a record named at the boot time touched. n may be
+// negative. The time 0 is ignored.
 func (t touchTimes) count(touched int64, n int) {
 	if interval := touched / touchInterval; touched != 0 {
 		if t[interval] += n; t[interval] <= 0 {
@@ -137,7 +147,8 @@ func (t touchTimes) age(now int64) (oldest time.Duration) {
 	return oldest
 }
 
-// Unsettled holds the unsettled keys, and schedules their lookups. Map.Settle decides what the result of a lookup means.
+// Unsettled holds the unsettled keys, and schedules their lookups. Map.Settle decides what the
+// result of a lookup means.
 //
 // Unsettled keys are few, and the store may not know them. So they are indexed by key, not by slot.
 type Unsettled struct {
@@ -151,17 +162,19 @@ type Unsettled struct {
 	spared   []string    // keys whose entry is deleted but whose element is in use, see spare; some may be settled already
 	drained  int64       // boot time: when Drained was last called
 
-	// watermark is the boot time before which Map.Record has received every change. So a record that arrives from now on is newer
-	// than each event before the watermark, but may be older or newer than an event after the watermark.
+	// watermark is the boot time before which Map.Record has received every change. So a record
+	// that arrives from now on is newer than each event before the watermark, but may be older or
+	// newer than an event after the watermark.
 	watermark int64
 }
 
-// Len returns how many keys are unsettled. It leaves out parked keys, whose delete only waits for a check that the element is
-// unused (see LastLookups). A busy map always has some of those, and nothing needs to wait for them.
+// Len returns how many keys are unsettled. It leaves out parked keys, whose delete only waits for a
+// check that the element is unused (see LastLookups). A busy map always has some of those, and
+// nothing needs to wait for them.
 func (s *Unsettled) Len() int { return len(s.keys) - s.parked }
 
-// HidesChanges reports whether an unsettled key may have a change that other members do not know. An element that only waits
-// for its delete has no such change, and can wait for many seconds.
+// HidesChanges reports whether an unsettled key may have a change that other members do not know.
+// An element that only waits for its delete has no such change, and can wait for many seconds.
 func (s *Unsettled) HidesChanges() bool {
 	if s.Len() == 0 {
 		return false
@@ -207,7 +220,8 @@ func (s *Unsettled) remove(key string, u *unsettledKey) {
 	s.touches.count(u.touched, -1)
 }
 
-// schedule makes a key due for a lookup at the boot time due, and discards the result of an earlier lookup.
+// schedule makes a key due for a lookup at the boot time due, and discards the result of an earlier
+// lookup.
 func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	s.unpark(u, due)
 	u.lookup, u.due = nil, due
@@ -217,7 +231,8 @@ func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	}
 }
 
-// again schedules another lookup if the key is unsettled, because an event has made the earlier lookup outdated.
+// again schedules another lookup if the key is unsettled, because an event has made the earlier
+// lookup outdated.
 func (s *Unsettled) again(key []byte, now int64) {
 	if len(s.keys) == 0 {
 		return
@@ -246,8 +261,9 @@ func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 	return u
 }
 
-// touch makes a key unsettled because a hook has reported a change but could not report the new value. touch never postpones a
-// scheduled lookup. Otherwise a key that is written all the time would never be read.
+// touch makes a key unsettled because a hook has reported a change but could not report the new
+// value. touch never postpones a scheduled lookup. Otherwise a key that is written all the time
+// would never be read.
 func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 	u := s.add(key, now)
 	s.touches.count(u.touched, -1)
@@ -288,9 +304,9 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 	return keys
 }
 
-// LookedUp takes the result of a lookup that had begun by the boot time at. key is from DueLookups. If the CPUs of a per-CPU
-// map have different values, kernel is the value of the first CPU, and others has the rest. The Map retains the memory of all
-// contents.
+// LookedUp takes the result of a lookup that had begun by the boot time at. key is from DueLookups.
+// If the CPUs of a per-CPU map have different values, kernel is the value of the first CPU, and
+// others has the rest. The Map retains the memory of all contents.
 func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Content) {
 	u := s.keys[key]
 	u.lookup, u.lookupAt, u.cpus = &kernel, at, nil
@@ -308,16 +324,18 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 	s.schedule(key, u, now+rereadDelay)
 }
 
-// backdateAfterStall makes PendingFor count from the moment at which records stopped arriving, if the capture has stalled. After
-// a stall, a remote entry whose write waits for a lookup may be old although its key has only just become unsettled.
+// backdateAfterStall makes PendingFor count from the moment at which records stopped arriving, if
+// the capture has stalled. After a stall, a remote entry whose write waits for a lookup may be old
+// although its key has only just become unsettled.
 func (s *Unsettled) backdateAfterStall(now int64) {
 	if now-s.watermark > stalledWatermark {
 		s.since = min(s.since, s.watermark)
 	}
 }
 
-// PendingFor returns how long unsettled keys have waited for outstanding records or for their lookup, or 0 if no key is
-// unsettled. A change whose record lacks the value counts from the moment at which the program made it.
+// PendingFor returns how long unsettled keys have waited for outstanding records or for their
+// lookup, or 0 if no key is unsettled. A change whose record lacks the value counts from the moment
+// at which the program made it.
 func (s *Unsettled) PendingFor(now int64) time.Duration {
 	if s.Len() == 0 {
 		return 0
@@ -345,8 +363,8 @@ func (s *Unsettled) Behind(now int64) time.Duration {
 // Settling reports whether keys were looked up and wait for Settle.
 func (s *Unsettled) Settling() bool { return len(s.lookedUp) > 0 }
 
-// Drained notes that many keys have been deleted at once, without a record of which ones. A key that a scan misses then counts
-// as deleted, not as evicted, also if that scan is already running.
+// Drained notes that many keys have been deleted at once, without a record of which ones. A key
+// that a scan misses then counts as deleted, not as evicted, also if that scan is already running.
 func (s *Unsettled) Drained(now int64) {
 	s.drained = now
 	for _, u := range s.keys {
@@ -356,8 +374,8 @@ func (s *Unsettled) Drained(now int64) {
 	}
 }
 
-// pass advances the watermark, the time up to which all records have arrived, and calls settle for each key whose lookup began
-// before that time. It calls prefetch with the upcoming keys first.
+// pass advances the watermark, the time up to which all records have arrived, and calls settle for
+// each key whose lookup began before that time. It calls prefetch with the upcoming keys first.
 func (s *Unsettled) pass(watermark int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
 	s.watermark = watermark
 	waiting := s.lookedUp[:0]

@@ -28,13 +28,13 @@ func contentOf(e crdt.Entry) Content {
 	return Content{Present: !e.Deleted, Value: e.Value}
 }
 
-// A fingerprint is a hash that stands for a Content where storing the value would cost too much. Its seed is random and never
-// leaves the process. So two contents collide with a probability of 2^-51, and no peer can raise that. No content has the
-// fingerprint 0, which means "none".
+// A fingerprint is a hash that stands for a Content where storing the value would cost too much.
+// Its seed is random and never leaves the process. So two contents collide with a probability of
+// 2^-51, and no peer can raise that. No content has the fingerprint 0, which means "none".
 type fingerprint uint64
 
-// These are the two lowest bits of a fingerprint. The bits of allFlags, above them, are 0 in every fingerprint, so that
-// waitCell can use them.
+// These are the two lowest bits of a fingerprint. The bits of allFlags, above them, are 0 in every
+// fingerprint, so that waitCell can use them.
 const (
 	presence fingerprint = 1 // set in the fingerprint of each value
 	absence  fingerprint = 2 // the fingerprint of a key that is not there
@@ -47,14 +47,16 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 	return fingerprint(maphash.Bytes(seed, c.Value))&^(fingerprint(allFlags)|absence) | presence
 }
 
-// Values says which bytes of a map's values are relevant. With the zero Values, all bytes are, and each write is a change.
+// Values says which bytes of a map's values are relevant. With the zero Values, all bytes are, and
+// each write is a change.
 //
-// There are two comparisons. The method Same asks whether going from one content to another is a change that must be
-// replicated. The method holds asks whether the kernel map needs a write to get there. For example, with Options.Refresh, two
-// values that differ only in the time of the last packet are the same, but the kernel map must still get the newer one.
+// There are two comparisons. The method Same asks whether going from one content to another is a
+// change that must be replicated. The method holds asks whether the kernel map needs a write to get
+// there. For example, with Options.Refresh, two values that differ only in the time of the last
+// packet are the same, but the kernel map must still get the newer one.
 type Values struct {
-	// IsBlank reports whether the local fields of a value, which are not replicated, are still as the agent inserts them. If
-	// IsBlank is nil, they always are.
+	// IsBlank reports whether the local fields of a value, which are not replicated, are still as
+	// the agent inserts them. If IsBlank is nil, they always are.
 	IsBlank func(value []byte) bool
 
 	normal    func(dst, value []byte) []byte
@@ -65,20 +67,21 @@ type Values struct {
 	scratch   [2][]byte // buffers for reduce
 }
 
-// SetNormal says which bytes of a value are relevant. A kernel map may be unable to hold all that an entry says, or may hold
-// more than other members need.
+// SetNormal says which bytes of a value are relevant. A kernel map may be unable to hold all that
+// an entry says, or may hold more than other members need.
 //
-// normal appends the relevant bytes of a value to dst. Two values are the same if normal gives the same bytes for both, and a
-// program that writes the same value again changes nothing. If normal is nil, all bytes are relevant, and each write is a
-// change.
+// normal appends the relevant bytes of a value to dst. Two values are the same if normal gives the
+// same bytes for both, and a program that writes the same value again changes nothing. If normal is
+// nil, all bytes are relevant, and each write is a change.
 //
-// steady is used with Options.Refresh. It works like normal, but also leaves out the fields that change whenever a program uses
-// the element. Two values that differ only in those fields are the same, too, but the kernel map must still get the newer value.
-// steady is nil if normal already leaves out all those fields.
+// steady is used with Options.Refresh. It works like normal, but also leaves out the fields that
+// change whenever a program uses the element. Two values that differ only in those fields are the
+// same, too, but the kernel map must still get the newer value. steady is nil if normal already
+// leaves out all those fields.
 //
-// later must be set if steady is. It compares the time fields of the values a and b. Of the fields in which a is later, it
-// returns the latest wall time, and by how much that time is ahead of b's. It returns 0 if there is no such field. A nil b has
-// no times.
+// later must be set if steady is. It compares the time fields of the values a and b. Of the fields
+// in which a is later, it returns the latest wall time, and by how much that time is ahead of b's.
+// It returns 0 if there is no such field. A nil b has no times.
 //
 // Call SetNormal before the first event, or before Map.Rebind or Map.Reopened.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
@@ -100,14 +103,15 @@ func (v *Values) holds(a, b Content) bool {
 	return v.equalBy(v.normal, a, b)
 }
 
-// equalBy reports whether two contents are equal in the bytes that the given function selects. Scans mostly compare identical
-// values, for which the function is not called.
+// equalBy reports whether two contents are equal in the bytes that the given function selects.
+// Scans mostly compare identical values, for which the function is not called.
 func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
 	return a.Equal(b) || to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
 }
 
-// heldFingerprint returns a fingerprint that is equal for two contents if the kernel map needs no write to go from one to the
-// other. It covers the time of the last packet, which the method fingerprint leaves out with Options.Refresh.
+// heldFingerprint returns a fingerprint that is equal for two contents if the kernel map needs no
+// write to go from one to the other. It covers the time of the last packet, which the method
+// fingerprint leaves out with Options.Refresh.
 func (v *Values) heldFingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.normal, c, 0)}.fingerprint(v.seed)
 }
@@ -115,7 +119,8 @@ func (v *Values) heldFingerprint(c Content) fingerprint {
 // whole returns a fingerprint of all bytes of a content, relevant or not.
 func (v *Values) whole(c Content) fingerprint { return c.fingerprint(v.seed) }
 
-// counted returns the function that reduces a value to the bytes whose change must be replicated, or nil for all bytes.
+// counted returns the function that reduces a value to the bytes whose change must be replicated,
+// or nil for all bytes.
 func (v *Values) counted() func(dst, value []byte) []byte {
 	if v.steady != nil && v.refreshed {
 		return v.steady
@@ -123,8 +128,8 @@ func (v *Values) counted() func(dst, value []byte) []byte {
 	return v.normal
 }
 
-// reduce returns the bytes of a content's value that the given function selects, or all bytes if the function is nil. Selected
-// bytes lie in the scratch buffer with the given index.
+// reduce returns the bytes of a content's value that the given function selects, or all bytes if
+// the function is nil. Selected bytes lie in the scratch buffer with the given index.
 func (v *Values) reduce(to func(dst, value []byte) []byte, c Content, scratch int) []byte {
 	if to == nil || !c.Present {
 		return c.Value
@@ -166,6 +171,7 @@ func (v *Values) count(contents []Content, f fingerprint) (n int) {
 	return n
 }
 
-// untimed reports whether Options.Refresh is set and the values have no time fields. Packets then change only an element's local
-// fields. The store lacks those fields, so each scan must remember them for comparison in the next scan.
+// untimed reports whether Options.Refresh is set and the values have no time fields. Packets then
+// change only an element's local fields. The store lacks those fields, so each scan must remember
+// them for comparison in the next scan.
 func (v *Values) untimed() bool { return v.refreshed && v.steady == nil }

@@ -56,7 +56,8 @@ type osReader struct {
 
 func (r osReader) Size() int64 { return r.size }
 
-// frameReader reads the frames of a file one by one. Its errors are those of the disk, and never mean damage.
+// frameReader reads the frames of a file one by one. Its errors are those of the disk, and never
+// mean damage.
 type frameReader struct {
 	in     *bufio.Reader
 	unread int64
@@ -69,8 +70,9 @@ func newFrameReader(file Reader, length int64) *frameReader {
 	return &frameReader{in: bufio.NewReaderSize(io.NewSectionReader(file, 0, length), int(min(length, readBytes))), unread: length}
 }
 
-// next returns the payload of the next frame, which is valid until the next call. If that frame is incomplete
-// or damaged, the payload is nil, and isTorn reports whether the rest of the file looks like an interrupted write.
+// next returns the payload of the next frame, which is valid until the next call. If that frame is
+// incomplete or damaged, the payload is nil, and isTorn reports whether the rest of the file looks
+// like an interrupted write.
 func (r *frameReader) next() (payload []byte, isTorn bool, err error) {
 	r.frame = r.frame[:0]
 	if err = r.read(frameHead); err == nil && len(r.frame) == frameHead {

@@ -25,9 +25,9 @@ func Read(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (
 	return l.saved, nil
 }
 
-// Replace locks a directory whose saved state is incomplete, so that a snapshot can replace that state. Until the snapshot is
-// committed, the old files stay, and Dir.Broken returns the given error. Replace does not create a missing directory, because
-// its disk may only be unmounted.
+// Replace locks a directory whose saved state is incomplete, so that a snapshot can replace that
+// state. Until the snapshot is committed, the old files stay, and Dir.Broken returns the given
+// error. Replace does not create a missing directory, because its disk may only be unmounted.
 func Replace(fs FS, id Identity, log *slog.Logger, broken error) (*Dir, error) {
 	if _, err := fs.List(); err != nil {
 		return nil, fmt.Errorf("list state directory: %w", err)

@@ -1,5 +1,5 @@
-// Package status defines the state of one member as plain data, which /v1/status answers. Start at [Status].
-// The fields and their JSON names are a contract.
+// Package status defines the state of one member as plain data, which /v1/status answers. Start at
+// [Status]. The fields and their JSON names are a contract.
 //
 // Packages mapgossip and node have aliases of these types, so a program need not import this package.
 package status
@@ -157,14 +157,17 @@ type MapStatus struct {
 	Doubt          float64          `json:"doubt_seconds"` // for how long unsettled keys have waited for the kernel or for their lookup
 	Counters       Counters         `json:"counters"`
 
-	// NoticeDelay is the longest time that the agent has lately taken to notice a new element. A crash would lose younger connections.
-	// PointerDelay is the same for a write through a pointer to an old element. Both are 0 if unknown.
+	// NoticeDelay is the longest time that the agent has lately taken to notice a new element. A
+	// crash would lose younger connections. PointerDelay is the same for a write through a pointer
+	// to an old element. Both are 0 if unknown.
 	NoticeDelay  float64 `json:"notice_delay_seconds,omitempty"`
 	PointerDelay float64 `json:"pointer_delay_seconds,omitempty"`
 
-	// Purged is how many entries of other hosts a program of this host has deleted at once, if these were most of them. It is 0 again after an hour.
+	// Purged is how many entries of other hosts a program of this host has deleted at once, if
+	// these were most of them. It is 0 again after an hour.
 	Purged int `json:"purged,omitempty"`
-	// MissesRenewals means that the map has the option expire, and that the agent cannot see a program write the same value again.
+	// MissesRenewals means that the map has the option expire, and that the agent cannot see a
+	// program write the same value again.
 	MissesRenewals bool `json:"misses_renewals,omitempty"`
 	// LoadRefused is when this agent last refused a load, unless a load has succeeded since.
 	LoadRefused time.Time `json:"load_refused,omitzero"`

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// autoscalerDraw draws a story with a pool: the first hosts get the data, and some episodes of scaling follow.
+// autoscalerDraw draws a story with a pool: the first hosts get the data, and some episodes of
+// scaling follow.
 type autoscalerDraw struct {
 	chaosDraw
 	now  time.Duration

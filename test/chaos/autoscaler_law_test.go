@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	// While a host is missing data that another host has, the law is checked so often. Filling takes some round trips.
+	// While a host is missing data that another host has, the law is checked so often. Filling
+	// takes some round trips.
 	poolGlance = 20 * time.Millisecond
-	// After poolNotice, all members know that a host is dead or has left, and have resolved their seeds again.
+	// After poolNotice, all members know that a host is dead or has left, and have resolved their
+	// seeds again.
 	poolNotice = time.Minute
 )
 
@@ -71,13 +73,15 @@ func apartPool(p *pool) error {
 	return nil
 }
 
-// honestPool returns an error if a member has heard of a running member with the data, is missing some of the
-// data, and says ready, fit or in sync. filling reports whether some running hosts have the data and others do not.
+// honestPool returns an error if a member has heard of a running member with the data, is missing
+// some of the data, and says ready, fit or in sync. filling reports whether some running hosts have
+// the data and others do not.
 //
-// A member that was met without the data, and has got it since, counts once that news had time to arrive.
+// A member that was met without the data, and has got it since, counts once that news had time to
+// arrive.
 //
-// A host that comes back with an old disk is like one that was cut off: it may be ready, and fill others,
-// before it hears of later entries. So pool.data has only what that disk has, too.
+// A host that comes back with an old disk is like one that was cut off: it may be ready, and fill
+// others, before it hears of later entries. So pool.data has only what that disk has, too.
 func honestPool(p *pool) (filling bool, err error) {
 	now, holders, missing := time.Now(), make(map[string]time.Time), make(map[*slot]int)
 	for _, h := range p.running() {
@@ -115,8 +119,8 @@ func (a *poolAgent) status() (node.Status, error) {
 	return a.node.Status(ctx)
 }
 
-// settle waits until each pool is one cluster with all entries. With inSync, each host must then say so, at the
-// latest when the hosts that are gone are forgotten.
+// settle waits until each pool is one cluster with all entries. With inSync, each host must then
+// say so, at the latest when the hosts that are gone are forgotten.
 func (c *autoscaler) settle(inSync bool) (err error) {
 	hosts := 1
 	if inSync {
@@ -151,7 +155,8 @@ func (c *autoscaler) eachPool(check func(*pool) error) func() error {
 	}
 }
 
-// united returns nil if the running hosts of a pool see each other alive, and have equal maps with all entries.
+// united returns nil if the running hosts of a pool see each other alive, and have equal maps with
+// all entries.
 func united(p *pool) error {
 	running := p.running()
 	for _, h := range running {
@@ -180,7 +185,8 @@ func united(p *pool) error {
 	return nil
 }
 
-// green returns nil if the pool is united, and each host has noticed who is gone and says that all is well.
+// green returns nil if the pool is united, and each host has noticed who is gone and says that all
+// is well.
 func green(p *pool) error {
 	running := p.running()
 	for _, h := range running {
@@ -215,8 +221,8 @@ func (a *poolAgent) describe() string {
 	return text
 }
 
-// retire terminates a host of a pool that is in sync. If the host says goodbye, or the name lists all hosts, the
-// pool must be in sync again without waiting for --forget-after.
+// retire terminates a host of a pool that is in sync. If the host says goodbye, or the name lists
+// all hosts, the pool must be in sync again without waiting for --forget-after.
 func (c *autoscaler) retire(h *slot, goodbye bool) error {
 	if err := c.settle(true); err != nil {
 		return err
@@ -242,8 +248,8 @@ func (c *autoscaler) retire(h *slot, goodbye bool) error {
 	return err
 }
 
-// forgetDeletes deletes an entry of the first pool. No host that is gone and no kind of seed may hold back its
-// tombstone for longer than --forget-after. A fixed seed that has never answered may.
+// forgetDeletes deletes an entry of the first pool. No host that is gone and no kind of seed may
+// hold back its tombstone for longer than --forget-after. A fixed seed that has never answered may.
 func (c *autoscaler) forgetDeletes() error {
 	p := c.pools[0]
 	if len(p.owed) == 0 || c.minAge > c.forget/2 || slices.ContainsFunc(p.slots, func(h *slot) bool { return h.fixed && h.agent == nil }) {

@@ -1,6 +1,7 @@
-// An autoscaler launches and terminates the hosts of a pool, the seeds included, with or without a goodbye,
-// disk, name or address. It never runs a command. It does two things only to keep the premise of the law true:
-// it keeps the disk of the last host with the data, and it ends with a seed that runs.
+// An autoscaler launches and terminates the hosts of a pool, the seeds included, with or without a
+// goodbye, disk, name or address. It never runs a command. It does two things only to keep the
+// premise of the law true: it keeps the disk of the last host with the data, and it ends with a
+// seed that runs.
 //
 // The law is in autoscaler_law_test.go:
 //
@@ -276,7 +277,8 @@ func (c *autoscaler) start(h *slot) error {
 	return c.pass(time.Millisecond) // the agent restores its state
 }
 
-// terminate takes a host away. Entries that only this host had are no longer owed, unless its disk is kept.
+// terminate takes a host away. Entries that only this host had are no longer owed, unless its disk
+// is kept.
 func (c *autoscaler) terminate(h *slot, goodbye bool) {
 	if h.agent == nil {
 		return
@@ -322,7 +324,8 @@ func (c *autoscaler) kill(h *slot) {
 	go func() { _ = a.node.Close() }()
 }
 
-// provide makes the premise of the law true: the directory works, and the kept disks, a seed and so many hosts run.
+// provide makes the premise of the law true: the directory works, and the kept disks, a seed and so
+// many hosts run.
 func (c *autoscaler) provide(p *pool, hosts int) error {
 	p.directory.fail(outageEmpty, 0)
 	for _, h := range p.slots {

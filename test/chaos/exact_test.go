@@ -31,7 +31,8 @@ const (
 	exactVariable = "MAPGOSSIP_EXACT"
 	// exactTimeout ends a run that hangs. A story takes seconds.
 	exactTimeout = 15 * time.Minute
-	// exactMemory is where the collector starts after all, so that a runaway story cannot exhaust the machine.
+	// exactMemory is where the collector starts after all, so that a runaway story cannot exhaust
+	// the machine.
 	exactMemory = "6GiB"
 	// verdictFD is the first of exec.Cmd.ExtraFiles.
 	verdictFD = 3
@@ -86,7 +87,8 @@ func runExactly(ctx context.Context, story chaosStory, schedule uint64, log io.W
 		"GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT="+exactMemory, "GODEBUG=", "TZ=UTC")
 	child.Stdin, child.Stderr, child.ExtraFiles = strings.NewReader(story.String()), &stderr, []*os.File{childEnd}
 	if log != nil {
-		// The wrapper forces a blocking pipe. A non-blocking file would let a slow reader reorder the child's goroutines.
+		// The wrapper forces a blocking pipe. A non-blocking file would let a slow reader reorder
+		// the child's goroutines.
 		child.Stdout = struct{ io.Writer }{log}
 	}
 	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -103,7 +105,8 @@ func runExactly(ctx context.Context, story chaosStory, schedule uint64, log io.W
 	return v, nil
 }
 
-// mustRunExactly fails the test if the run gives no verdict, so that a crash never counts as an expected red story.
+// mustRunExactly fails the test if the run gives no verdict, so that a crash never counts as an
+// expected red story.
 func mustRunExactly(t *testing.T, story chaosStory, schedule uint64, log io.Writer) exactVerdict {
 	v, err := runExactly(t.Context(), story, schedule, log)
 	if err != nil {
@@ -143,8 +146,9 @@ func TestExactChild(t *testing.T) {
 	os.Exit(0) // keeps PASS out of the log
 }
 
-// TestExactRepeats holds that a story and a schedule give the same log twice, and the same verdict without
-// a log. Another schedule must give another log. MAPGOSSIP_CHAOS selects the seeds of each kind.
+// TestExactRepeats holds that a story and a schedule give the same log twice, and the same verdict
+// without a log. Another schedule must give another log. MAPGOSSIP_CHAOS selects the seeds of each
+// kind.
 func TestExactRepeats(t *testing.T) {
 	if !exactBuild() {
 		need.Soak(t, "limits") // The test needs an edited Go runtime.

@@ -10,10 +10,12 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// limitSchedules is how many schedules a known limit must pass before it counts as fixed. Some fail in only one run of thirty.
+// limitSchedules is how many schedules a known limit must pass before it counts as fixed. Some fail
+// in only one run of thirty.
 const limitSchedules = 300
 
-// knownLimit is a transcript in testdata/limits. Its first line names the rule that the story breaks, and the cause.
+// knownLimit is a transcript in testdata/limits. Its first line names the rule that the story
+// breaks, and the cause.
 type knownLimit struct {
 	path, rule string
 	story      chaosStory
@@ -51,7 +53,8 @@ func isKnownLimit(t *testing.T, story chaosStory, err error) bool {
 // TestKnownLimitsParse lets the gate find a malformed transcript, although only the soak runs these.
 func TestKnownLimitsParse(t *testing.T) { knownLimits(t) }
 
-// TestKnownLimits holds that each known limit still breaks its rule, so that the folder and the guarantees name no fixed limit.
+// TestKnownLimits holds that each known limit still breaks its rule, so that the folder and the
+// guarantees name no fixed limit.
 func TestKnownLimits(t *testing.T) {
 	if !exactBuild() {
 		need.Soak(t, "limits") // The test needs an edited Go runtime.

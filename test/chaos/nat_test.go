@@ -16,20 +16,21 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Some stories have a NAT on each host. Its connections move from host to host, while both live and after
-// one has died. A connection has a session, whose time and counter change with each packet, and which leads
-// to an element for the answers. That one has a port out of a queue, and leads to the client, which several
-// connections can share. A connection ends by a daemon's clean-up, which sees only the packets of its own
-// host, or by the timer of its session.
+// Some stories have a NAT on each host. Its connections move from host to host, while both live and
+// after one has died. A connection has a session, whose time and counter change with each packet,
+// and which leads to an element for the answers. That one has a port out of a queue, and leads to
+// the client, which several connections can share. A connection ends by a daemon's clean-up, which
+// sees only the packets of its own host, or by the timer of its session.
 //
-// The law, whatever else happens in the story: a connection whose packets flow never loses an element on
-// the host to which they flow. One whose packets have ended is gone everywhere within its time, and each
-// queue then has each port once. Once all is well, no host gives out a port in use, also if two hosts gave out
-// the same one.
+// The law, whatever else happens in the story: a connection whose packets flow never loses an
+// element on the host to which they flow. One whose packets have ended is gone everywhere within
+// its time, and each queue then has each port once. Once all is well, no host gives out a port in
+// use, also if two hosts gave out the same one.
 //
-// Some NATs count their ports up, or have them in a stack or a hash map. In some, packets change only the timer. In some stories, hosts crash and come back with empty maps, or one host at a time
-// has all packets while the others are on standby. Where a host takes connections over, those count that its maps
-// have at that moment.
+// Some NATs count their ports up, or have them in a stack or a hash map. In some, packets change
+// only the timer. In some stories, hosts crash and come back with empty maps, or one host at a time
+// has all packets while the others are on standby. Where a host takes connections over, those count
+// that its maps have at that moment.
 const (
 	natPin     = "/sys/fs/bpf/nat/"
 	natPorts   = 12
@@ -315,8 +316,9 @@ func (h *chaosHost) give(role node.Role) bool {
 	return true
 }
 
-// setRole reports whether the agent took the role. If the agent is killed in the middle of a takeover,
-// Node.SetRole does not return before the story ends. As in the HTTP API, a standby goes on when its caller gives up.
+// setRole reports whether the agent took the role. If the agent is killed in the middle of a
+// takeover, Node.SetRole does not return before the story ends. As in the HTTP API, a standby goes
+// on when its caller gives up.
 func (a *chaosAgent) setRole(role node.Role) bool {
 	done := make(chan error, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -341,7 +343,8 @@ func (a *chaosAgent) setRole(role node.Role) bool {
 	return false
 }
 
-// takeOver lets the packets of all connections come to a host on standby. Connections that it does not know yet end.
+// takeOver lets the packets of all connections come to a host on standby. Connections that it does
+// not know yet end.
 func (c *chaosRun) takeOver(to *chaosHost) error {
 	if !c.standby || to == c.active || !to.give(node.RoleActive) {
 		return nil
@@ -403,8 +406,8 @@ func (c *chaosRun) givesOut() string {
 	return ""
 }
 
-// hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a port counter: see
-// docs/reference/ports.md.
+// hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a
+// port counter: see docs/reference/ports.md.
 func (h *chaosHost) hasOnlyOwn(name string) bool {
 	if h.agent == nil {
 		return false
@@ -419,8 +422,9 @@ func (h *chaosHost) hasOnlyOwn(name string) bool {
 	return err == nil && !foreign
 }
 
-// interrupted notes writes to answers during which the agent was killed. It cannot delete an element and release its port in one
-// step, so the ports of these deletes may leak: see docs/reference/ports.md.
+// interrupted notes writes to answers during which the agent was killed. It cannot delete an
+// element and release its port in one step, so the ports of these deletes may leak: see
+// docs/reference/ports.md.
 func (n *nat) interrupted(ops []mapwatch.Op) {
 	for i := range ops {
 		if ops[i].Delete {
@@ -456,8 +460,8 @@ func (c *chaosRun) checkNATs() error {
 	return nil
 }
 
-// drawNAT gives some stories a NAT in place of the connection tracker. It has dice of its own, so the rest
-// of the story stays as it is.
+// drawNAT gives some stories a NAT in place of the connection tracker. It has dice of its own, so
+// the rest of the story stays as it is.
 func (d *chaosDraw) drawNAT() {
 	dice := rand.New(rand.NewPCG(d.seed, 11))
 	if !d.tracks || dice.IntN(3) == 0 {
@@ -476,8 +480,8 @@ func (d *chaosDraw) drawNAT() {
 	}
 }
 
-// drawNATEvents adds to the stories with a NAT. Each kind has dice of its own. The first 200 stories stay as
-// they are; for these kinds, make check tells the nat-*.txt in testdata.
+// drawNATEvents adds to the stories with a NAT. Each kind has dice of its own. The first 200
+// stories stay as they are; for these kinds, make check tells the nat-*.txt in testdata.
 func (d *chaosDraw) drawNATEvents() {
 	if d.nat == "" || d.seed < 200 {
 		return

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// withinPremises reports whether the guarantees for connections cover a story. Only what the story draws decides that.
-// The connections of TestChaos have expire instead of idle-timeout, so no guarantee covers them.
+// withinPremises reports whether the guarantees for connections cover a story. Only what the story
+// draws decides that. The connections of TestChaos have expire instead of idle-timeout, so no
+// guarantee covers them.
 func (s *chaosStory) withinPremises() bool {
 	losesState := !s.disks && s.has("kill", "leave")
 	return s.twin.kind != "" && !losesState && !s.has("stray", "handover")
@@ -27,8 +28,8 @@ func isHarm(err error) bool {
 	}, ruleOf(err))
 }
 
-// firstHarm holds back the first harm of a story until its end. Outside the premises, harm is only counted, so it must not
-// hide a later breach of a rule that always holds, such as convergence.
+// firstHarm holds back the first harm of a story until its end. Outside the premises, harm is only
+// counted, so it must not hide a later breach of a rule that always holds, such as convergence.
 type firstHarm struct{ err error }
 
 // holdBack returns nil for harm, and any other error as it is.
@@ -45,7 +46,8 @@ func (h *firstHarm) holdBack(err error) error {
 // harmLimit bounds the harmed stories of a test that are outside the premises.
 type harmLimit struct{ harmed, seeds uint64 }
 
-// harmLimitOf returns the limit of a test on the soak's fixed seeds. docs/contributing/testing.md has the measurements behind it.
+// harmLimitOf returns the limit of a test on the soak's fixed seeds. docs/contributing/testing.md
+// has the measurements behind it.
 func harmLimitOf(test string) harmLimit {
 	switch test {
 	case "TestChaos":
@@ -56,8 +58,8 @@ func harmLimitOf(test string) harmLimit {
 	return harmLimit{harmed: 0, seeds: 1}
 }
 
-// check fails a test in which too many stories of so many seeds were harmed. The limit shrinks with the number of
-// seeds, so the gate tolerates no harmed story.
+// check fails a test in which too many stories of so many seeds were harmed. The limit shrinks with
+// the number of seeds, so the gate tolerates no harmed story.
 func (l harmLimit) check(t *testing.T, harmed, seeds uint64) {
 	if limit := l.harmed * seeds / l.seeds; harmed > limit {
 		t.Errorf("%d stories outside the premises were harmed, and %d seeds allow %d: replay them, also on the commit before", harmed, seeds, limit)

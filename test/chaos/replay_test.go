@@ -115,7 +115,8 @@ func replayCommand(story chaosStory, schedule uint64) string {
 	return command
 }
 
-// TestTranscriptsAreComplete holds that a transcript has every field of its story, because an exact run gets only the transcript.
+// TestTranscriptsAreComplete holds that a transcript has every field of its story, because an exact
+// run gets only the transcript.
 func TestTranscriptsAreComplete(t *testing.T) {
 	for kind, draw := range storyKinds() {
 		for seed := range uint64(100) {

@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// audit remembers the first change that a host's agents make to a connection of a twin.
-// A wrong write harms a packet only if a client or a port returns, so the audit finds many more faults than the packets do.
+// audit remembers the first change that a host's agents make to a connection of a twin. A wrong
+// write harms a packet only if a client or a port returns, so the audit finds many more faults than
+// the packets do.
 type audit struct {
 	log   *slog.Logger // It gets every change.
 	first atomic.Pointer[string]

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// suggestFor returns the maps that mapgossip suggest prints for a twin. The advisor samples a host of its own for
-// three timeouts, while a connection begins each second and has packets for ten.
+// suggestFor returns the maps that mapgossip suggest prints for a twin. The advisor samples a host
+// of its own for three timeouts, while a connection begins each second and has packets for ten.
 func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
 	if kind == twinNumbered { // only the user knows what identifies a server
 		return numberedMaps(takeover), nil
@@ -60,7 +60,8 @@ func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
 	return shared, err
 }
 
-// A mistake is the first argument of the step falsify. Transcripts have these numbers, so new ones go to the end.
+// A mistake is the first argument of the step falsify. Transcripts have these numbers, so new ones
+// go to the end.
 type mistake int
 
 const (
@@ -80,8 +81,9 @@ const (
 	mistakes
 )
 
-// falsify makes a mistake in a configuration, at a place that the dice choose. Only a configuration that the
-// agent accepts can do harm, so falsify tries other places until it has one. If there is none, nothing changes.
+// falsify makes a mistake in a configuration, at a place that the dice choose. Only a configuration
+// that the agent accepts can do harm, so falsify tries other places until it has one. If there is
+// none, nothing changes.
 func falsify(right []node.MapConfig, program *twin, what mistake, dice *rand.Rand) []node.MapConfig {
 	for range 50 {
 		wrong := what.make(slices.Clone(right), program, dice)

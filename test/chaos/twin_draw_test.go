@@ -38,7 +38,8 @@ func newTwinDraw(seed uint64) *twinDraw {
 	return d
 }
 
-// drawTwin draws a story in which member 0 gets all packets. Every third seed has the unchanged configuration.
+// drawTwin draws a story in which member 0 gets all packets. Every third seed has the unchanged
+// configuration.
 func drawTwin(seed uint64) chaosStory {
 	d := newTwinDraw(seed)
 	if seed%3 != 0 {
@@ -65,7 +66,8 @@ func (d *twinDraw) upTo(limit time.Duration) time.Duration {
 	return time.Duration(d.Int64N(int64(limit)))
 }
 
-// start starts the agents in any order, and returns when the traffic begins: before the first agent, or after the last.
+// start starts the agents in any order, and returns when the traffic begins: before the first
+// agent, or after the last.
 func (d *twinDraw) start() (traffic time.Duration) {
 	d.length = 8 * time.Second
 	for _, member := range d.Perm(d.members) {
@@ -84,7 +86,8 @@ func (d *twinDraw) start() (traffic time.Duration) {
 	return 2 * time.Second
 }
 
-// episode takes an agent away for some time, most often that of the active host, and for longer than members wait for it.
+// episode takes an agent away for some time, most often that of the active host, and for longer
+// than members wait for it.
 func (d *twinDraw) episode() {
 	from := d.length + d.upTo(twinTimeout)
 	d.length = from + pick(d.Rand, d.upTo(5*time.Second), 15*time.Second+d.upTo(20*time.Second), 70*time.Second+d.upTo(30*time.Second), 70*time.Second+d.upTo(30*time.Second))
@@ -102,7 +105,8 @@ func (d *twinDraw) episode() {
 	}
 }
 
-// traffic adds long connections, from busy ones to those that end between two packets, and short ones that use up the ports.
+// traffic adds long connections, from busy ones to those that end between two packets, and short
+// ones that use up the ports.
 func (d *twinDraw) traffic(first time.Duration) {
 	gaps := []int{1, 1, 4, 13, 28, 28, 33, 45}
 	for connection, at := range d.Perm(len(gaps)) {

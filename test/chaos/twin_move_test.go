@@ -11,14 +11,16 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// TestTwinMoves holds the laws of moves and of ends while the packets move between hosts. It takes the same variables as TestChaos.
+// TestTwinMoves holds the laws of moves and of ends while the packets move between hosts. It takes
+// the same variables as TestChaos.
 func TestTwinMoves(t *testing.T) { tellSeeds(t, drawMoves) }
 
-// twinNotice is the time in which an agent notices a change by scan, and sends it. The slowest map is scanned every 8 s.
+// twinNotice is the time in which an agent notices a change by scan, and sends it. The slowest map
+// is scanned every 8 s.
 const twinNotice = 9 * time.Second
 
-// drawMoves draws a story within the premises of the law of moves. The packets move to another host and back,
-// with or without roles, while connections begin and end. The last move can be a failover.
+// drawMoves draws a story within the premises of the law of moves. The packets move to another host and
+// back, with or without roles, while connections begin and end. The last move can be a failover.
 func drawMoves(seed uint64) chaosStory {
 	d := newTwinDraw(seed)
 	d.disks, d.standby = true, d.IntN(2) == 0
@@ -49,8 +51,9 @@ func drawMoves(seed uint64) chaosStory {
 	return d.chaosStory
 }
 
-// reconnectsUnnoticed reports whether a step lets a client reconnect on a host without hooks, while the old host's last refresh
-// may still be on its way. The law excepts such a change, and testdata/limits has the story.
+// reconnectsUnnoticed reports whether a step lets a client reconnect on a host without hooks, while
+// the old host's last refresh may still be on its way. The law excepts such a change, and
+// testdata/limits has the story.
 func (d *twinDraw) reconnectsUnnoticed(s chaosStep) bool {
 	return s.verb == "close" && !d.standby && slices.ContainsFunc(d.steps, func(move chaosStep) bool {
 		return move.verb == "reroute" && d.capture[move.args[0]] == mapwatch.ModeScan && move.at <= s.at && s.at < move.at+2*twinNotice
@@ -59,8 +62,9 @@ func (d *twinDraw) reconnectsUnnoticed(s chaosStep) bool {
 
 // move sends all packets to another host, in the way that the verb of the step says.
 //
-// The law excepts what no agent has noticed and sent yet. So for twinNotice before the move, no connection begins or wakes up.
-// Busy connections and the cleanups go on. A host that goes on standby sends its last changes, so it gets no such lull.
+// The law excepts what no agent has noticed and sent yet. So for twinNotice before the move, no
+// connection begins or wakes up. Busy connections and the cleanups go on. A host that goes on
+// standby sends its last changes, so it gets no such lull.
 func (r *twinRun) move(verb string, to *chaosHost) error {
 	from := r.active
 	if from == to || from.agent == nil || to.agent == nil {

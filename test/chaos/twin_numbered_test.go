@@ -14,11 +14,13 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// In these stories, a balancer names the server of a connection by a number that each host's daemon assigns.
+// In these stories, a balancer names the server of a connection by a number that each host's daemon
+// assigns.
 //
-// The agent never makes a connection go to another server. On the active host, that holds for each packet. On another host, it
-// holds once the agent has read the table, if the agent has its state: without that, it cannot know what its numbers meant. At the
-// end, another host takes over, and must have every connection.
+// The agent never makes a connection go to another server. On the active host, that holds for each
+// packet. On another host, it holds once the agent has read the table, if the agent has its state:
+// without that, it cannot know what its numbers meant. At the end, another host takes over, and
+// must have every connection.
 
 const (
 	twinServers = 7
@@ -138,7 +140,8 @@ func (n *numberedTwin) serverOf(connection int) string {
 
 func (t *twin) numbered() *numberedTwin { return t.twinProgram.(*numberedTwin) }
 
-// renumber changes a table. The daemon of the active host never moves a number that its connections have.
+// renumber changes a table. The daemon of the active host never moves a number that its connections
+// have.
 func (r *twinRun) renumber(h *chaosHost, dice int) {
 	if h.index > 0 {
 		r.twins[h.index].numbered().assign(dice, 4+dice%(twinNumbers-3))
@@ -147,7 +150,8 @@ func (r *twinRun) renumber(h *chaosHost, dice int) {
 	r.twins[0].numbered().reuse(dice, r.oracle.numbered())
 }
 
-// checkServers holds the law on the hosts without traffic. They may lag, so any earlier server of a connection will do.
+// checkServers holds the law on the hosts without traffic. They may lag, so any earlier server of a
+// connection will do.
 func (r *twinRun) checkServers() error {
 	chosen := r.twins[0].numbered().chosen
 	for _, h := range r.hosts[1:] {

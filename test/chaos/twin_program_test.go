@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// A twin imitates a real program and its cleanup. It knows nothing of agents, keeps all state in its maps, and reads only
-// its own host's monotonic clock. Like a real program, it ignores the errors of its writes: the next packet shows the damage.
+// A twin imitates a real program and its cleanup. It knows nothing of agents, keeps all state in
+// its maps, and reads only its own host's monotonic clock. Like a real program, it ignores the
+// errors of its writes: the next packet shows the damage.
 const (
 	twinPin     = "/sys/fs/bpf/twin/"
 	twinTimeout = 30 * time.Second // after which each twin deletes an idle connection
@@ -34,7 +35,8 @@ const (
 
 // twinProgram is a program on one host.
 type twinProgram interface {
-	// packet passes a packet of a connection, and its answer. A connection that the program does not know begins.
+	// packet passes a packet of a connection, and its answer. A connection that the program does
+	// not know begins.
 	packet(connection int) delivery
 	// close ends a connection at once, as its last packet does.
 	close(connection int)
@@ -138,8 +140,9 @@ func each(m *fake.Map, fn func(key, value []byte)) {
 	}
 }
 
-// natTwin has a session for each connection, and a reverse element that no packet changes. Ports come from a queue.
-// A daemon ends idle sessions by their time, or else a bpf_timer does, and packets change nothing but that timer.
+// natTwin has a session for each connection, and a reverse element that no packet changes. Ports
+// come from a queue. A daemon ends idle sessions by their time, or else a bpf_timer does, and
+// packets change nothing but that timer.
 type natTwin struct {
 	*twin
 	sessions, reverse, ports *fake.Map
@@ -221,8 +224,9 @@ func (n *natTwin) clean() {
 	})
 }
 
-// firewallTwin has an element for each direction, each with a time and a cleanup of its own: an expiry, and the milliseconds of
-// the last answer. Only clients that have logged in may pass. The loader of each host makes a blank element for each client.
+// firewallTwin has an element for each direction, each with a time and a cleanup of its own: an
+// expiry, and the milliseconds of the last answer. Only clients that have logged in may pass. The
+// loader of each host makes a blank element for each client.
 type firewallTwin struct {
 	*twin
 	flows, replies, users *fake.Map
@@ -297,7 +301,8 @@ func (f *firewallTwin) clean() {
 	})
 }
 
-// balancerTwin gives each connection the next backend, and remembers it in an LRU map with the second of the last packet.
+// balancerTwin gives each connection the next backend, and remembers it in an LRU map with the
+// second of the last packet.
 type balancerTwin struct {
 	*twin
 	flows  *fake.Map

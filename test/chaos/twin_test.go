@@ -17,19 +17,23 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// In these stories, each host runs a twin (twin_program_test.go) with its cleanup, and the uptimes differ by hundreds of hours.
-// One host at a time gets all packets, at first member 0. The agents have the configuration that the real advisor proposes for
-// the twin, with the mistakes of the story (twin_config_test.go). The stories hold the laws of docs/guarantees.md:
+// In these stories, each host runs a twin (twin_program_test.go) with its cleanup, and the uptimes
+// differ by hundreds of hours. One host at a time gets all packets, at first member 0. The agents
+// have the configuration that the real advisor proposes for the twin, with the mistakes of the
+// story (twin_config_test.go). The stories hold the laws of docs/guarantees.md:
 //
-// No interference. Until the packets move, the agent of member 0 changes no connection on its host (twin_audit_test.go).
+// No interference. Until the packets move, the agent of member 0 changes no connection on its host
+// (twin_audit_test.go).
 //
-// Moves. The host with the packets keeps every connection with the same translation, and begins every new one. The oracle
-// is the same twin, with the same packets, on a single host that has no agent (twin_move_test.go).
+// Moves. The host with the packets keeps every connection with the same translation, and begins
+// every new one. The oracle is the same twin, with the same packets, on a single host that has no
+// agent (twin_move_test.go).
 //
 // Ends. With the unchanged configuration, no host has an element or an entry of a connection twice
 // the twin's timeout after the last packet, also if the owner has gone.
 //
-// Outside the premises of these laws (premises_test.go), harmed stories are counted. The stores must converge in every story.
+// Outside the premises of these laws (premises_test.go), harmed stories are counted. The stores
+// must converge in every story.
 
 // twinStory is what only these stories have.
 type twinStory struct {
@@ -45,7 +49,8 @@ const (
 	ownerRemoved = "removed" // it dies, and an operator removes its member as soon as that is possible
 )
 
-// TestTwins holds the laws above in the stories within their premises. It takes the same variables as TestChaos.
+// TestTwins holds the laws above in the stories within their premises. It takes the same variables
+// as TestChaos.
 func TestTwins(t *testing.T) {
 	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return s.withinPremises() })
 }
@@ -55,8 +60,8 @@ func TestTwinsBestEffort(t *testing.T) {
 	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return !s.withinPremises() })
 }
 
-// TestTwinsNeedOwnersDeletes shows that the first law can fail: with a missed time field and deletes: all, the
-// other host's cleanup ends connections on the active host.
+// TestTwinsNeedOwnersDeletes shows that the first law can fail: with a missed time field and
+// deletes: all, the other host's cleanup ends connections on the active host.
 func TestTwinsNeedOwnersDeletes(t *testing.T) {
 	for _, kind := range []string{twinNAT, twinFirewall, twinBalancer} {
 		story := loadChaosStory(t, "twin-without-fields.txt")
@@ -295,7 +300,8 @@ func (r *twinRun) recall() {
 	r.handing = false
 }
 
-// giveRole tells an agent whether its host has the address. An agent that restarts with its state during a handover is not told.
+// giveRole tells an agent whether its host has the address. An agent that restarts with its state
+// during a handover is not told.
 func (r *twinRun) giveRole(h *chaosHost) {
 	switch {
 	case !r.standby, r.handing && r.disks && h.runs > 1:
@@ -306,7 +312,8 @@ func (r *twinRun) giveRole(h *chaosHost) {
 	}
 }
 
-// supervise does what systemd and keepalived do: it starts an agent that is wanted, and gives it its role.
+// supervise does what systemd and keepalived do: it starts an agent that is wanted, and gives it
+// its role.
 func (r *twinRun) supervise(h *chaosHost) error {
 	if a := h.agent; a != nil {
 		select {
@@ -416,7 +423,8 @@ func (r *twinRun) endTraffic() error {
 		}
 	}
 	for i, program := range r.twins {
-		// After a move, elements have the agent's timers, and only a running agent deletes what these elements keep.
+		// After a move, elements have the agent's timers, and only a running agent deletes what
+		// these elements keep.
 		if program != nil && (r.hosts[i].agent != nil || !r.has("reroute", "switchover")) {
 			if err := leftovers(r.hosts[i], program); err != nil {
 				return err
@@ -458,7 +466,8 @@ func (r *twinRun) differ() error {
 	return nil
 }
 
-// leftovers returns an error if a host still has a part of a connection, in a kernel map or waiting for a takeover.
+// leftovers returns an error if a host still has a part of a connection, in a kernel map or waiting
+// for a takeover.
 func leftovers(h *chaosHost, program *twin) error {
 	for _, name := range slices.Sorted(maps.Keys(program.tables)) {
 		for key := range program.tables[name].Content() {

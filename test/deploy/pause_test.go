@@ -77,7 +77,8 @@ func startKeepalived(t *testing.T, config string) {
 	t.Cleanup(func() { _ = c.Wait() })
 }
 
-// listenARP returns a socket that receives the ARP packets of an interface, with the kernel's timestamps.
+// listenARP returns a socket that receives the ARP packets of an interface, with the kernel's
+// timestamps.
 func listenARP(t *testing.T, name string) int {
 	t.Helper()
 	link, err := net.InterfaceByName(name)

@@ -16,8 +16,8 @@ import (
 
 const selinuxPackages = "systemd,systemd-sysv,dbus,kmod,bpftool,iproute2,keepalived,selinux-policy-default,policycoreutils"
 
-// TestSELinux runs the unit and keepalived's files on a Debian that enforces its SELinux policy. That policy
-// confines neither keepalived nor containers, so testdata/selinux.cil adds such domains.
+// TestSELinux runs the unit and keepalived's files on a Debian that enforces its SELinux policy. That
+// policy confines neither keepalived nor containers, so testdata/selinux.cil adds such domains.
 func TestSELinux(t *testing.T) {
 	need.Root(t)
 	kernel, err := kernels.Fetch(t.Context(), hostKernel, "amd64", os.Stderr)

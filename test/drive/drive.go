@@ -158,7 +158,8 @@ func (h *Host) loadLocked(m mapwatch.Map, ringBytes int) error {
 // because ctx ended or for another reason, Written says how many writes were made.
 func (h *Host) Write(ctx context.Context, n, keys uint64) error { return h.write(ctx, n, keys, 0) }
 
-// Churn is Write with a new key each time. Each write also deletes a key, so that the latest live ones stay.
+// Churn is Write with a new key each time. Each write also deletes a key, so that the latest live
+// ones stay.
 func (h *Host) Churn(ctx context.Context, n, live uint64) error {
 	return h.write(ctx, n, math.MaxUint64, live)
 }

@@ -22,12 +22,13 @@ type agentKill struct {
 	pinned   bool // the agent had --capture-pins
 }
 
-// explains reports whether the kill may have left a key with a value that is no host's last write, by the
-// exception in docs/restarts.md. writes has the latest writes of each host to the key, oldest first.
+// explains reports whether the kill may have left a key with a value that is no host's last write,
+// by the exception in docs/restarts.md. writes has the latest writes of each host to the key,
+// oldest first.
 //
-// The value must be a write of the killed agent's host, which made all its later writes just before the kill
-// or after it. The next agent finds an update that was made after the kill, so the last one cannot be lost.
-// Another host must have written the key just before the kill.
+// The value must be a write of the killed agent's host, which made all its later writes just before
+// the kill or after it. The next agent finds an update that was made after the kill, so the last
+// one cannot be lost. Another host must have written the key just before the kill.
 func (k agentKill) explains(value string, writes [3][]keyWrite) bool {
 	own := writes[k.host]
 	stayed := len(own) - 1

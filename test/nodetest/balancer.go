@@ -19,14 +19,15 @@ const (
 	BalancerCPUs = 3
 )
 
-// Balancer plays a load balancer with one LRU map for each CPU. With the option into, each CPU also has a fallback map for the
-// elements of other hosts, whose values are half as long.
+// Balancer plays a load balancer with one LRU map for each CPU. With the option into, each CPU also
+// has a fallback map for the elements of other hosts, whose values are half as long.
 type Balancer struct {
 	*Host
 	Own, Others [BalancerCPUs]*fake.Map
 }
 
-// AddBalancer prepares the i-th member as a Balancer, with fallback maps if into is set. The caller starts it with Up.
+// AddBalancer prepares the i-th member as a Balancer, with fallback maps if into is set. The caller
+// starts it with Up.
 func (r *Rig) AddBalancer(i int, into bool) *Balancer {
 	b := &Balancer{Host: r.PrepareHost(i)}
 	b.Config.Maps = []node.MapConfig{{Target: OwnPin + "/*"}}
@@ -46,7 +47,8 @@ func (b *Balancer) Renew(pin string, maps *[BalancerCPUs]*fake.Map, valueBytes i
 	b.Kernel.SetInner(pin, maps[:]...)
 }
 
-// Half returns a value of 8 bytes with n in each half, so that a fallback map's shorter value still has n.
+// Half returns a value of 8 bytes with n in each half, so that a fallback map's shorter value still
+// has n.
 func Half(n int) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n)), uint32(n))
 }
@@ -59,8 +61,8 @@ func (b *Balancer) Set(t *testing.T, cpu, key, value int) {
 	}
 }
 
-// Find looks a key up as the program does for a packet on a CPU: in the own map, then in the fallback map. It returns 0 if
-// neither has the key.
+// Find looks a key up as the program does for a packet on a CPU: in the own map, then in the
+// fallback map. It returns 0 if neither has the key.
 func (b *Balancer) Find(cpu, key int) int {
 	value, ok := b.Own[cpu].Get(Number(key))
 	if !ok && b.Others[cpu] != nil {

@@ -27,7 +27,8 @@ func (r *Rig) AddTracker(uptime time.Duration, options ...func(*node.Config)) *T
 	}}, options...)...)}
 }
 
-// Packet lets a packet of a flow pass. The first packet inserts the flow, and later ones change it in place.
+// Packet lets a packet of a flow pass. The first packet inserts the flow, and later ones change it
+// in place.
 func (h *Tracker) Packet(t *testing.T, flow uint32) {
 	t.Helper()
 	key, now := ConntrackKey(flow, 2), h.Uptime()
@@ -60,7 +61,8 @@ func (h *Tracker) Collect(t *testing.T) {
 const (
 	// TracksPin is the pin of a second map, for tests that need one beside Pin.
 	TracksPin = "/sys/fs/bpf/tracks"
-	// SharedAddress is the last byte of an address whose flows are replicated, in tests of the option "only".
+	// SharedAddress is the last byte of an address whose flows are replicated, in tests of the
+	// option "only".
 	SharedAddress = 100
 )
 
@@ -110,7 +112,8 @@ func ParseConntrack(b []byte) Conntrack {
 	return Conntrack{n.Uint64(b), n.Uint32(b[8:]), n.Uint32(b[12:]), n.Uint32(b[16:]), n.Uint32(b[20:])}
 }
 
-// ConntrackFields is the value of MapOptions.Fields for a map with ConntrackKey keys and Conntrack values.
+// ConntrackFields is the value of MapOptions.Fields for a map with ConntrackKey keys and Conntrack
+// values.
 const ConntrackFields = `
 key[4:8]: interface
 value[0:8]: time
@@ -124,8 +127,8 @@ func ConntrackKey(flow, ifindex uint32) []byte {
 	return binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, flow), ifindex)
 }
 
-// FieldHost is a member whose host has its own uptime and interface indexes. So the agent must translate the times and the
-// indexes in the elements that it replicates.
+// FieldHost is a member whose host has its own uptime and interface indexes. So the agent must
+// translate the times and the indexes in the elements that it replicates.
 type FieldHost struct {
 	*Member
 	booted     time.Time
@@ -147,8 +150,8 @@ func (r *Rig) AddFieldHost(uptime time.Duration, interfaces map[string]int, opti
 	return h
 }
 
-// NewFieldHost sets MapOptions.Fields of c's first map to ConntrackFields, and gives c a host with this uptime and these
-// interfaces. The caller starts the member, and sets FieldHost.Member.
+// NewFieldHost sets MapOptions.Fields of c's first map to ConntrackFields, and gives c a host with
+// this uptime and these interfaces. The caller starts the member, and sets FieldHost.Member.
 func NewFieldHost(c *node.Config, uptime time.Duration, interfaces map[string]int) *FieldHost {
 	h := &FieldHost{booted: time.Now().Add(-uptime)}
 	h.Interfaces.Store(interfaces)

@@ -41,14 +41,15 @@ func (r *Rig) PrepareHost(i int) *Host {
 	return r.HostOf(r.Prepare(i, mapwatch.Shape{}))
 }
 
-// HostOf makes a Host with an empty disk from the results of Prepare. It shortens TombstoneMinAge and ForgetAfter.
+// HostOf makes a Host with an empty disk from the results of Prepare. It shortens TombstoneMinAge
+// and ForgetAfter.
 func (r *Rig) HostOf(c node.Config, kernel *fake.Kernel, m *fake.Map) *Host {
 	c.TombstoneMinAge, c.ForgetAfter = time.Minute, 10*time.Minute
 	return &Host{Member: &Member{Kernel: kernel, Map: m}, Rig: r, Config: c, Disk: fakefs.New()}
 }
 
-// Down ends the agent, and waits until it has ended. If kill is set, the agent dies as by kill -9; otherwise it shuts down
-// cleanly.
+// Down ends the agent, and waits until it has ended. If kill is set, the agent dies as by kill -9;
+// otherwise it shuts down cleanly.
 func (l *Host) Down(kill bool) {
 	if kill {
 		l.Kernel.Kill()

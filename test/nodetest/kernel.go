@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
-// UseOf returns the code.Use that the analysis of a program would report for one access to a map value. The access is of the given
-// kind, and covers 8 bytes at the given offset.
+// UseOf returns the code.Use that the analysis of a program would report for one access to a map
+// value. The access is of the given kind, and covers 8 bytes at the given offset.
 func UseOf(at int, does code.Doing) code.Use {
 	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }
@@ -25,8 +25,8 @@ func (k *DelayedWatch) Watch(maps []mapwatch.Map, options mapwatch.Options) (map
 	return k.Kernel.Watch(maps, options)
 }
 
-// SomeKey returns the lowest of the keys 0 to 14 that a map has. It fails the test if the map has none of them. The argument i
-// only identifies the caller's step in the failure message.
+// SomeKey returns the lowest of the keys 0 to 14 that a map has. It fails the test if the map has
+// none of them. The argument i only identifies the caller's step in the failure message.
 func SomeKey(t *testing.T, m *fake.Map, i int) int {
 	for n := range 15 {
 		if _, ok := m.Get(Number(n)); ok {

@@ -19,8 +19,8 @@ func (r *Rig) AddLRU(evict node.Evict) *Member {
 	return r.Start(c, kernel, m)
 }
 
-// WaitUntilAgreed is Converge for LRU maps. It waits until all members have the same entries, and each kernel map has those that it has not
-// evicted.
+// WaitUntilAgreed is Converge for LRU maps. It waits until all members have the same entries, and
+// each kernel map has those that it has not evicted.
 func (r *Rig) WaitUntilAgreed(t *testing.T, within time.Duration) {
 	t.Helper()
 	for begin := time.Now(); ; Pass(10 * time.Millisecond) {

@@ -21,9 +21,9 @@ func (r *Rig) AddWith(change func(*node.Config)) *Member {
 	return r.Start(c, kernel, m)
 }
 
-// ReplaceMap puts another map under the same pin, as a restarted loader does. The Node checks its pins only at whole
-// milliseconds, so ReplaceMap first moves the clock to a time between two of them. What the test writes next is then in the new
-// map before the Node notices the map.
+// ReplaceMap puts another map under the same pin, as a restarted loader does. The Node checks its
+// pins only at whole milliseconds, so ReplaceMap first moves the clock to a time between two of
+// them. What the test writes next is then in the new map before the Node notices the map.
 func (n *Member) ReplaceMap(shape mapwatch.Shape) {
 	Pass(1234567)
 	shape.Target = Pin
@@ -56,8 +56,8 @@ func (n *Member) Has(key int, value []byte) bool {
 	return bytes.Equal(got, value)
 }
 
-// Member is one running agent, with its fake kernel and the kernel map at Pin. Stop ends the agent, and Ended then receives the
-// result of Node.Run.
+// Member is one running agent, with its fake kernel and the kernel map at Pin. Stop ends the agent,
+// and Ended then receives the result of Node.Run.
 type Member struct {
 	*node.Node
 	Kernel *fake.Kernel

@@ -40,8 +40,9 @@ func (h RestartableNAT) Restart() {
 	h.Up()
 }
 
-// WantHalves fails the test unless each host has or lacks the forward and the reverse element of connection 1, as the two flags
-// say. The string when names the step of the test in the failure message.
+// WantHalves fails the test unless each host has or lacks the forward and the reverse element of
+// connection 1, as the two flags say. The string when names the step of the test in the failure
+// message.
 func WantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*NAT) {
 	t.Helper()
 	for _, h := range hosts {
@@ -51,8 +52,9 @@ func WantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*NAT)
 	}
 }
 
-// NAT is a host with a NAT of two maps. The forward map has each connection with the time of its last packet, which packets
-// change in place. The map Reverse leads back to the connection, and no packet changes it.
+// NAT is a host with a NAT of two maps. The forward map has each connection with the time of its
+// last packet, which packets change in place. The map Reverse leads back to the connection, and no
+// packet changes it.
 type NAT struct {
 	*Member
 	Reverse *fake.Map
@@ -70,7 +72,8 @@ const (
 	NATReverses = "reverse=0xc0000201+value[8:12]"
 )
 
-// PrepareNAT returns the configuration and the maps of one more NAT, and starts no agent. Maps[0] is the reverse map.
+// PrepareNAT returns the configuration and the maps of one more NAT, and starts no agent. Maps[0]
+// is the reverse map.
 func (r *Rig) PrepareNAT(uptime time.Duration) (node.Config, *NAT) {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
 	h := &NAT{Booted: time.Now().Add(-uptime), mine: make(map[uint32]time.Time), Member: &Member{Kernel: kernel, Map: m}}
@@ -126,8 +129,8 @@ func (h *NAT) Packet(t *testing.T, id uint32) {
 	}
 }
 
-// Collect plays the program's cleanup, and deletes both halves of each idle connection. If own is set, only the packets that this
-// host has seen count; otherwise the time in the map does.
+// Collect plays the program's cleanup, and deletes both halves of each idle connection. If own is
+// set, only the packets that this host has seen count; otherwise the time in the map does.
 func (h *NAT) Collect(t *testing.T, own bool) {
 	t.Helper()
 	for key, value := range h.Map.Content() {
@@ -146,7 +149,8 @@ func (h *NAT) Collect(t *testing.T, own bool) {
 	}
 }
 
-// WantBothHalves fails the test unless the host has the forward and the reverse element of each of these connections.
+// WantBothHalves fails the test unless the host has the forward and the reverse element of each of
+// these connections.
 func (h *NAT) WantBothHalves(t *testing.T, when string, ids ...uint32) {
 	t.Helper()
 	for _, id := range ids {
@@ -170,14 +174,15 @@ func IdleConnection(t *testing.T, change ...func(*node.Config, *NAT)) (owner, ot
 const NATFields = "value[0:8]: time\nvalue[12:16]: local"
 
 var (
-	// OwnersDeletes are options for a NAT's forward map. With these options, nothing expires, and only the host that owns a
-	// connection may delete it, until that host is gone.
+	// OwnersDeletes are options for a NAT's forward map. With these options, nothing expires, and
+	// only the host that owns a connection may delete it, until that host is gone.
 	OwnersDeletes = node.MapOptions{Fields: NATFields, Deletes: node.DeletesNewest, Refresh: 10 * time.Second, Keeps: NATReverses}
 	// IdleTimeout are options for a NAT's forward map that rely on the option idle-timeout.
 	IdleTimeout = node.MapOptions{Fields: NATFields, IdleTimeout: NATTimeout, Keeps: NATReverses}
 )
 
-// AddOwnedNAT adds a NAT whose members are forgotten after a minute, and whose tombstones are collected soon.
+// AddOwnedNAT adds a NAT whose members are forgotten after a minute, and whose tombstones are
+// collected soon.
 func (r *Rig) AddOwnedNAT(flows node.MapOptions, change ...func(*node.Config, *NAT)) RestartableNAT {
 	c, h := r.PrepareNAT(time.Hour)
 	c.Maps[0].Apply, c.Maps[1].MapOptions = flows.Apply, flows
@@ -191,7 +196,8 @@ func (r *Rig) AddOwnedNAT(flows node.MapOptions, change ...func(*node.Config, *N
 	return n
 }
 
-// End deletes the forward and the reverse element of connection 1 on this host, as the program's cleanup would.
+// End deletes the forward and the reverse element of connection 1 on this host, as the program's
+// cleanup would.
 func (h *NAT) End() {
 	forward, reverse := NATKeys(1)
 	_, _ = h.Reverse.Remove(reverse, 0), h.Map.Remove(forward, 0)
@@ -205,8 +211,8 @@ func (h *NAT) BecomeActive(t *testing.T) {
 	}
 }
 
-// Connect begins the connection id with a chosen port: the port that Packet would allocate to the connection portOf. The two
-// arguments may be equal.
+// Connect begins the connection id with a chosen port: the port that Packet would allocate to the
+// connection portOf. The two arguments may be equal.
 func (h *NAT) Connect(t *testing.T, id, portOf uint32) {
 	t.Helper()
 	forward, _ := NATKeys(id)

@@ -42,7 +42,8 @@ type Rig struct {
 	Packets atomic.Uint64 // Packets counts a test's packets, so that each can draw its CPU from a random stream of its own.
 }
 
-// New returns a Rig without members, and stops all members when the test ends. It must run inside a synctest bubble.
+// New returns a Rig without members, and stops all members when the test ends. It must run inside a
+// synctest bubble.
 func New(t *testing.T, seed uint64, link simnet.Link) *Rig {
 	r := &Rig{T: t, Net: simnet.New(seed, link), seed: seed}
 	t.Cleanup(func() {
@@ -60,7 +61,8 @@ func New(t *testing.T, seed uint64, link simnet.Link) *Rig {
 	return r
 }
 
-// Prepare returns the configuration of the i-th member, its fake kernel and its map at Pin. All members join member 0.
+// Prepare returns the configuration of the i-th member, its fake kernel and its map at Pin. All
+// members join member 0.
 func (r *Rig) Prepare(i int, shape mapwatch.Shape) (node.Config, *fake.Kernel, *fake.Map) {
 	kernel := fake.NewKernel(nil)
 	shape.Target = Pin
@@ -89,7 +91,8 @@ func (r *Rig) Start(c node.Config, kernel *fake.Kernel, m *fake.Map) *Member {
 	return r.RunNode(r.Open(c), c, kernel, m)
 }
 
-// Open returns a new Node, whose random numbers follow from the Rig's seed unless c has a source. The Node does not run yet.
+// Open returns a new Node, whose random numbers follow from the Rig's seed unless c has a source.
+// The Node does not run yet.
 func (r *Rig) Open(c node.Config) *node.Node {
 	if c.Random == nil {
 		c.Random = rand.NewPCG(r.seed, testseed.Base()+r.opened.Add(1))
@@ -122,7 +125,8 @@ func Pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// differ says how the members differ. It returns "" if their kernel maps and stores are equal, and no key waits for a lookup.
+// differ says how the members differ. It returns "" if their kernel maps and stores are equal, and
+// no key waits for a lookup.
 func (r *Rig) differ(t *testing.T) string {
 	first := r.Members[0]
 	want, digest := first.Map.Content(), first.MapStatus(t).Digest
@@ -147,8 +151,8 @@ func (r *Rig) differ(t *testing.T) string {
 	return ""
 }
 
-// Converge lets time pass until all members have equal kernel maps and stores, and returns how long that took. It fails the test
-// if that takes longer than the given limit.
+// Converge lets time pass until all members have equal kernel maps and stores, and returns how long
+// that took. It fails the test if that takes longer than the given limit.
 func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 	t.Helper()
 	for begin := time.Now(); ; Pass(10 * time.Millisecond) {
@@ -165,7 +169,8 @@ func (r *Rig) Converge(t *testing.T, within time.Duration) time.Duration {
 // LAN is a link with the delay of a local network, and no loss.
 var LAN = simnet.Link{Delay: 200 * time.Microsecond, Jitter: 100 * time.Microsecond}
 
-// Until lets time pass until ok returns true. After a minute it fails the test, and quotes the given description.
+// Until lets time pass until ok returns true. After a minute it fails the test, and quotes the
+// given description.
 func Until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for range 600 {

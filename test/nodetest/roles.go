@@ -24,7 +24,8 @@ type Pair struct {
 	A, B *Host
 }
 
-// NewPair starts two hosts with apply=takeover, both on standby. change edits the configuration of each, and may be nil.
+// NewPair starts two hosts with apply=takeover, both on standby. change edits the configuration of
+// each, and may be nil.
 func NewPair(t *testing.T, change func(*node.Config)) Pair {
 	r := New(t, 1, simnet.Link{Delay: time.Millisecond})
 	p := Pair{r, r.PrepareHost(0), r.PrepareHost(1)}
@@ -52,8 +53,9 @@ func (n *Member) GiveRole(t *testing.T, role node.Role) node.RoleReport {
 	return reports[0]
 }
 
-// WaitInSync waits until both hosts have the same entries, and A is healthy. If the hosts have different roles or none, A must
-// also report that it is in sync. If both are active or both on standby, A must report that it is not.
+// WaitInSync waits until both hosts have the same entries, and A is healthy. If the hosts have
+// different roles or none, A must also report that it is in sync. If both are active or both on
+// standby, A must report that it is not.
 func (p Pair) WaitInSync(t *testing.T) {
 	t.Helper()
 	Pass(5 * time.Second) // An earlier status could date from before the last write.

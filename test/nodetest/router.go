@@ -13,11 +13,11 @@ import (
 const (
 	// PortsPin is the pin of a Router's list of free ports.
 	PortsPin = portlist.Pin
-	// ConnectionsToValidate is how many local connections package ports needs to check that the options name the right bytes as
-	// the port.
+	// ConnectionsToValidate is how many local connections package ports needs to check that the
+	// options name the right bytes as the port.
 	ConnectionsToValidate = 20
-	// UnlistedPortsToWarn is how many new elements must use a port that was never in the list of free ports, before the status
-	// warns.
+	// UnlistedPortsToWarn is how many new elements must use a port that was never in the list of
+	// free ports, before the status warns.
 	UnlistedPortsToWarn = 20
 )
 
@@ -35,7 +35,8 @@ func (r *Rig) AddRouter(size int, options ...func(*node.Config)) *Router {
 	return r.AddRouterWith(mapwatch.TypeQueue, size, options...)
 }
 
-// AddRouterWith is like AddRouter, but the argument list chooses the map type of the list of free ports.
+// AddRouterWith is like AddRouter, but the argument list chooses the map type of the list of free
+// ports.
 func (r *Rig) AddRouterWith(list string, size int, options ...func(*node.Config)) *Router {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 2, ValueBytes: 4, MaxEntries: 2 * size})
 	c.Maps[0].Free = PortsPin + "=key+0x0000"

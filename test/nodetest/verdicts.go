@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// WantNoDeletes checks that no member has a tombstone. A member would have some if it had mistaken the keys that a replaced map
-// lacks for deletes.
+// WantNoDeletes checks that no member has a tombstone. A member would have some if it had mistaken
+// the keys that a replaced map lacks for deletes.
 func (r *Rig) WantNoDeletes(t *testing.T) {
 	t.Helper()
 	for _, n := range r.Members {
@@ -22,8 +22,9 @@ func (r *Rig) WantNoDeletes(t *testing.T) {
 	}
 }
 
-// WantSync waits up to 30 s until Status.InSync equals inSync on all members. If member is not empty, each status must also say
-// that the named member is not in sync, with an explanation that contains reason.
+// WantSync waits up to 30 s until Status.InSync equals inSync on all members. If member is not
+// empty, each status must also say that the named member is not in sync, with an explanation that
+// contains reason.
 func (r *Rig) WantSync(t *testing.T, inSync bool, member, reason string) {
 	t.Helper()
 	odd := ""
@@ -77,7 +78,8 @@ func LeavesOut(t *testing.T, n *Host, pin, why string) bool {
 	})
 }
 
-// RehearseOne returns the result of a dry run on n: which connections would survive if the named host died.
+// RehearseOne returns the result of a dry run on n: which connections would survive if the named
+// host died.
 func (n *Member) RehearseOne(t *testing.T, host string) node.Rehearsal {
 	t.Helper()
 	all, err := n.Rehearse(t.Context(), host)
@@ -95,8 +97,9 @@ func (n *Member) RehearseOne(t *testing.T, host string) node.Rehearsal {
 	return r
 }
 
-// WantRehearsal compares the result of a failover's dry run with a summary. For example, "7 of 10 entries; 3 room flows" means
-// that 7 entries would survive, and 3 would be lost to an obstacle of the kind "room" in the map "flows".
+// WantRehearsal compares the result of a failover's dry run with a summary. For example, "7 of 10
+// entries; 3 room flows" means that 7 entries would survive, and 3 would be lost to an obstacle of
+// the kind "room" in the map "flows".
 func WantRehearsal(t *testing.T, r node.Rehearsal, want string) {
 	t.Helper()
 	got := fmt.Sprintf("%d of %d %s", r.GoOn, r.Total, r.Counted)
@@ -114,8 +117,8 @@ func WantRehearsal(t *testing.T, r node.Rehearsal, want string) {
 	}
 }
 
-// WantFit checks the host's verdict on whether it could take over. An empty string demands that it could. Any other string
-// demands that it could not, for a reason that contains the string.
+// WantFit checks the host's verdict on whether it could take over. An empty string demands that it
+// could. Any other string demands that it could not, for a reason that contains the string.
 func WantFit(t *testing.T, h *Host, unless string) {
 	t.Helper()
 	s, err := h.Status(t.Context())
@@ -127,8 +130,8 @@ func WantFit(t *testing.T, h *Host, unless string) {
 	}
 }
 
-// WantVerdicts checks which of the verdicts Unhealthy, NotReady, Unfit and OutOfSync a member's status has: exactly those in
-// want. One of the status's findings must contain the text.
+// WantVerdicts checks which of the verdicts Unhealthy, NotReady, Unfit and OutOfSync a member's
+// status has: exactly those in want. One of the status's findings must contain the text.
 func WantVerdicts(t *testing.T, l *Host, want finding.Severity, text string) {
 	t.Helper()
 	s, err := l.Status(t.Context())

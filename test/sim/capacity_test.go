@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestRoom checks that members may differ in max_entries. Every member knows which maps are too small, and an entry that does not
-// fit waits until there is space.
+// TestRoom checks that members may differ in max_entries. Every member knows which maps are too
+// small, and an entry that does not fit waits until there is space.
 func TestRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

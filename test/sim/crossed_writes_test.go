@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKilledInDoubt kills an agent before it knows which of two concurrent writes its kernel map holds. The next run must not
-// take the older write for a change during the downtime, because other members' later writes must win.
+// TestKilledInDoubt kills an agent before it knows which of two concurrent writes its kernel map
+// holds. The next run must not take the older write for a change during the downtime, because other
+// members' later writes must win.
 func TestKilledInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -36,8 +37,8 @@ func TestKilledInDoubt(t *testing.T) {
 	})
 }
 
-// TestDeletedAfterCrossing checks that what a program deletes while no agent runs stays deleted, also if two threads had written
-// the key right before the agent was killed.
+// TestDeletedAfterCrossing checks that what a program deletes while no agent runs stays deleted,
+// also if two threads had written the key right before the agent was killed.
 func TestDeletedAfterCrossing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -62,8 +63,8 @@ func TestDeletedAfterCrossing(t *testing.T) {
 	})
 }
 
-// TestLateHookAndOlderWrite stalls the hook of a write until long after another host's newer write was applied over it. Once the
-// newer value is everywhere, neither host may return to the older one.
+// TestLateHookAndOlderWrite stalls the hook of a write until long after another host's newer write was
+// applied over it. Once the newer value is everywhere, neither host may return to the older one.
 func TestLateHookAndOlderWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -52,7 +52,8 @@ type momentsKernel struct {
 
 func (k momentsKernel) Now() int64 { k.see(); return k.Kernel.Now() }
 
-// momentsTransport is the transport of a host whose address may change, so that the member has to poll it.
+// momentsTransport is the transport of a host whose address may change, so that the member has to
+// poll it.
 type momentsTransport struct {
 	*simnet.Transport
 	*moments
@@ -68,8 +69,8 @@ func (t momentsTransport) Way(to netip.Addr) (netip.Addr, bool, error) { return 
 
 func (t momentsTransport) ReachedAt() map[netip.Addr][]netip.Addr { return nil }
 
-// TestIdleMoments checks that an idle Node does all its periodic work at the same moments. Probes from other members come at
-// their own moments.
+// TestIdleMoments checks that an idle Node does all its periodic work at the same moments. Probes
+// from other members come at their own moments.
 func TestIdleMoments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMisspelledMap checks that all members report a map that one member has under another name, and suggest the intended name.
+// TestMisspelledMap checks that all members report a map that one member has under another name,
+// and suggest the intended name.
 func TestMisspelledMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -36,8 +37,8 @@ func TestMisspelledMap(t *testing.T) {
 	})
 }
 
-// TestMisspelledOnHalf checks that all members report both spellings if two members use each. Neither half could carry the
-// other's traffic.
+// TestMisspelledOnHalf checks that all members report both spellings if two members use each.
+// Neither half could carry the other's traffic.
 func TestMisspelledOnHalf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -65,8 +66,8 @@ func startEach(r *nodetest.Rig, change func(host int, m *node.MapConfig), lists 
 	}
 }
 
-// TestDifferentMaps checks that a map that only some members have is missing on the others, unless the configuration says for
-// which members it is.
+// TestDifferentMaps checks that a map that only some members have is missing on the others, unless
+// the configuration says for which members it is.
 func TestDifferentMaps(t *testing.T) {
 	sets := [][]string{{"flows", "nat"}, {"flows", "nat"}, {"flows"}}
 	synctest.Test(t, func(t *testing.T) {
@@ -89,7 +90,8 @@ func TestDifferentMaps(t *testing.T) {
 	})
 }
 
-// TestOneConfigurationForAll checks that hosts of two kinds can share one configuration, and that each takes only its own maps.
+// TestOneConfigurationForAll checks that hosts of two kinds can share one configuration, and that
+// each takes only its own maps.
 func TestOneConfigurationForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -105,8 +107,8 @@ func TestOneConfigurationForAll(t *testing.T) {
 	})
 }
 
-// TestDirectionOfAll checks that a cluster is not in sync if no other member keeps one member's entries, which would be lost with
-// its host.
+// TestDirectionOfAll checks that a cluster is not in sync if no other member keeps one member's
+// entries, which would be lost with its host.
 func TestDirectionOfAll(t *testing.T) {
 	for _, test := range []struct {
 		directions []node.Direction
@@ -129,8 +131,8 @@ func TestDirectionOfAll(t *testing.T) {
 	}
 }
 
-// TestRolesOfAll checks that exactly one of two hosts has to be active. Two active hosts still count as fit to carry traffic,
-// because one of them must keep the virtual IP address.
+// TestRolesOfAll checks that exactly one of two hosts has to be active. Two active hosts still
+// count as fit to carry traffic, because one of them must keep the virtual IP address.
 func TestRolesOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := nodetest.NewPair(t, nil)
@@ -145,8 +147,8 @@ func TestRolesOfAll(t *testing.T) {
 	})
 }
 
-// TestUnfilledMapIsTold checks that other members report a host whose new kernel map is not filled yet. Filling waits for the
-// hooks, and attaching those can take long.
+// TestUnfilledMapIsTold checks that other members report a host whose new kernel map is not filled
+// yet. Filling waits for the hooks, and attaching those can take long.
 func TestUnfilledMapIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -179,8 +181,8 @@ func TestUnfilledMapIsTold(t *testing.T) {
 	})
 }
 
-// TestFullMapIsTold checks that a member whose kernel map holds half of the entries is in sync with no other, although its store
-// has all of them.
+// TestFullMapIsTold checks that a member whose kernel map holds half of the entries is in sync with
+// no other, although its store has all of them.
 func TestFullMapIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -203,7 +205,8 @@ func TestFullMapIsTold(t *testing.T) {
 	})
 }
 
-// TestEvictionIsTold checks that the entries that an LRU map has evicted are reported as missing on that host.
+// TestEvictionIsTold checks that the entries that an LRU map has evicted are reported as missing on
+// that host.
 func TestEvictionIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -219,8 +222,8 @@ func TestEvictionIsTold(t *testing.T) {
 	})
 }
 
-// TestBusyClusterIsInSync checks that a cluster is in sync while programs write continuously, although its digests are seldom
-// equal.
+// TestBusyClusterIsInSync checks that a cluster is in sync while programs write continuously,
+// although its digests are seldom equal.
 func TestBusyClusterIsInSync(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -247,7 +250,8 @@ func TestBusyClusterIsInSync(t *testing.T) {
 	})
 }
 
-// TestProgramNotLoaded checks that the cluster is not in sync while the directory of a pattern is empty on one host.
+// TestProgramNotLoaded checks that the cluster is not in sync while the directory of a pattern is
+// empty on one host.
 func TestProgramNotLoaded(t *testing.T) {
 	for hosts := 2; hosts <= 3; hosts++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -267,8 +271,8 @@ func TestProgramNotLoaded(t *testing.T) {
 	}
 }
 
-// TestFrozenElsewhere checks that the cluster is not in sync if one host's map is frozen, because that host could not carry the
-// traffic.
+// TestFrozenElsewhere checks that the cluster is not in sync if one host's map is frozen, because
+// that host could not carry the traffic.
 func TestFrozenElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // found by a pattern
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -291,8 +295,8 @@ func TestFrozenElsewhere(t *testing.T) {
 	})
 }
 
-// TestDeadStaysKnown checks that all members miss a dead member, even those that start later, until it returns, is removed, or
-// ForgetAfter has passed. A member that stopped in order is not missed.
+// TestDeadStaysKnown checks that all members miss a dead member, even those that start later, until
+// it returns, is removed, or ForgetAfter has passed. A member that stopped in order is not missed.
 func TestDeadStaysKnown(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -333,7 +337,8 @@ func TestDeadStaysKnown(t *testing.T) {
 	})
 }
 
-// TestStoppedPartner checks that a stopped member of a pair is missed, because no other member could replace the remaining one.
+// TestStoppedPartner checks that a stopped member of a pair is missed, because no other member
+// could replace the remaining one.
 func TestStoppedPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -346,7 +351,8 @@ func TestStoppedPartner(t *testing.T) {
 	})
 }
 
-// saysOf waits until the node misses a member for the given reason. With an empty reason, it waits until all members are in sync.
+// saysOf waits until the node misses a member for the given reason. With an empty reason, it waits
+// until all members are in sync.
 func saysOf(t *testing.T, l *nodetest.Host, member, why string) {
 	t.Helper()
 	nodetest.Until(t, l.Config.Node+" says of "+member+": "+why, func() bool {

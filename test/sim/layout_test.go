@@ -22,8 +22,8 @@ func loadStruct(l *nodetest.Host, first, second string) {
 		Fields: []layout.Field{{Name: first, Layout: word}, {Name: second, Offset: 32, Layout: word}}})
 }
 
-// TestMovedMemberRollout lets a program gain BTF, rename a struct member, and then move it. Only the move may separate the hosts,
-// whether or not the agent runs during the upgrade.
+// TestMovedMemberRollout lets a program gain BTF, rename a struct member, and then move it. Only
+// the move may separate the hosts, whether or not the agent runs during the upgrade.
 func TestMovedMemberRollout(t *testing.T) {
 	need.Long(t)
 	for _, stopped := range []bool{false, true} {
@@ -95,9 +95,10 @@ func writeWide(t *testing.T, n *nodetest.Member, key, value int) {
 	}
 }
 
-// TestLayoutRollout rolls out a release with a larger value, host by host, while programs write on all hosts. Hosts of one layout
-// must lose none of their writes, no entry may cross layouts, and the status must show each member's layout. In the end all hosts
-// must be in sync. The test runs once with agents that stay up, and once with each agent killed during its upgrade.
+// TestLayoutRollout rolls out a release with a larger value, host by host, while programs write on
+// all hosts. Hosts of one layout must lose none of their writes, no entry may cross layouts, and
+// the status must show each member's layout. In the end all hosts must be in sync. The test runs
+// once with agents that stay up, and once with each agent killed during its upgrade.
 func TestLayoutRollout(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -192,8 +193,8 @@ func layoutRollout(t *testing.T, kill bool) {
 	}
 }
 
-// TestLayoutBack checks that a host that rolls a release back gets the old layout's entries from the host that still has them,
-// and none from its own disk.
+// TestLayoutBack checks that a host that rolls a release back gets the old layout's entries from
+// the host that still has them, and none from its own disk.
 func TestLayoutBack(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -222,7 +223,8 @@ func TestLayoutBack(t *testing.T) {
 	})
 }
 
-// TestLayoutAlone checks that a member with a unique layout keeps working alone, whatever its clock says.
+// TestLayoutAlone checks that a member with a unique layout keeps working alone, whatever its clock
+// says.
 func TestLayoutAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

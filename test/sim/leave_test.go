@@ -16,8 +16,8 @@ import (
 // leaveLimit is how long Run may take once its context has ended.
 const leaveLimit = 10 * time.Second
 
-// TestLeaveInTime checks that Run returns within 10 s of the end of its context whatever other members do, and at once if there
-// are none.
+// TestLeaveInTime checks that Run returns within 10 s of the end of its context whatever other
+// members do, and at once if there are none.
 func TestLeaveInTime(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -109,7 +109,8 @@ func TestLeaveInTime(t *testing.T) {
 	}
 }
 
-// TestLeaveEarly checks that a Node also stops if it is told to before it has begun, or during the import of its map.
+// TestLeaveEarly checks that a Node also stops if it is told to before it has begun, or during the
+// import of its map.
 func TestLeaveEarly(t *testing.T) {
 	need.Long(t)
 	for _, after := range []time.Duration{0, time.Microsecond, time.Millisecond, 300 * time.Millisecond} {

@@ -125,7 +125,8 @@ func (h *fleetHost) report() node.Status {
 	return s
 }
 
-// wantGone checks that each host lists exactly the given absent members, such as "n2 dead", and misses them.
+// wantGone checks that each host lists exactly the given absent members, such as "n2 dead", and
+// misses them.
 func wantGone(t *testing.T, when, want string, hosts ...*fleetHost) {
 	t.Helper()
 	for _, h := range hosts {
@@ -142,8 +143,9 @@ func wantGone(t *testing.T, when, want string, hosts ...*fleetHost) {
 	}
 }
 
-// TestDeadCountsUntilUnlisted checks that a dead member is missed while the seed name lists it or does not resolve, also by
-// members that restarted or never met it. Once the name drops it, no member misses it.
+// TestDeadCountsUntilUnlisted checks that a dead member is missed while the seed name lists it or
+// does not resolve, also by members that restarted or never met it. Once the name drops it, no
+// member misses it.
 func TestDeadCountsUntilUnlisted(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -183,8 +185,8 @@ func TestDeadCountsUntilUnlisted(t *testing.T) {
 	})
 }
 
-// TestSampleProvesNoDeparture checks that a seed name that omits a different host in each answer dismisses no dead member, even
-// after a restart.
+// TestSampleProvesNoDeparture checks that a seed name that omits a different host in each answer
+// dismisses no dead member, even after a restart.
 func TestSampleProvesNoDeparture(t *testing.T) {
 	need.Long(t)
 	for dead, want := range map[int]string{1: "n3 dead", 2: "n2 dead, n3 dead"} {
@@ -212,8 +214,9 @@ func TestSampleProvesNoDeparture(t *testing.T) {
 	}
 }
 
-// TestFirstSampleProvesNoDeparture covers two hosts that start together, behind a name server that answers with a sample. Every
-// answer that lists the older host omits the younger one, so the name must not count as a complete list.
+// TestFirstSampleProvesNoDeparture covers two hosts that start together, behind a name server that
+// answers with a sample. Every answer that lists the older host omits the younger one, so the name
+// must not count as a complete list.
 func TestFirstSampleProvesNoDeparture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h := newFleet(t, 2)
@@ -235,8 +238,8 @@ func TestFirstSampleProvesNoDeparture(t *testing.T) {
 	})
 }
 
-// TestChangingPoolProvesDepartures checks that a seed name still counts as complete if it lists a new host late, and drops hosts
-// before they die.
+// TestChangingPoolProvesDepartures checks that a seed name still counts as complete if it lists a
+// new host late, and drops hosts before they die.
 func TestChangingPoolProvesDepartures(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -255,8 +258,8 @@ func TestChangingPoolProvesDepartures(t *testing.T) {
 	})
 }
 
-// TestShortRunCountsAsListed checks that a host that is scaled down is not missed, even if it runs once more after the seed name
-// has dropped it, as the pod of a DaemonSet does.
+// TestShortRunCountsAsListed checks that a host that is scaled down is not missed, even if it runs
+// once more after the seed name has dropped it, as the pod of a DaemonSet does.
 func TestShortRunCountsAsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := newFleet(t, 3)
@@ -271,8 +274,8 @@ func TestShortRunCountsAsListed(t *testing.T) {
 	})
 }
 
-// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after ForgetAfter, if the seed's
-// DNS name has not dropped that member.
+// TestDeadCountsUntilForgetAfter checks that all members stop missing a dead member together after
+// ForgetAfter, if the seed's DNS name has not dropped that member.
 func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -290,8 +293,9 @@ func TestDeadCountsUntilForgetAfter(t *testing.T) {
 	})
 }
 
-// TestLastMemberMissesOne checks that the only remaining member misses the member that went last, however it went. That lasts
-// over a restart and beyond ForgetAfter, until there is a partner again or an operator ends it.
+// TestLastMemberMissesOne checks that the only remaining member misses the member that went last,
+// however it went. That lasts over a restart and beyond ForgetAfter, until there is a partner again
+// or an operator ends it.
 func TestLastMemberMissesOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h := newFleet(t, 4)
@@ -320,8 +324,8 @@ func TestLastMemberMissesOne(t *testing.T) {
 	})
 }
 
-// TestReturnAmongStrangers lets a host return with its state after all other hosts were replaced. It must keep its own write,
-// revive no deleted entry, and make no member miss its former peers.
+// TestReturnAmongStrangers lets a host return with its state after all other hosts were replaced.
+// It must keep its own write, revive no deleted entry, and make no member miss its former peers.
 func TestReturnAmongStrangers(t *testing.T) {
 	need.Long(t)
 	for _, kill := range []bool{false, true} {
@@ -369,8 +373,8 @@ func TestReturnAmongStrangers(t *testing.T) {
 // cost is what a pair of idle members costs.
 type cost struct{ members, status, traffic, memory float64 }
 
-// costAfter returns the cost of a pair after other hosts have joined, written and gone. The parameter past is the number of those
-// hosts, and entries is the number of entries in the pair's map.
+// costAfter returns the cost of a pair after other hosts have joined, written and gone. The parameter
+// past is the number of those hosts, and entries is the number of entries in the pair's map.
 func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 	heap := func() float64 {
 		var m runtime.MemStats
@@ -418,7 +422,8 @@ func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 		nodetest.Pass(2 * time.Minute)
 		c.traffic = float64(p.Net.Traffic(pair[0].Addr).BytesOut() - sent)
 
-		// The agents' memory is the part of the heap that stopping them frees. The rest belongs to the rig.
+		// The agents' memory is the part of the heap that stopping them frees. The rest belongs to
+		// the rig.
 		c.memory = heap()
 		for _, h := range pair {
 			h.Down(true)
@@ -432,11 +437,12 @@ func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 	return c
 }
 
-// TestPastMembersCostNothing prints what a pair costs after many hosts came and went, against a fresh pair. It measures the heap, so it runs
-// beside no other test. With MAPGOSSIP_EXHAUSTIVE=1 the hosts are 1000.
+// TestPastMembersCostNothing prints what a pair costs after many hosts came and went, against a
+// fresh pair. It measures the heap, so it runs beside no other test. With MAPGOSSIP_EXHAUSTIVE=1
+// the hosts are 1000.
 //
-// A past member does leave some hundred bytes. In the rig an agent is little more than its entries, without the megabytes of a
-// process, so the map of both pairs has 50 entries for each past member.
+// A past member does leave some hundred bytes. In the rig an agent is little more than its entries,
+// without the megabytes of a process, so the map of both pairs has 50 entries for each past member.
 func TestPastMembersCostNothing(t *testing.T) {
 	need.Long(t)
 	past := 10

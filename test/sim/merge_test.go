@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestMergeKeepsEntries rebuilds the seeds with their old names and empty disks, and isolates them for longer than tombstones are
-// kept. They must not treat their predecessors' entries as deleted.
+// TestMergeKeepsEntries rebuilds the seeds with their old names and empty disks, and isolates them
+// for longer than tombstones are kept. They must not treat their predecessors' entries as deleted.
 func TestMergeKeepsEntries(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -61,8 +61,9 @@ func TestMergeKeepsEntries(t *testing.T) {
 	})
 }
 
-// TestReturnAfterUpgrade upgrades one host from a release without cluster IDs, and keeps it away while the other host is
-// upgraded, so the absent host has the older ID. The hosts still share one history, and keys deleted meanwhile must stay deleted.
+// TestReturnAfterUpgrade upgrades one host from a release without cluster IDs, and keeps it away
+// while the other host is upgraded, so the absent host has the older ID. The hosts still share one
+// history, and keys deleted meanwhile must stay deleted.
 func TestReturnAfterUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, h := newFleet(t, 2)

@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestPairWithDifferentOptions checks that a rehearsal fails and a handover is refused if the standby gets none of the active
-// host's entries of a second map. The active host stays fit, and keeps the address.
+// TestPairWithDifferentOptions checks that a rehearsal fails and a handover is refused if the
+// standby gets none of the active host's entries of a second map. The active host stays fit, and
+// keeps the address.
 func TestPairWithDifferentOptions(t *testing.T) {
 	need.Long(t)
 	const pin, local = "/sys/fs/bpf/second", "value[0:4]: local"
@@ -63,8 +64,8 @@ func TestPairWithDifferentOptions(t *testing.T) {
 	}
 }
 
-// TestHandoverByDirection checks that a handover needs an incoming host that receives the entries, and keeps the connections that
-// begin there.
+// TestHandoverByDirection checks that a handover needs an incoming host that receives the entries,
+// and keeps the connections that begin there.
 func TestHandoverByDirection(t *testing.T) {
 	need.Long(t)
 	const pin = "/sys/fs/bpf/second"

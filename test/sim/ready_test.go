@@ -21,8 +21,8 @@ func wantReadiness(t *testing.T, when string, want bool, hosts ...*nodetest.Memb
 	}
 }
 
-// TestFloodLeavesHostsReady checks that hosts whose maps are all full stay ready at every moment. They are not ready only while a
-// host with a larger map runs.
+// TestFloodLeavesHostsReady checks that hosts whose maps are all full stay ready at every moment.
+// They are not ready only while a host with a larger map runs.
 func TestFloodLeavesHostsReady(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,8 @@ func TestFloodLeavesHostsReady(t *testing.T) {
 	})
 }
 
-// TestFullHostFollowsItsPartner checks that readiness changes within seconds, however long the sync interval is.
+// TestFullHostFollowsItsPartner checks that readiness changes within seconds, however long the sync
+// interval is.
 func TestFullHostFollowsItsPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
@@ -95,8 +96,8 @@ func TestSmallNewcomerIsNeverReady(t *testing.T) {
 	})
 }
 
-// TestLastHostRestarts restarts a member with its state while it cannot reach its only seed, and checks in which cases the member
-// becomes ready.
+// TestLastHostRestarts restarts a member with its state while it cannot reach its only seed, and
+// checks in which cases the member becomes ready.
 func TestLastHostRestarts(t *testing.T) {
 	need.Long(t)
 	const forgetAfter = 2 * time.Minute

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestRestart checks that unchanged elements keep their versions over a restart. Local changes during the downtime win over other
-// members' earlier writes, and the member receives the others' changes.
+// TestRestart checks that unchanged elements keep their versions over a restart. Local changes during
+// the downtime win over other members' earlier writes, and the member receives the others' changes.
 func TestRestart(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestRestartAlone checks that entries, versions and tombstones survive the restart of a member that has no peer.
+// TestRestartAlone checks that entries, versions and tombstones survive the restart of a member
+// that has no peer.
 func TestRestartAlone(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -86,8 +87,8 @@ func TestRestartAlone(t *testing.T) {
 	}
 }
 
-// TestRestartOnNewMap checks that a new kernel map, after a reboot or from a loader, is filled from the saved state, and that
-// nothing is deleted.
+// TestRestartOnNewMap checks that a new kernel map, after a reboot or from a loader, is filled from
+// the saved state, and that nothing is deleted.
 func TestRestartOnNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -110,7 +111,8 @@ func TestRestartOnNewMap(t *testing.T) {
 	})
 }
 
-// TestPinnedCapture checks that with pinned capture, a write during the agent's downtime keeps the time at which it was made.
+// TestPinnedCapture checks that with pinned capture, a write during the agent's downtime keeps the
+// time at which it was made.
 func TestPinnedCapture(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -165,8 +167,8 @@ func TestKilledInItsFirstSecond(t *testing.T) {
 	})
 }
 
-// TestDeletedRightAfter checks that a delete during the downtime counts, even if this or another member wrote the key just before
-// the kill.
+// TestDeletedRightAfter checks that a delete during the downtime counts, even if this or another
+// member wrote the key just before the kill.
 func TestDeletedRightAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

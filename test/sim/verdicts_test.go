@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestUnmatchedPattern checks that a pattern without a map is always reported, and makes the host unfit and out of sync while no
-// map is replicated.
+// TestUnmatchedPattern checks that a pattern without a map is always reported, and makes the host
+// unfit and out of sync while no map is replicated.
 func TestUnmatchedPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const typo = "/sys/fs/bpf/nta/*"

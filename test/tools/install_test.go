@@ -52,7 +52,8 @@ func (m machine) manager(name string, brings ...string) {
 	m.program(name, body)
 }
 
-// run returns the script's output, the arguments of the installations, and whether the script has succeeded.
+// run returns the script's output, the arguments of the installations, and whether the script has
+// succeeded.
 func (m machine) run(args ...string) (output, installed string, ok bool) {
 	c := exec.Command(filepath.Join(m.dir, "bash"), append([]string{"-c", script, "install.sh"}, args...)...)
 	c.Env = []string{"PATH=" + m.dir, "SBIN=" + m.dir, "OS_RELEASE=" + filepath.Join(m.dir, "os-release")}

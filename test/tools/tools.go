@@ -1,5 +1,6 @@
-// Package tools installs the programs that examples and tests run. The Makefile calls the script install.sh, which
-// has the package names of each distribution, and Go code calls the same script through [Install].
+// Package tools installs the programs that examples and tests run. The Makefile calls the script
+// install.sh, which has the package names of each distribution, and Go code calls the same script
+// through [Install].
 package tools
 
 import (
@@ -14,8 +15,8 @@ import (
 //go:embed install.sh
 var script string
 
-// Install installs those of the programs that do not run on this machine, through sudo if the caller is not root.
-// It writes to progress what it installs, or why it cannot.
+// Install installs those of the programs that do not run on this machine, through sudo if the
+// caller is not root. It writes to progress what it installs, or why it cannot.
 func Install(ctx context.Context, progress io.Writer, programs ...string) error {
 	if len(programs) == 0 {
 		return nil

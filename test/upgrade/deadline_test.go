@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestDeadlineBesideRelease: a member that declares a deadline opens the state of 8827b2b, the last release without deadlines, and exchanges the
-// map with a member of that release.
+// TestDeadlineBesideRelease: a member that declares a deadline opens the state of 8827b2b, the last
+// release without deadlines, and exchanges the map with a member of that release.
 func TestDeadlineBesideRelease(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// TestEditBesideRelease: put, delete and load count on a member of each release, also for entries that this member owns.
-// A release's agent runs these commands if it has them, and refuses them otherwise.
+// TestEditBesideRelease: put, delete and load count on a member of each release, also for entries that
+// this member owns. A release's agent runs these commands if it has them, and refuses them otherwise.
 func TestEditBesideRelease(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)

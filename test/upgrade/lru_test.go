@@ -15,9 +15,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// TestDropsBesideRelease: beside a member of 7e80a18, the last release that takes a drop for a delete,
-// the stores of an LRU map stay within their bound and equal. That member keeps the element of the oldest entry,
-// which only its host uses. The soak runs it for all releases.
+// TestDropsBesideRelease: beside a member of 7e80a18, the last release that takes a drop for a
+// delete, the stores of an LRU map stay within their bound and equal. That member keeps the element
+// of the oldest entry, which only its host uses. The soak runs it for all releases.
 func TestDropsBesideRelease(t *testing.T) {
 	const maxEntries, batch = 1000, 250
 	need.BPF(t)

@@ -8,8 +8,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestSplitHeals: two clusters of 7e80a18, which that release never merges, become one once a member of each
-// is upgraded and their seeds have a common address. The members that are not upgraded follow.
+// TestSplitHeals: two clusters of 7e80a18, which that release never merges, become one once a
+// member of each is upgraded and their seeds have a common address. The members that are not
+// upgraded follow.
 func TestSplitHeals(t *testing.T) {
 	need.BPF(t)
 	newer, older, bpf := agenttest.Program(t), agenttest.Release(t, Releases()[2]), need.BPFFS(t)

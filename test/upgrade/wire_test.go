@@ -21,8 +21,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestReleasedDecoders gives the fullest message of each encoder, as a member of a release gets it, to the decoder
-// in that release's source. A release may skip a kind that it does not know, but must reject nothing.
+// TestReleasedDecoders gives the fullest message of each encoder, as a member of a release gets it,
+// to the decoder in that release's source. A release may skip a kind that it does not know, but
+// must reject nothing.
 func TestReleasedDecoders(t *testing.T) {
 	const firstSet = wire.CapMapTypes | wire.CapGuests | wire.CapDrops | wire.CapPast |
 		wire.CapTickets | wire.CapUnresolved | wire.CapOptionalFields
@@ -94,8 +95,8 @@ type message struct {
 	Bytes            []byte
 }
 
-// fullestMessages returns a message of each encoder, for a member with these capabilities. The literals have only
-// the fields whose values a decoder restricts; full sets all others.
+// fullestMessages returns a message of each encoder, for a member with these capabilities. The
+// literals have only the fields whose values a decoder restricts; full sets all others.
 func fullestMessages(t *testing.T, to wire.Capabilities) []message {
 	cluster := wire.Cluster{ID: "0123456789abcdef"}
 	meta := full(t, wire.Meta{Protocol: wire.Protocol, BootID: wire.NewBootID(make([]byte, 4), 1e18), Cluster: cluster})
@@ -176,8 +177,8 @@ func fullestMessages(t *testing.T, to wire.Capabilities) []message {
 	return messages
 }
 
-// full sets each zero field of a value, at any depth, to 1, true, "x" or a list of one such element. It fails
-// the test at a field that it cannot set.
+// full sets each zero field of a value, at any depth, to 1, true, "x" or a list of one such
+// element. It fails the test at a field that it cannot set.
 func full[T any](t *testing.T, value T) T {
 	fill(t, reflect.ValueOf(&value).Elem(), fmt.Sprintf("%T", value))
 	return value
@@ -221,7 +222,8 @@ func fill(t *testing.T, v reflect.Value, path string) {
 	}
 }
 
-// wireFunctions returns the functions and methods (Type.Name) of a source tree's package wire whose names begin with prefix.
+// wireFunctions returns the functions and methods (Type.Name) of a source tree's package wire whose
+// names begin with prefix.
 func wireFunctions(t *testing.T, source, prefix string) (names []string) {
 	files, err := filepath.Glob(filepath.Join(source, "gossip/wire/*.go"))
 	if err != nil {

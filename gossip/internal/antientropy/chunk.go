@@ -9,14 +9,15 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// chunk holds the state of one round of a session, which compares a group of buckets that have entries on both sides.
+// chunk holds the state of one round of a session, which compares a group of buckets that have
+// entries on both sides.
 type chunk struct {
 	number  int
 	buckets []int
 	parts   int    // parts is the number of parts into which each bucket is split, to narrow down a difference.
 	differ  []bool // differ marks the parts whose sums differ, bucket by bucket.
-	// candidates lists the local entries that the other side may be missing. They are kept as slots, so that the
-	// newest version is sent.
+	// candidates lists the local entries that the other side may be missing. They are kept as
+	// slots, so that the newest version is sent.
 	candidates []crdt.Slot
 
 	// Only the initiator uses the remaining fields, for the responder's fingerprints.
@@ -33,7 +34,8 @@ func (c *chunk) setDiffering(parts wire.Bits) {
 	}
 }
 
-// startChunk selects the next buckets, and sends the sums of their parts. A chunk is sized for about two frames of fingerprints.
+// startChunk selects the next buckets, and sends the sums of their parts. A chunk is sized for
+// about two frames of fingerprints.
 func (s *session) startChunk() (Ready, error) {
 	parts, perBucket := crdt.PartsFor(s.size), max(1, s.size/crdt.Buckets)
 	n := max(1, min(len(s.mixed), wire.MaxChunkParts/parts, wire.FramePrints*2/perBucket))
@@ -57,7 +59,8 @@ func (s *session) startChunk() (Ready, error) {
 	return Ready{Messages: []Message{m}}, nil
 }
 
-// stepParts answers the initiator's sums with the fingerprints of the local entries in the parts that differ.
+// stepParts answers the initiator's sums with the fingerprints of the local entries in the parts
+// that differ.
 func (s *session) stepParts(m wire.SyncParts) (rd Ready, err error) {
 	s.chunk = chunk{number: m.Chunk, buckets: m.Buckets.All(), parts: m.Parts}
 	sums, err := s.partSums()
@@ -92,7 +95,8 @@ func (s *session) stepParts(m wire.SyncParts) (rd Ready, err error) {
 	return rd, nil
 }
 
-// stepPrints collects the responder's fingerprints, whose frames arrive in any order. The last frame triggers the reply.
+// stepPrints collects the responder's fingerprints, whose frames arrive in any order. The last
+// frame triggers the reply.
 func (s *session) stepPrints(m wire.SyncPrints) (Ready, error) {
 	c := &s.chunk
 	if len(m.Parts) != (len(c.buckets)*c.parts+7)/8 || c.frames[m.At] {
@@ -115,8 +119,8 @@ func (s *session) stepPrints(m wire.SyncPrints) (Ready, error) {
 	return s.requestMissing()
 }
 
-// requestMissing requests the entries that only the responder has. The request includes the times of the entries that only
-// the initiator has, so that the responder can skip older versions of those keys.
+// requestMissing requests the entries that only the responder has. The request includes the times of
+// the entries that only the initiator has, so that the responder can skip older versions of those keys.
 func (s *session) requestMissing() (Ready, error) {
 	c := &s.chunk
 	c.shared = make(map[uint64]bool, len(c.prints))
@@ -150,7 +154,8 @@ func (s *session) requestMissing() (Ready, error) {
 	return Ready{Messages: []Message{m}}, nil
 }
 
-// stepMissing sends the requested entries, except those of which the initiator has newer versions, and ends the chunk.
+// stepMissing sends the requested entries, except those of which the initiator has newer versions,
+// and ends the chunk.
 func (s *session) stepMissing(m wire.SyncLack) (_ Ready, err error) {
 	if len(m.Lacks) != (len(s.chunk.candidates)+7)/8 {
 		return Ready{}, s.unexpected(m)
@@ -172,8 +177,8 @@ func (s *session) stepMissing(m wire.SyncLack) (_ Ready, err error) {
 	return Ready{Entries: wanted, AwaitMerged: true, Messages: []Message{wire.SyncChunk{Session: s.id, Chunk: m.Chunk}}}, err
 }
 
-// stepChunkEnd handles the responder's message that a chunk is done, and sends the entries that the responder is missing. It
-// omits the entries that have just arrived from the responder.
+// stepChunkEnd handles the responder's message that a chunk is done, and sends the entries that the
+// responder is missing. It omits the entries that have just arrived from the responder.
 func (s *session) stepChunkEnd() (Ready, error) {
 	slots, err := s.filter(s.chunk.candidates, func(store *crdt.Store, slot crdt.Slot) bool {
 		_, theirs := s.chunk.shared[store.Fingerprint(slot, uint64(s.id))]
@@ -231,7 +236,8 @@ func (s *session) eachFingerprint(fn func(*crdt.Store, crdt.Slot, uint64)) error
 	})
 }
 
-// eachBucket calls fn with each index into chunk.buckets, in short reads of the store. what names the read in errors.
+// eachBucket calls fn with each index into chunk.buckets, in short reads of the store. what names
+// the read in errors.
 func (s *session) eachBucket(what string, fn func(*crdt.Store, int)) error {
 	group := s.bucketsPerRead()
 	for from := 0; from < len(s.chunk.buckets); from += group {

@@ -1,20 +1,23 @@
 // Package antientropy finds and repairs the differences between the maps of two members.
 //
-// It makes replication certain: members that reach each other end with equal entries, whatever rumors were lost.
-// The package has three layers:
+// It makes replication certain: members that reach each other end with equal entries, whatever
+// rumors were lost. The package has three layers:
 //
-//   - The [Scheduler] (scheduler.go) decides when exchanges run, and holds all limits on concurrent work.
-//   - An exchange (exchange.go) compares the digests of all maps with one [Peer], and runs a session for each map that differs.
-//   - A session (session.go, chunk.go) makes one map equal. It is a state machine without goroutine, clock or socket.
-//     driver.go feeds it messages, and carries out each [Ready] that it returns.
+//   - The [Scheduler] (scheduler.go) decides when exchanges run, and holds all limits on concurrent
+//     work.
+//   - An exchange (exchange.go) compares the digests of all maps with one [Peer], and runs a
+//     session for each map that differs.
+//   - A session (session.go, chunk.go) makes one map equal. It is a state machine without goroutine,
+//     clock or socket. driver.go feeds it messages, and carries out each [Ready] that it returns.
 //
 // The package sees membership, stores and the network only through the interfaces in host.go.
 //
 // # Exchanges
 //
-// An exchange runs with one random member in each interval, after a join or a reconnect, and after rumors were
-// dropped. With equal digests it costs a few hundred bytes. Unequal digests are compared again a moment later,
-// because rumors may have been in flight. Timeouts grow for a member that answers late (slack.go).
+// An exchange runs with one random member in each interval, after a join or a reconnect, and after
+// rumors were dropped. With equal digests it costs a few hundred bytes. Unequal digests are
+// compared again a moment later, because rumors may have been in flight. Timeouts grow for a member
+// that answers late (slack.go).
 //
 // # Sessions
 //
@@ -33,10 +36,12 @@
 //	and finally:
 //	both       SyncEnd     all batches of the sender are merged
 //
-// If both members start a session about one map, the session of the member with the smaller name continues. A failed
-// session is not resumed: the next session finds fewer differences. Among a million entries, 100 differences cost about
-// 70 KB, mostly for bucket digests. The session ID salts sums and fingerprints, so that a collision does not last.
+// If both members start a session about one map, the session of the member with the smaller name
+// continues. A failed session is not resumed: the next session finds fewer differences. Among a
+// million entries, 100 differences cost about 70 KB, mostly for bucket digests. The session ID
+// salts sums and fingerprints, so that a collision does not last.
 //
-// HAZARD: a member can list up to a million fingerprints in one chunk, which costs about 50 MiB while the session
-// lasts. The Scheduler runs at most 5 sessions and serves 16; each direct call of Exchange or SyncMap adds one.
+// HAZARD: a member can list up to a million fingerprints in one chunk, which costs about 50 MiB
+// while the session lasts. The Scheduler runs at most 5 sessions and serves 16; each direct call of
+// Exchange or SyncMap adds one.
 package antientropy

@@ -13,16 +13,18 @@ import (
 )
 
 const (
-	// idleTimeout is how long a session may go without progress. A slow member gets extra time (Slack) on top.
+	// idleTimeout is how long a session may go without progress. A slow member gets extra time
+	// (Slack) on top.
 	idleTimeout = 30 * time.Second
-	// inboxLength limits a session's unhandled messages. The longest valid burst is the fingerprints of one chunk.
+	// inboxLength limits a session's unhandled messages. The longest valid burst is the
+	// fingerprints of one chunk.
 	inboxLength = wire.MaxPrints/wire.FramePrints + 8
 )
 
 var (
 	errYielded = errors.New("the member began a session about the same map")
-	// errNotMerged refuses sessions while two clusters merge, because one side might mistake the other side's entries for
-	// deleted ones.
+	// errNotMerged refuses sessions while two clusters merge, because one side might mistake the
+	// other side's entries for deleted ones.
 	errNotMerged = errors.New("one of the two members does not have the new ID of the cluster yet")
 )
 
@@ -116,8 +118,9 @@ func (d *driver) finish(err error) {
 	close(d.done)
 }
 
-// SyncMap makes one map equal on both members: it initiates a session, or waits for one that is open. began is the
-// Config.Boot time of the session's start if this call initiated and completed the session, else 0.
+// SyncMap makes one map equal on both members: it initiates a session, or waits for one that is
+// open. began is the Config.Boot time of the session's start if this call initiated and completed
+// the session, else 0.
 func (p *Peer) SyncMap(ctx context.Context, m Map) (began int64, err error) {
 	if !p.member.Maps.SameCluster() {
 		return 0, errNotMerged
@@ -145,7 +148,8 @@ func (p *Peer) SyncMap(ctx context.Context, m Map) (began int64, err error) {
 	}
 }
 
-// HandleSession passes a message to its session, or starts to serve a new session. Only a refusal waits for the network.
+// HandleSession passes a message to its session, or starts to serve a new session. Only a refusal
+// waits for the network.
 func (p *Peer) HandleSession(m wire.SyncMessage) {
 	if start, ok := m.(wire.SyncStart); ok {
 		p.serve(start)
@@ -167,8 +171,8 @@ func (p *Peer) HandleSession(m wire.SyncMessage) {
 	}
 }
 
-// HandleBatch records whether a received batch of a session was merged. An unmerged batch fails the session, which
-// would otherwise complete without those entries.
+// HandleBatch records whether a received batch of a session was merged. An unmerged batch fails the
+// session, which would otherwise complete without those entries.
 func (p *Peer) HandleBatch(id wire.Session, merged bool) {
 	switch d := p.sessionByID(id); {
 	case d == nil:
@@ -204,8 +208,8 @@ func (p *Peer) serve(start wire.SyncStart) {
 		return
 	case !inbound.TryAcquire(1):
 		refuse("too many sessions")
-		// If both members have started a session about this map at once, and the other member's takes precedence, that member
-		// has ignored ours.
+		// If both members have started a session about this map at once, and the other member's
+		// takes precedence, that member has ignored ours.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
 			d.cancel(errors.New("the member began one itself, and there are too many"))
 		}
@@ -226,11 +230,13 @@ func (p *Peer) serve(start wire.SyncStart) {
 	}
 }
 
-// winsTies reports whether the other member's session continues when both members start one about the same map.
+// winsTies reports whether the other member's session continues when both members start one about
+// the same map.
 func (p *Peer) winsTies() bool { return p.member.Name < p.member.Link.LocalName() }
 
-// open registers a new session for a map, or returns the open session that takes precedence. Only an inbound session
-// replaces an open session: either the other member's previous session, or our session if the other member wins the tie.
+// open registers a new session for a map, or returns the open session that takes precedence. Only
+// an inbound session replaces an open session: either the other member's previous session, or our
+// session if the other member wins the tie.
 func (p *Peer) open(id wire.Session, m Map, r role) (_ *driver, opened bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,11 +14,12 @@ import (
 )
 
 const (
-	// A query for digests fails after ReplyTimeout, plus replyTrips round trips, plus the member's Slack. The timeout is
-	// short, because a waiting exchange occupies one of few workers.
+	// A query for digests fails after ReplyTimeout, plus replyTrips round trips, plus the member's
+	// Slack. The timeout is short, because a waiting exchange occupies one of few workers.
 	ReplyTimeout = 3 * time.Second
 	replyTrips   = 20
-	// Rumors in flight get settleTime plus settleTrips round trips to arrive, before digests are compared again.
+	// Rumors in flight get settleTime plus settleTrips round trips to arrive, before digests are
+	// compared again.
 	settleTime  = 100 * time.Millisecond
 	settleTrips = 5
 	// MaxDeferred is how many repairs in a row may be postponed because rumors are in flight.
@@ -34,13 +35,13 @@ type Mode uint8
 const (
 	// Immediate repairs every difference before the exchange returns.
 	Immediate Mode = iota
-	// Background avoids duplicate traffic. It leaves a difference alone if rumors in flight may explain it, or if
-	// another exchange is about to repair it.
+	// Background avoids duplicate traffic. It leaves a difference alone if rumors in flight may
+	// explain it, or if another exchange is about to repair it.
 	Background
 )
 
-// Exchange compares all shared maps with the member, and gives each side the entries that it is missing. Exchanges with one
-// member run one at a time, so a second call waits.
+// Exchange compares all shared maps with the member, and gives each side the entries that it is
+// missing. Exchanges with one member run one at a time, so a second call waits.
 func (p *Peer) Exchange(ctx context.Context, mode Mode) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -64,8 +65,8 @@ func (p *Peer) Exchange(ctx context.Context, mode Mode) error {
 	return err
 }
 
-// exchange runs the steps of Exchange. The argument missed says that rumors were lost. A difference then cannot be explained by
-// rumors in flight, and another exchange stays due if this one skips a map.
+// exchange runs the steps of Exchange. The argument missed says that rumors were lost. A difference
+// then cannot be explained by rumors in flight, and another exchange stays due if this one skips a map.
 func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	differ, joined, err := p.CompareDigests(ctx)
 	if err != nil {
@@ -85,7 +86,8 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	if len(fill) > 0 {
 		fillErr = p.fill(ctx, mode)
 	}
-	// Refreshing stale evidence of being in sync needs a session anyway, so further digest comparisons would only add cost.
+	// Refreshing stale evidence of being in sync needs a session anyway, so further digest
+	// comparisons would only add cost.
 	renewal := mode == Background && len(fill) == 0 && p.member.Evidence.Stale() && p.allFold(repair)
 	if mode == Background && !missed && !renewal && len(repair) > 0 {
 		var postpone bool
@@ -97,8 +99,8 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 		return err
 	}
 	if mode == Background && len(repair) > 0 && p.member.Evidence.Stale() {
-		// Only the initiator of a session gains evidence of being in sync. The evidence is still stale, perhaps because the
-		// other member's session replaced ours, so run the sessions once more.
+		// Only the initiator of a session gains evidence of being in sync. The evidence is still stale,
+		// perhaps because the other member's session replaced ours, so run the sessions once more.
 		if err := p.syncMaps(ctx, repair); err != nil {
 			return err
 		}
@@ -117,7 +119,8 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	return nil
 }
 
-// allFold reports whether the sessions for all named maps can send condensed bucket digests (see fold.go).
+// allFold reports whether the sessions for all named maps can send condensed bucket digests (see
+// fold.go).
 func (p *Peer) allFold(names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool {
 		m := p.member.Maps.Find(name)
@@ -125,9 +128,9 @@ func (p *Peer) allFold(names []string) bool {
 	})
 }
 
-// recompare waits for rumors in flight, and returns the maps that still differ. Under continuous writes, digests differ
-// although nothing is lost. So recompare postpones up to MaxDeferred repairs in a row, unless the evidence of being in sync
-// is stale.
+// recompare waits for rumors in flight, and returns the maps that still differ. Under continuous
+// writes, digests differ although nothing is lost. So recompare postpones up to MaxDeferred repairs
+// in a row, unless the evidence of being in sync is stale.
 func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, err error) {
 	s := p.scheduler
 	traffic := s.cfg.Host.Traffic()
@@ -146,8 +149,8 @@ func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, e
 	return repair, false, nil
 }
 
-// fill fetches the entries of the maps whose initial sync is not done. While an initial sync from another member runs, fill
-// waits in Immediate mode, and does nothing in Background mode.
+// fill fetches the entries of the maps whose initial sync is not done. While an initial sync from
+// another member runs, fill waits in Immediate mode, and does nothing in Background mode.
 func (p *Peer) fill(ctx context.Context, mode Mode) error {
 	filling := p.scheduler.filling
 	select {
@@ -171,8 +174,8 @@ func (p *Peer) fill(ctx context.Context, mode Mode) error {
 	return p.syncMaps(ctx, fill)
 }
 
-// syncMaps runs a session for each named map that still exists, in order. It records each completed session as evidence that
-// the map is in sync.
+// syncMaps runs a session for each named map that still exists, in order. It records each completed
+// session as evidence that the map is in sync.
 func (p *Peer) syncMaps(ctx context.Context, names []string) error {
 	complete := make(map[Map]int64)
 	var failures []error
@@ -193,8 +196,8 @@ func (p *Peer) syncMaps(ctx context.Context, names []string) error {
 	return errors.Join(failures...)
 }
 
-// CompareDigests sends this member's digests, and waits for those of the other member. It returns the names of
-// the maps that differ, and whether the other member has finished joining.
+// CompareDigests sends this member's digests, and waits for those of the other member. It returns
+// the names of the maps that differ, and whether the other member has finished joining.
 func (p *Peer) CompareDigests(ctx context.Context) (differ []string, joined bool, err error) {
 	cfg, slack := &p.scheduler.cfg, p.member.Slack
 	nonce := rpc.NewNonce(cfg.Random)
@@ -232,8 +235,9 @@ func (p *Peer) Unresponsive() bool {
 	return since != 0 && time.Duration(p.scheduler.cfg.Boot()-since) > p.replyTimeout()
 }
 
-// HandleState handles the member's digests. They are a reply to CompareDigests, a query that wants our reply, or an
-// unsolicited part of memberlist's push/pull. HandleState may wait for the event loop and the network.
+// HandleState handles the member's digests. They are a reply to CompareDigests, a query that wants
+// our reply, or an unsolicited part of memberlist's push/pull. HandleState may wait for the event
+// loop and the network.
 func (p *Peer) HandleState(theirs wire.State) {
 	cfg, isQuery := &p.scheduler.cfg, theirs.Reply
 	if !isQuery && theirs.Nonce != 0 {

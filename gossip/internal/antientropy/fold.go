@@ -5,12 +5,14 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// While hosts write, most sessions find only the few entries that are in flight, and 32 KB of bucket digests would be
-// nearly all of their cost. A folded session sends one sum for each group of adjacent buckets instead. Both sides
-// treat that sum as the digest of each bucket in the group, and the sums of the parts then find the entries.
+// While hosts write, most sessions find only the few entries that are in flight, and 32 KB of
+// bucket digests would be nearly all of their cost. A folded session sends one sum for each group
+// of adjacent buckets instead. Both sides treat that sum as the digest of each bucket in the group,
+// and the sums of the parts then find the entries.
 
-// foldedLength returns how many groups the buckets of a store with size entries are folded into. Each group that differs
-// then costs 16 part sums. From about half a million entries on, each bucket is its own group.
+// foldedLength returns how many groups the buckets of a store with size entries are folded into.
+// Each group that differs then costs 16 part sums. From about half a million entries on, each
+// bucket is its own group.
 func foldedLength(size int) int { return min(wire.MinFoldedDigests*crdt.PartsFor(size), crdt.Buckets) }
 
 // fold returns the sums of n equal groups of adjacent bucket digests.

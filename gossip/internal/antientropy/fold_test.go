@@ -11,7 +11,8 @@ import (
 
 func TestFoldedSessionsConverge(t *testing.T) { sessionsConverge(t, true) }
 
-// cost runs a session between two stores, and returns the bytes and the number of its messages, without the entries.
+// cost runs a session between two stores, and returns the bytes and the number of its messages,
+// without the entries.
 func cost(t *testing.T, folded bool, fill func(a, b *side)) (bytes, messages int) {
 	a, b := newSides(t, 1)
 	a.session.folded = folded
@@ -43,8 +44,8 @@ func TestFoldingSavesBytesAndRoundTrips(t *testing.T) {
 	}
 }
 
-// A folded session must size its chunks for the larger store. A chunk sized for the initiator's small store would exceed
-// wire.MaxPrints.
+// A folded session must size its chunks for the larger store. A chunk sized for the initiator's
+// small store would exceed wire.MaxPrints.
 func TestFoldedSessionWithMuchLargerStore(t *testing.T) {
 	need.Long(t)
 	cost(t, true, func(a, b *side) {

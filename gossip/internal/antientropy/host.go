@@ -9,14 +9,16 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// ErrLayoutPending is the error of a comparison that must wait until the other member has described a map's layout.
+// ErrLayoutPending is the error of a comparison that must wait until the other member has described
+// a map's layout.
 var ErrLayoutPending = errors.New("the layouts have not been compared yet")
 
 // Host is the local member, as the Scheduler sees it.
 type Host interface {
 	// Running reports whether this member handles frames at present.
 	Running() bool
-	// Ready reports whether this member has finished joining. SetReady is called after each complete exchange.
+	// Ready reports whether this member has finished joining. SetReady is called after each
+	// complete exchange.
 	Ready() bool
 	SetReady()
 	// Peers returns a snapshot of the living members.
@@ -31,8 +33,8 @@ type Host interface {
 	Align(time.Duration) time.Duration
 }
 
-// Member describes another member to the Scheduler. No lock of this package is held during a call of the
-// interfaces, except for Link.LocalName and Link.NewTransfer.
+// Member describes another member to the Scheduler. No lock of this package is held during a call
+// of the interfaces, except for Link.LocalName and Link.NewTransfer.
 type Member struct {
 	Name, Node, Addr string
 	Slack            *Slack // Slack outlives the Peer, so that an overloaded member keeps it after a reconnect.
@@ -48,7 +50,8 @@ type Link interface {
 	LocalName() string
 	RTT() time.Duration
 	SendStream(frame []byte) error
-	// NewTransfer opens the channel for the entries of a session. It calls progress for each acknowledged frame.
+	// NewTransfer opens the channel for the entries of a session. It calls progress for each
+	// acknowledged frame.
 	NewTransfer(ctx context.Context, id wire.Session, m Map, progress func()) Transfer
 	// Backlogged reports whether further messages from the member are queued locally.
 	Backlogged() bool
@@ -64,13 +67,13 @@ type Transfer interface {
 	Close()
 }
 
-// Digests builds the reports of digests for one member, and compares that member's reports with the local maps.
-// differ lists the names of the shared maps whose digests differ.
+// Digests builds the reports of digests for one member, and compares that member's reports with the
+// local maps. differ lists the names of the shared maps whose digests differ.
 type Digests interface {
 	// Query returns a report to send, and the function that compares the member's reply.
 	Query(ctx context.Context) (ours wire.State, compare func(reply wire.State) (differ []string, err error))
-	// Compare compares a report that the member sent on its own initiative. reply builds an answer from the compared
-	// digests.
+	// Compare compares a report that the member sent on its own initiative. reply builds an answer
+	// from the compared digests.
 	Compare(ctx context.Context, theirs wire.State) (differ []string, reply func() wire.State, err error)
 	// Encode returns the frame of a report, in the form that the member understands.
 	Encode(ours wire.State) []byte
@@ -93,18 +96,23 @@ type Maps interface {
 	Find(name string) Map
 	// Match returns the local map with the name and the layout of the member's map, or nil.
 	Match(theirs wire.Map) Map
-	// Plan splits the differing maps into those that still need their initial sync here (fill) and the rest (repair), each
-	// in session order. In Background mode it omits the maps whose initial sync the other member will request itself.
+	// Plan splits the differing maps into those that still need their initial sync here (fill) and
+	// the rest (repair), each in session order. In Background mode it omits the maps whose initial
+	// sync the other member will request itself.
 	Plan(differ []string, mode Mode) (fill, repair []string)
-	// CanFill reports whether the member's report offers a map whose initial sync is still pending on this member.
+	// CanFill reports whether the member's report offers a map whose initial sync is still pending
+	// on this member.
 	CanFill(theirs wire.State) bool
-	// MayFold reports whether a session may send condensed bucket digests (see fold.go): the member supports them, and both
-	// sides have finished the map's initial sync. An initial sync needs the full digests to find the buckets that are empty
-	// on one side, which it sends without comparing them.
+	// MayFold reports whether a session may send condensed bucket digests (see fold.go): the member
+	// supports them, and both sides have finished the map's initial sync. An initial sync needs the
+	// full digests to find the buckets that are empty on one side, which it sends without comparing
+	// them.
 	MayFold(m Map) bool
-	// Abridge returns this member's progress report for a map without the watermarks that the other member already has.
+	// Abridge returns this member's progress report for a map without the watermarks that the other
+	// member already has.
 	Abridge(m Map, ours crdt.Report) crdt.Report
-	// Complete records that the local map has all entries that the remote member had when it sent the given report.
+	// Complete records that the local map has all entries that the remote member had when it sent
+	// the given report.
 	Complete(ctx context.Context, m Map, theirs crdt.Report) error
 }
 
@@ -114,6 +122,7 @@ type Evidence interface {
 	Stale() bool
 	// Poll queries the member for the state of its kernel maps, and waits for the answer.
 	Poll() error
-	// Confirm records complete sessions, each with the Config.Boot time of its start. It must follow a successful Poll.
+	// Confirm records complete sessions, each with the Config.Boot time of its start. It must
+	// follow a successful Poll.
 	Confirm(began map[Map]int64)
 }

@@ -47,7 +47,8 @@ type Config struct {
 
 // Scheduler starts and limits the background work of anti-entropy. Safe for concurrent use.
 type Scheduler struct {
-	// Inbound limits the sessions that this member serves to MaxInbound. Any further session is refused.
+	// Inbound limits the sessions that this member serves to MaxInbound. Any further session is
+	// refused.
 	Inbound *semaphore.Weighted
 
 	cfg      Config
@@ -90,8 +91,8 @@ func (s *Scheduler) Start(ctx context.Context) {
 	s.cfg.Launch(func() { s.work(ctx, s.dueSlow) })
 }
 
-// untilRound returns the delay before the next round, with 10 % of jitter. The delay is short while this member is joining
-// or an initial sync is pending.
+// untilRound returns the delay before the next round, with 10 % of jitter. The delay is short while
+// this member is joining or an initial sync is pending.
 func (s *Scheduler) untilRound() time.Duration {
 	interval := s.cfg.Interval
 	if !s.cfg.Host.Ready() || len(s.cfg.Host.FillSources()) > 0 {
@@ -100,8 +101,8 @@ func (s *Scheduler) untilRound() time.Duration {
 	return s.cfg.Host.Align(interval - interval/10 + random.Duration(s.cfg.Random, interval/5+1))
 }
 
-// round requests exchanges with one random member, with a source for each map that needs its initial sync, and with all
-// members that missed rumors.
+// round requests exchanges with one random member, with a source for each map that needs its
+// initial sync, and with all members that missed rumors.
 func (s *Scheduler) round() {
 	if partners := s.cfg.Host.Partners(); len(partners) > 0 {
 		partners[s.cfg.Random.IntN(len(partners))].Request()
@@ -179,8 +180,8 @@ func (s *Scheduler) NewPeer(ctx context.Context, m Member) *Peer {
 	return p
 }
 
-// Request schedules an exchange that begins after the call. It never blocks: if the queue is full, the request is
-// dropped, and the periodic rounds catch up.
+// Request schedules an exchange that begins after the call. It never blocks: if the queue is full,
+// the request is dropped, and the periodic rounds catch up.
 func (p *Peer) Request() {
 	queue := p.scheduler.due
 	if p.member.Slack.Slow() {
@@ -207,7 +208,8 @@ func (p *Peer) swapRequest(next requestState) (previous requestState) {
 	return previous
 }
 
-// Announce sends the list of local maps to the member in the background, and retries until the member replies.
+// Announce sends the list of local maps to the member in the background, and retries until the
+// member replies.
 func (p *Peer) Announce() { p.announcer.Wake() }
 
 func (p *Peer) announce() {
@@ -229,7 +231,8 @@ func (p *Peer) announce() {
 	}
 }
 
-// Probe compares digests in the background, without repair. Probes run one at a time, so that they do not pile up at a busy host.
+// Probe compares digests in the background, without repair. Probes run one at a time, so that they
+// do not pile up at a busy host.
 func (p *Peer) Probe() { p.prober.Wake() }
 
 func (p *Peer) probe() {
@@ -238,10 +241,12 @@ func (p *Peer) probe() {
 	}
 }
 
-// RumorsLost records that entries were lost between the two members. Every round then requests an exchange until one succeeds.
+// RumorsLost records that entries were lost between the two members. Every round then requests an
+// exchange until one succeeds.
 func (p *Peer) RumorsLost() { p.missed.Store(true) }
 
-// RumorsStalled is RumorsLost for a member that has stopped acknowledging. It also fails the open sessions.
+// RumorsStalled is RumorsLost for a member that has stopped acknowledging. It also fails the open
+// sessions.
 func (p *Peer) RumorsStalled() {
 	p.RumorsLost()
 	p.mu.Lock()
@@ -251,7 +256,8 @@ func (p *Peer) RumorsStalled() {
 	}
 }
 
-// RumorsDrained requests an exchange at once if rumors were lost, unless an exchange began within eagerInterval.
+// RumorsDrained requests an exchange at once if rumors were lost, unless an exchange began within
+// eagerInterval.
 func (p *Peer) RumorsDrained() {
 	if p.missed.Load() && time.Since(time.Unix(0, p.lastExchange.Load())) >= eagerInterval {
 		p.Request()

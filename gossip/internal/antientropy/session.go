@@ -8,19 +8,22 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// entriesPerRead is about how many entries one read of the store visits. Merges wait meanwhile, for a few milliseconds.
+// entriesPerRead is about how many entries one read of the store visits. Merges wait meanwhile, for
+// a few milliseconds.
 const entriesPerRead = 4096
 
 // Message is an outbound message of a session.
 type Message interface{ Encode(sender string) []byte }
 
-// Ready is the output of one step of a session. The driver must carry out its fields in order, before the next step.
+// Ready is the output of one step of a session. The driver must carry out its fields in order,
+// before the next step.
 type Ready struct {
 	// Entries lists the slots whose current entries must be sent.
 	Entries []crdt.Slot
 	// AwaitMerged requires a wait until the other side has merged all entries of the session so far.
 	AwaitMerged bool
-	// Complete is set in the last Ready. It is the other side's progress at the start, which the local store has now reached.
+	// Complete is set in the last Ready. It is the other side's progress at the start, which the
+	// local store has now reached.
 	Complete *crdt.Report
 	// Messages must be sent to the other side, and may arrive in any order.
 	Messages []Message
@@ -61,8 +64,9 @@ const (
 	complete     phase = "nothing"
 )
 
-// session is one side of the protocol that makes a map equal on two members. It is deterministic, and only reads the
-// store: received entries are merged outside the session. After an error, the session must be discarded.
+// session is one side of the protocol that makes a map equal on two members. It is deterministic,
+// and only reads the store: received entries are merged outside the session. After an error, the
+// session must be discarded.
 type session struct {
 	id      wire.Session
 	spec    wire.Map
@@ -72,7 +76,8 @@ type session struct {
 
 	digests []uint64 // digests has the local bucket digests from the start. An empty bucket has the digest 0.
 	size    int      // size counts the entries and tombstones at the start. A folded session uses the count of the larger store.
-	// folded means condensed digests (see fold.go). Before the first step, it only permits the initiator to use them.
+	// folded means condensed digests (see fold.go). Before the first step, it only permits the
+	// initiator to use them.
 	folded bool
 	theirs crdt.Report // theirs is the other side's progress at the start.
 
@@ -109,7 +114,8 @@ func (s *session) Advance() (Ready, error) {
 	return Ready{AwaitMerged: true, Messages: []Message{wire.SyncEnd{Session: s.id}}}, nil
 }
 
-// Step handles one decoded message from the other side. A message that does not fit the phase is an error.
+// Step handles one decoded message from the other side. A message that does not fit the phase is an
+// error.
 func (s *session) Step(message wire.SyncMessage) (Ready, error) {
 	switch m := message.(type) {
 	case wire.SyncStart:
@@ -184,7 +190,8 @@ func (s *session) stepStart(m wire.SyncStart) (Ready, error) {
 	return Ready{Messages: []Message{want}, More: true}, nil
 }
 
-// stepWant sorts the differing buckets into those that the initiator sends whole and those that it compares in chunks.
+// stepWant sorts the differing buckets into those that the initiator sends whole and those that it
+// compares in chunks.
 func (s *session) stepWant(m wire.SyncWant) Ready {
 	for _, b := range m.Buckets.All() {
 		switch {
@@ -208,8 +215,8 @@ func (s *session) stepEnd() Ready {
 	return Ready{AwaitMerged: true, Complete: &s.theirs, Messages: []Message{wire.SyncEnd{Session: s.id}}}
 }
 
-// sendBuckets emits all entries of the next few buckets in s.whole. It works in steps, so that no Ready holds the slots of
-// an entire large map.
+// sendBuckets emits all entries of the next few buckets in s.whole. It works in steps, so that no
+// Ready holds the slots of an entire large map.
 func (s *session) sendBuckets() (Ready, error) {
 	rd, n := Ready{More: true}, min(s.bucketsPerRead(), len(s.whole))
 	err := s.read("slots of buckets", func(store *crdt.Store) {
@@ -221,7 +228,8 @@ func (s *session) sendBuckets() (Ready, error) {
 	return rd, err
 }
 
-// snapshot records the store's digests and size, and returns the store's progress report from the same moment.
+// snapshot records the store's digests and size, and returns the store's progress report from the
+// same moment.
 func (s *session) snapshot() (progress crdt.Report, err error) {
 	err = s.read("bucket digests", func(store *crdt.Store) {
 		entries, tombstones := store.Len()

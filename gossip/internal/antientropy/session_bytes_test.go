@@ -15,7 +15,8 @@ import (
 // wiretap records the sums and fingerprints in the messages of a session.
 type wiretap struct{ lines []string }
 
-// note records the sums and fingerprints in one message. It sorts the fingerprints, because their order is arbitrary.
+// note records the sums and fingerprints in one message. It sorts the fingerprints, because their
+// order is arbitrary.
 func (w *wiretap) note(message wire.SyncMessage) {
 	sorted := func(b []byte, size int) string {
 		var all []string
@@ -39,8 +40,9 @@ func (w *wiretap) note(message wire.SyncMessage) {
 	w.lines = append(w.lines, line)
 }
 
-// A session computes the same sums and fingerprints as release 9fb8e93, which wrote testdata/session.txt. Otherwise mixed
-// clusters would still converge, but would send a whole bucket for each entry that differs.
+// A session computes the same sums and fingerprints as release 9fb8e93, which wrote
+// testdata/session.txt. Otherwise mixed clusters would still converge, but would send a whole
+// bucket for each entry that differs.
 func TestSessionBytes(t *testing.T) {
 	const n = 70_000 // With more than 16 entries in a bucket, buckets have parts.
 	a, b := newSides(t, 0x0123456789abcdef)

@@ -13,7 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// side drives one session by hand. Its messages and entries stay in flight until converse delivers them.
+// side drives one session by hand. Its messages and entries stay in flight until converse delivers
+// them.
 type side struct {
 	t        *testing.T
 	store    *crdt.Store
@@ -53,7 +54,8 @@ func (s *side) merge(e crdt.Entry) bool {
 	return changed
 }
 
-// write sets the keys in [from, to) with the timestamp wall. If wall is a multiple of 5, it deletes the keys instead.
+// write sets the keys in [from, to) with the timestamp wall. If wall is a multiple of 5, it deletes
+// the keys instead.
 func (s *side) write(from, to int, wall int64) {
 	for i := from; i < to; i++ {
 		e := crdt.Entry{Key: make([]byte, 16), Value: make([]byte, 64), Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "node-1"}}
@@ -68,8 +70,8 @@ func (s *side) write(from, to int, wall int64) {
 	}
 }
 
-// act takes the driver's next action, and reports whether there was one. Entries arrive as late as the protocol
-// allows, or at random.
+// act takes the driver's next action, and reports whether there was one. Entries arrive as late as
+// the protocol allows, or at random.
 func (s *side) act(dice *rand.Rand, observe func(wire.SyncMessage)) bool {
 	var err error
 	switch rd := &s.ready; {
@@ -124,8 +126,9 @@ func converse(a, b *side, dice *rand.Rand, observe func(wire.SyncMessage)) {
 	}
 }
 
-// After a session, each side has all entries that the other side had at the start, even under concurrent writes. Without
-// such writes, the stores end equal, and exactly one entry travels for each key that differed.
+// After a session, each side has all entries that the other side had at the start, even under
+// concurrent writes. Without such writes, the stores end equal, and exactly one entry travels for
+// each key that differed.
 func TestSessionsConverge(t *testing.T) { sessionsConverge(t, false) }
 
 func sessionsConverge(t *testing.T, folded bool) {

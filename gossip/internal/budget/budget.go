@@ -1,7 +1,9 @@
-// Package budget limits the rate of a member's repairs: rejoins, path checks, periodic queries and exchanges.
+// Package budget limits the rate of a member's repairs: rejoins, path checks, periodic queries and
+// exchanges.
 //
-// An overloaded cluster loses members, and each loss asks for repairs. Without a common limit, the repairs would
-// prolong the overload. Rumors, failure detection and the commands of operators do not use the budget.
+// An overloaded cluster loses members, and each loss asks for repairs. Without a common limit, the
+// repairs would prolong the overload. Rumors, failure detection and the commands of operators do
+// not use the budget.
 package budget
 
 import (

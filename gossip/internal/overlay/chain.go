@@ -14,9 +14,10 @@ type Edge struct {
 	Overdue bool
 }
 
-// Chains derives indirect evidence of being in sync. If self was equal to B, and B to C, these two edges are evidence about C,
-// and that evidence is as old as the older edge. Chains returns the time of the newest such evidence for each member that self
-// can reach through edges. It sorts edges in place.
+// Chains derives indirect evidence of being in sync. If self was equal to B, and B to C, these two
+// edges are evidence about C, and that evidence is as old as the older edge. Chains returns the
+// time of the newest such evidence for each member that self can reach through edges. It sorts
+// edges in place.
 func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(b.At, a.At) })
 	reached := map[uint64]int64{self: math.MaxInt64}
@@ -42,8 +43,8 @@ func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	return reached
 }
 
-// Severed returns the members that self can reach only through overdue edges. An edge counts as overdue if either of its
-// members reports it so, because a hung member never updates its own edges.
+// Severed returns the members that self can reach only through overdue edges. An edge counts as overdue
+// if either of its members reports it so, because a hung member never updates its own edges.
 func Severed(self uint64, edges []Edge) map[uint64]bool {
 	overdue := make(map[[2]uint64]bool)
 	for _, e := range edges {

@@ -25,8 +25,8 @@ type Record struct {
 	Seq  uint64 // Seq numbers the records of one Table in order of arrival.
 }
 
-// Table holds summaries, also those of members that membership has not reported yet. The zero value is empty.
-// Safe for concurrent use.
+// Table holds summaries, also those of members that membership has not reported yet. The zero value
+// is empty. Safe for concurrent use.
 type Table struct {
 	mu       sync.Mutex
 	byMember map[uint64]*list.Element
@@ -35,7 +35,8 @@ type Table struct {
 	bytes    int
 }
 
-// Cursor records up to which Record.Seq this member's table and one neighbour's table have been compared.
+// Cursor records up to which Record.Seq this member's table and one neighbour's table have been
+// compared.
 type Cursor struct{ ours, theirs uint64 }
 
 // Put stores a copy of a summary, unless the table has that version or a later one, or is full.
@@ -75,7 +76,8 @@ func (t *Table) Get(member uint64) Record {
 	return Record{}
 }
 
-// Expire drops the records that were made before a time. A record may stay until those that arrived earlier have expired.
+// Expire drops the records that were made before a time. A record may stay until those that arrived
+// earlier have expired.
 func (t *Table) Expire(before int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,9 +97,9 @@ func (t *Table) Since(seq uint64) (records []Record, next uint64) {
 	return records, t.seq
 }
 
-// Pull fetches the summaries that a neighbour has received since c, and advances c. The query lists what this table has
-// received meanwhile, so that a summary does not come from every neighbour. The caller reads now before it calls Pull,
-// so that network delay can only make a summary look older.
+// Pull fetches the summaries that a neighbour has received since c, and advances c. The query lists
+// what this table has received meanwhile, so that a summary does not come from every neighbour. The
+// caller reads now before it calls Pull, so that network delay can only make a summary look older.
 func (t *Table) Pull(c *Cursor, now int64, query func(wire.SummariesAsk) (wire.Summaries, error)) error {
 	ask := wire.SummariesAsk{After: c.theirs}
 	records, ours := t.Since(c.ours)

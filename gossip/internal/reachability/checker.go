@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// checksPerRound limits the checks of healthy paths in one round, and separately those of suspect paths. On an
-	// overloaded host all paths are suspect, and more checks would prolong the overload.
+	// checksPerRound limits the checks of healthy paths in one round, and separately those of suspect
+	// paths. On an overloaded host all paths are suspect, and more checks would prolong the overload.
 	checksPerRound = 4
 	// deadPerRound limits the checks of paths to dead members in one round.
 	deadPerRound = 32
@@ -28,7 +28,8 @@ var ErrPingLost = errors.New("the ping was not answered")
 
 // Network tests the paths to other members, and reports the inbound traffic on this member's port.
 type Network interface {
-	// Ping sends one UDP probe and waits for the reply. An error other than ErrPingLost means that nothing was sent.
+	// Ping sends one UDP probe and waits for the reply. An error other than ErrPingLost means that
+	// nothing was sent.
 	Ping(name, addr string) error
 	// CheckStream tests TCP to an address, and may block for seconds. Path returns the result.
 	CheckStream(addr string)
@@ -80,7 +81,8 @@ type Config struct {
 	Launch func(func()) bool
 }
 
-// Checker tests the paths to other members. Its methods are safe for concurrent use, and never wait for the network.
+// Checker tests the paths to other members. Its methods are safe for concurrent use, and never wait
+// for the network.
 type Checker struct {
 	ctx context.Context
 	cfg Config
@@ -109,7 +111,8 @@ func (p *pathState) suspect(self string) bool {
 	return p.broken() || p.notified || p.reportAbout(self) != nil
 }
 
-// reportAbout returns what the path's other end has reported about a node, or nil if it reported no fault.
+// reportAbout returns what the path's other end has reported about a node, or nil if it reported no
+// fault.
 func (p *pathState) reportAbout(node string) *wire.Way {
 	if i := slices.IndexFunc(p.report, func(w wire.Way) bool { return w.Node == node }); i >= 0 {
 		return &p.report[i]
@@ -138,7 +141,8 @@ func New(ctx context.Context, cfg Config) *Checker {
 	return &Checker{ctx: ctx, cfg: cfg, paths: make(map[string]*pathState)}
 }
 
-// CheckRound starts the checks that are due, and drops the results about members that are no longer known.
+// CheckRound starts the checks that are due, and drops the results about members that are no longer
+// known.
 func (c *Checker) CheckRound() {
 	members := c.cfg.Members()
 	known := make(map[string]bool, len(members))
@@ -203,8 +207,8 @@ func find(members []Member, name string) (Member, bool) {
 	return Member{}, false
 }
 
-// dueLocked selects the members for one round, least recently checked first. Dead members, suspect paths and
-// healthy paths have separate quotas, so that no class starves another.
+// dueLocked selects the members for one round, least recently checked first. Dead members, suspect
+// paths and healthy paths have separate quotas, so that no class starves another.
 func (c *Checker) dueLocked(members []Member) (due []Member) {
 	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
 	// In a large cluster, this member checks only its few neighbours.
@@ -231,7 +235,8 @@ func (c *Checker) dueLocked(members []Member) (due []Member) {
 	return due
 }
 
-// startLocked sends a member the results of earlier checks, and starts the next check unless one is running.
+// startLocked sends a member the results of earlier checks, and starts the next check unless one is
+// running.
 func (c *Checker) startLocked(m Member, members []Member) {
 	c.notifyLocked(m, members)
 	if p := c.pathLocked(m.Name); !p.busy {
@@ -240,8 +245,8 @@ func (c *Checker) startLocked(m Member, members []Member) {
 	}
 }
 
-// admit waits until the rate limit allows a check. Each repeated ping waits again, because on an overloaded host most pings
-// are late.
+// admit waits until the rate limit allows a check. Each repeated ping waits again, because on an
+// overloaded host most pings are late.
 func (c *Checker) admit() bool { return c.cfg.Admit == nil || c.cfg.Admit(c.ctx) }
 
 // check tests UDP and TCP to a member at the same time, and records the results in p.
@@ -259,8 +264,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	case <-c.ctx.Done():
 		return
 	}
-	// The outage is dated after the pings, so that frames which were already in flight do not count as arriving during the
-	// outage.
+	// The outage is dated after the pings, so that frames which were already in flight do not count
+	// as arriving during the outage.
 	now := outage{time.Now(), c.cfg.Boot()}
 	if tcp.Streams == transport.Pass && !packets {
 		packets, conclusive = c.recheckPackets(m)
@@ -270,8 +275,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	p.busy = false
 	if conclusive {
 		p.packets.update(packets, now)
-		// The result Mute means that the remote kernel has acknowledged all bytes and only the agent is silent, so the path
-		// works.
+		// The result Mute means that the remote kernel has acknowledged all bytes and only the
+		// agent is silent, so the path works.
 		p.streams.update(tcp.Streams == transport.Pass || tcp.Streams == transport.Mute, now)
 		p.checked, p.tcp = true, tcp
 	}
@@ -282,8 +287,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	}
 }
 
-// announceRecovery notifies a member that the path works again. It also starts a round, because one repair
-// of the network often fixes several paths.
+// announceRecovery notifies a member that the path works again. It also starts a round, because one
+// repair of the network often fixes several paths.
 func (c *Checker) announceRecovery(name string) {
 	members := c.cfg.Members()
 	c.mu.Lock()
@@ -306,8 +311,8 @@ func (c *Checker) answersPings(m Member) bool {
 	return false
 }
 
-// recheckPackets distinguishes blocked UDP from a stalled host, such as a paused virtual machine. A lost ping is
-// conclusive only if the member answered by TCP while the ping was pending.
+// recheckPackets distinguishes blocked UDP from a stalled host, such as a paused virtual machine. A
+// lost ping is conclusive only if the member answered by TCP while the ping was pending.
 func (c *Checker) recheckPackets(m Member) (passes, conclusive bool) {
 	for range pingTries {
 		if !c.admit() {

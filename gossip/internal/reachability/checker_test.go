@@ -13,7 +13,8 @@ import (
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// A round checks only a few paths, even if nearly all paths are suspect, and every path is checked eventually.
+// A round checks only a few paths, even if nearly all paths are suspect, and every path is checked
+// eventually.
 func TestDuePaths(t *testing.T) {
 	const members, healthy = 60, 10
 	c := New(t.Context(), Config{Node: "self"})

@@ -79,7 +79,8 @@ func (e evidence) diagnose() Diagnosis {
 		return Diagnosis{Fault: NothingLarge}
 	}
 	passes := e.streams == transport.Pass
-	// A report that both protocols fail is outdated if pings pass now, so only a report about TCP alone counts.
+	// A report that both protocols fail is outdated if pings pass now, so only a report about TCP
+	// alone counts.
 	unreached := e.theirs != nil && !e.theirs.Streams && e.theirs.Packets
 	switch {
 	case e.packets && passes && unreached:

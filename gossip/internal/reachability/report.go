@@ -19,7 +19,8 @@ func (c *Checker) notifyLocked(to Member, members []Member) {
 	p.notified = p.broken()
 }
 
-// reportLocked lists the broken paths. The path to the receiver comes first, so that truncation keeps it.
+// reportLocked lists the broken paths. The path to the receiver comes first, so that truncation
+// keeps it.
 func (c *Checker) reportLocked(to Member, members []Member) (report wire.Ways) {
 	for _, m := range members {
 		p := c.paths[m.Name]
@@ -36,7 +37,8 @@ func (c *Checker) reportLocked(to Member, members []Member) (report wire.Ways) {
 	return report
 }
 
-// sendReport truncates a report to one packet and sends it. It ignores errors, because a later round repeats the report.
+// sendReport truncates a report to one packet and sends it. It ignores errors, because a later
+// round repeats the report.
 func sendReport(link Link, report wire.Ways, alsoByStream bool) {
 	frame := report.Encode(link.LocalName())
 	for len(frame) > link.PacketCapacity() && len(report) > 1 {
@@ -49,18 +51,20 @@ func sendReport(link Link, report wire.Ways, alsoByStream bool) {
 	}
 }
 
-// receivesPackets reports whether a member's UDP packets arrive here, even if pings to that member fail.
+// receivesPackets reports whether a member's UDP packets arrive here, even if pings to that member
+// fail.
 func (c *Checker) receivesPackets(m Member, p *pathState) bool {
 	return !p.packets.active() || c.cfg.Network.Path(m.Addr).Packet.After(p.packets.since)
 }
 
-// reportLifetime returns how long a path report stays valid, given the number of members that its sender checks. The
-// lifetime gives the sender two chances to repeat the report.
+// reportLifetime returns how long a path report stays valid, given the number of members that its
+// sender checks. The lifetime gives the sender two chances to repeat the report.
 func (c *Checker) reportLifetime(members int) time.Duration {
 	return 2 * c.cfg.Round * time.Duration((members+checksPerRound-1)/checksPerRound)
 }
 
-// Faults returns a diagnosis of each broken path, sorted by node ID. It omits paths that were not checked yet.
+// Faults returns a diagnosis of each broken path, sorted by node ID. It omits paths that were not
+// checked yet.
 func (c *Checker) Faults() (faults []Diagnosis) {
 	members, callers, now := c.cfg.Members(), c.cfg.Network.Callers(), time.Now()
 	for _, m := range members {
@@ -76,7 +80,8 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Where members check only their neighbours, a report that omits a member does not show that the member is reached.
+	// Where members check only their neighbours, a report that omits a member does not show that
+	// the member is reached.
 	allCheck := !slices.ContainsFunc(members, func(m Member) bool { return m.Distant })
 	var reporters []Member
 	for _, m := range members {
@@ -110,7 +115,8 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 	return faults
 }
 
-// reachedByLocked returns the sorted node IDs of the reporters that have reported no fault of target after since.
+// reachedByLocked returns the sorted node IDs of the reporters that have reported no fault of
+// target after since.
 func (c *Checker) reachedByLocked(target Member, since time.Time, reporters []Member) (nodes []string) {
 	for _, m := range reporters {
 		if p := c.paths[m.Name]; m.Name != target.Name && p.reportedAt.After(since) && p.reportAbout(target.Node) == nil {
@@ -121,8 +127,8 @@ func (c *Checker) reachedByLocked(target Member, since time.Time, reporters []Me
 	return nodes
 }
 
-// unknownCaller returns the one source of inbound connections that no member advertises, which suggests address
-// translation. It returns the zero address if there is no such source, or more than one.
+// unknownCaller returns the one source of inbound connections that no member advertises, which suggests
+// address translation. It returns the zero address if there is no such source, or more than one.
 func unknownCaller(callers []netip.Addr, members []Member) (from netip.Addr) {
 	known := make(map[netip.Addr]bool)
 	for _, m := range members {

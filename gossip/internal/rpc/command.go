@@ -15,8 +15,8 @@ const maxTickets = 4 * maxConcurrent
 
 var errReplayed = errors.New("the command came too late or twice, and did not run: repeat it")
 
-// tickets holds the single-use command nonces that were issued to one member and are still unused. Safe for concurrent use;
-// the zero value is ready to use.
+// tickets holds the single-use command nonces that were issued to one member and are still unused.
+// Safe for concurrent use; the zero value is ready to use.
 type tickets struct {
 	mu     sync.Mutex
 	unused []ticket // The oldest ticket comes first.
@@ -56,7 +56,8 @@ func appendBounded[T any](list []T, item T, limit int) []T {
 	return append(list, item)
 }
 
-// nonceFor returns the nonce for an outbound query. For a command, it fetches a ticket if the member issues tickets.
+// nonceFor returns the nonce for an outbound query. For a command, it fetches a ticket if the
+// member issues tickets.
 func (p *Peer[L]) nonceFor(ctx context.Context, kind wire.AskKind) (uint64, error) {
 	if !kind.IsCommand() || !p.link.Capabilities().Has(wire.CapTickets) {
 		return NewNonce(p.service.cfg.Random), nil
@@ -68,8 +69,8 @@ func (p *Peer[L]) nonceFor(ctx context.Context, kind wire.AskKind) (uint64, erro
 	return wire.DecodeTicket(body)
 }
 
-// admit returns an error if an inbound query is a command that may be a replay. It logs only the member's
-// first refusal, because anyone on the network can cause more.
+// admit returns an error if an inbound query is a command that may be a replay. It logs only the
+// member's first refusal, because anyone on the network can cause more.
 func (p *Peer[L]) admit(ctx context.Context, query wire.Ask) (err error) {
 	switch {
 	case !query.Kind.IsCommand():

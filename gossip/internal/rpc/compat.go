@@ -9,12 +9,12 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// maxLegacyNonces limits the remembered nonces of commands that came without a ticket (a single-use nonce issued by the
-// receiver), for all senders together.
+// maxLegacyNonces limits the remembered nonces of commands that came without a ticket (a single-use
+// nonce issued by the receiver), for all senders together.
 const maxLegacyNonces = 4096
 
-// legacyNonces holds the nonces of the latest commands from releases without tickets, to detect replays. Safe for concurrent
-// use; the zero value is ready to use.
+// legacyNonces holds the nonces of the latest commands from releases without tickets, to detect
+// replays. Safe for concurrent use; the zero value is ready to use.
 type legacyNonces struct {
 	mu   sync.Mutex
 	seen []uint64 // The oldest nonce comes first.
@@ -31,8 +31,9 @@ func (l *legacyNonces) add(nonce uint64) bool {
 	return true
 }
 
-// admitLegacy checks a command from a release without tickets. The nonce must be new, and the sender must answer a
-// query: replayed traffic can make a stopped agent look alive, but cannot answer for that agent.
+// admitLegacy checks a command from a release without tickets. The nonce must be new, and the
+// sender must answer a query: replayed traffic can make a stopped agent look alive, but cannot
+// answer for that agent.
 func (p *Peer[L]) admitLegacy(ctx context.Context, nonce uint64) error {
 	if !p.service.legacy.add(nonce) {
 		return errReplayed

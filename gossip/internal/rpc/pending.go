@@ -8,8 +8,8 @@ import (
 // NewNonce returns a random nonce. It is never zero, which means "none" on the wire.
 func NewNonce(r *rand.Rand) uint64 { return r.Uint64() | 1 }
 
-// Pending matches the replies of one member with the requests that wait for them. The zero value is ready to
-// use. Safe for concurrent use.
+// Pending matches the replies of one member with the requests that wait for them. The zero value is
+// ready to use. Safe for concurrent use.
 type Pending[T any] struct {
 	mu      sync.Mutex
 	byNonce map[uint64]chan T
@@ -34,7 +34,8 @@ func (p *Pending[T]) Forget(nonce uint64) {
 	delete(p.byNonce, nonce)
 }
 
-// Deliver passes a reply to its request without blocking. It returns false if no request waits for the nonce.
+// Deliver passes a reply to its request without blocking. It returns false if no request waits for
+// the nonce.
 func (p *Pending[T]) Deliver(nonce uint64, reply T) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// maxConcurrent limits the running queries from one member to another. The caller delays further queries, and
-// the receiver refuses them.
+// maxConcurrent limits the running queries from one member to another. The caller delays further
+// queries, and the receiver refuses them.
 const maxConcurrent = 4
 
 var (
@@ -32,13 +32,14 @@ type Link interface {
 	SendStream(frame []byte) error
 }
 
-// Handler returns the body of the answer to a query. It runs on its own goroutine, and must return soon after
-// ctx ends. The caller receives the text of an error.
+// Handler returns the body of the answer to a query. It runs on its own goroutine, and must return
+// soon after ctx ends. The caller receives the text of an error.
 type Handler[L Link] func(ctx context.Context, from L, body []byte) ([]byte, error)
 
 // Config connects a Service to its member.
 type Config struct {
-	// Lossy reports whether a query is repeated anyway, so that the query and its answer may travel by UDP.
+	// Lossy reports whether a query is repeated anyway, so that the query and its answer may travel
+	// by UDP.
 	Lossy func(kind wire.AskKind, body []byte) bool
 	// Boot is a monotonic clock, in nanoseconds.
 	Boot func() int64
@@ -49,7 +50,8 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// Service holds the handlers of one member. L is the type by which handlers know a caller. Safe for concurrent use.
+// Service holds the handlers of one member. L is the type by which handlers know a caller. Safe for
+// concurrent use.
 type Service[L Link] struct {
 	cfg    Config
 	legacy legacyNonces
@@ -63,7 +65,8 @@ func New[L Link](cfg Config) *Service[L] {
 	return &Service[L]{cfg: cfg, handlers: make(map[wire.AskKind]Handler[L])}
 }
 
-// Register sets or replaces the handler for one kind of query. The Service itself answers wire.AskTicket.
+// Register sets or replaces the handler for one kind of query. The Service itself answers
+// wire.AskTicket.
 func (s *Service[L]) Register(kind wire.AskKind, h Handler[L]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,8 +98,8 @@ func (s *Service[L]) NewPeer(ctx context.Context, node string, link L) *Peer[L] 
 	return &Peer[L]{service: s, ctx: ctx, node: node, link: link, outbound: make(chan struct{}, maxConcurrent)}
 }
 
-// Call sends a query, and returns the body of the answer. Errors include wire.ErrNoAnswer, ErrUnknownKind and
-// the cause of ctx's end.
+// Call sends a query, and returns the body of the answer. Errors include wire.ErrNoAnswer,
+// ErrUnknownKind and the cause of ctx's end.
 func (p *Peer[L]) Call(ctx context.Context, kind wire.AskKind, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, wire.AskTimeout, wire.ErrNoAnswer)
 	defer cancel()
@@ -115,7 +118,8 @@ func (p *Peer[L]) Call(ctx context.Context, kind wire.AskKind, body []byte) ([]b
 	defer p.pending.Forget(nonce)
 	returned, sent := make(chan struct{}), make(chan error, 1)
 	defer close(returned)
-	// A dial can outlast the call. The sending goroutine keeps the token, so that hanging dials do not pile up.
+	// A dial can outlast the call. The sending goroutine keeps the token, so that hanging dials do
+	// not pile up.
 	p.service.cfg.Launch(func() {
 		defer func() { <-p.outbound }()
 		query := wire.Ask{Nonce: nonce, Kind: kind, Body: body}
@@ -154,8 +158,8 @@ func answerError(a wire.Answer) error {
 // HandleAnswer completes the call that waits for the answer. It drops late and unsolicited answers.
 func (p *Peer[L]) HandleAnswer(a wire.Answer) { p.pending.Deliver(a.Nonce, a) }
 
-// HandleQuery answers a query in the background, so that the member's other messages do not wait for the handler.
-// An answer that cannot be sent is dropped, and the caller times out.
+// HandleQuery answers a query in the background, so that the member's other messages do not wait
+// for the handler. An answer that cannot be sent is dropped, and the caller times out.
 func (p *Peer[L]) HandleQuery(query wire.Ask) {
 	if p.inbound.Add(1) > maxConcurrent {
 		p.inbound.Add(-1)
@@ -190,7 +194,8 @@ func (p *Peer[L]) answer(query wire.Ask) wire.Answer {
 	return wire.Answer{Body: body}
 }
 
-// send sends the frame of a query or of its answer: by UDP if the query is lossy and the frame fits, else by TCP.
+// send sends the frame of a query or of its answer: by UDP if the query is lossy and the frame
+// fits, else by TCP.
 func (p *Peer[L]) send(query wire.Ask, frame []byte) error {
 	if p.service.cfg.Lossy(query.Kind, query.Body) && len(frame) <= p.link.PacketCapacity() {
 		return p.link.SendPacket(frame)

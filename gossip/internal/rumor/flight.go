@@ -13,8 +13,8 @@ const (
 	MaxPackets = 64
 	// ackTimeout is how long a member may acknowledge nothing before it counts as stalled.
 	ackTimeout = 15 * time.Second
-	// lostAfter is the age at which an unacknowledged stream frame counts as lost, even if the member acknowledges other
-	// frames.
+	// lostAfter is the age at which an unacknowledged stream frame counts as lost, even if the
+	// member acknowledges other frames.
 	lostAfter = 2 * ackTimeout
 )
 
@@ -24,8 +24,8 @@ type flight struct {
 	m     Map
 	lane  int
 	slots []crdt.Slot // slots is set for a packet, so that its entries can be resent.
-	// bypassed means that the packet's entries were also queued for the members that forward in place of a silent receiver. Only
-	// the flusher uses this field.
+	// bypassed means that the packet's entries were also queued for the members that forward in
+	// place of a silent receiver. Only the flusher uses this field.
 	bypassed bool
 	release  func()    // release returns a stream frame's share of its window.
 	transfer *Transfer // transfer is nil for rumors.
@@ -37,8 +37,8 @@ type flights struct {
 	bySeq   map[uint64]*flight
 	packets int       // packets counts the flights that went by UDP.
 	lastAck time.Time // lastAck is the last acknowledgement, or the first send after an idle period.
-	// awaited is like lastAck, but stays set if a flight ends without an acknowledgement. It is zero if no acknowledgement
-	// is outstanding.
+	// awaited is like lastAck, but stays set if a flight ends without an acknowledgement. It is
+	// zero if no acknowledgement is outstanding.
 	awaited time.Time
 	delay   ackDelay
 }
@@ -59,7 +59,8 @@ func (fs *flights) begin(seq uint64, f *flight) {
 	}
 }
 
-// end removes a flight that was acknowledged or could not be sent, and releases its share of the window.
+// end removes a flight that was acknowledged or could not be sent, and releases its share of the
+// window.
 func (fs *flights) end(seq uint64, acknowledged bool, now time.Time) {
 	fs.mu.Lock()
 	f := fs.bySeq[seq]
@@ -136,7 +137,8 @@ func (fs *flights) delays(rtt time.Duration, now time.Time) (mean, timeout time.
 	return fs.delay.mean, fs.delay.timeout(rtt, now)
 }
 
-// silent reports whether an acknowledgement is outstanding, and the member has sent none for as long as the packet timeout.
+// silent reports whether an acknowledgement is outstanding, and the member has sent none for as
+// long as the packet timeout.
 func (fs *flights) silent(rtt time.Duration, now time.Time) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// Groups lists the names of maps whose entries refer to each other. Within a group, updates of earlier maps
-// must arrive first, and their deletes last.
+// Groups lists the names of maps whose entries refer to each other. Within a group, updates of
+// earlier maps must arrive first, and their deletes last.
 type Groups [][]string
 
-// place returns the index of a map's group, and the map's position in that group. Without a group it returns -1, 0.
+// place returns the index of a map's group, and the map's position in that group. Without a group
+// it returns -1, 0.
 func (g Groups) place(mapName string) (group, at int) {
 	for i, names := range g {
 		if at := slices.Index(names, mapName); at >= 0 {

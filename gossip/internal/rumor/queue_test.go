@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// taken drains an outbox, up to most slots at a time. It returns a transcript with the map name, the lane and the slots of
-// each step.
+// taken drains an outbox, up to most slots at a time. It returns a transcript with the map name,
+// the lane and the slots of each step.
 func taken(o *outbox, most int) string {
 	var text strings.Builder
 	for {
@@ -96,7 +96,8 @@ func TestOutboxOrderInGroup(t *testing.T) {
 	}
 }
 
-// A slotQueue behaves like a plain list without duplicates, and its memory is bounded by the number of keys.
+// A slotQueue behaves like a plain list without duplicates, and its memory is bounded by the number
+// of keys.
 func TestSlotQueue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const keys = 100

@@ -13,13 +13,14 @@ const (
 	FullMesh = 32
 	// minSuccessors is the least fan-out in a zone that is larger than FullMesh.
 	minSuccessors = 3
-	// maxImmediate is the largest fan-out at which Spread sends packets itself. Each packet costs the event loop about 10 µs.
+	// maxImmediate is the largest fan-out at which Spread sends packets itself. Each packet costs
+	// the event loop about 10 µs.
 	maxImmediate = 8
 	// maxStandIns is how many members in a row can take the place of a silent receiver.
 	maxStandIns = 4
-	// farthest is the distance to the last successor, as a share of the ring. Hosts with adjacent names often fail together, as
-	// in one rack, so this distance jumps over a third of the ring in either direction. The value is the golden section, so
-	// repeated jumps spread evenly over the ring.
+	// farthest is the distance to the last successor, as a share of the ring. Hosts with adjacent names
+	// often fail together, as in one rack, so this distance jumps over a third of the ring in either
+	// direction. The value is the golden section, so repeated jumps spread evenly over the ring.
 	farthest = 0.382
 )
 
@@ -31,16 +32,18 @@ type Member struct {
 	Sender   *Sender // Sender is nil for the local member.
 }
 
-// Route says where this member sends the changes of one map. It is immutable: build a new Route when the members change.
+// Route says where this member sends the changes of one map. It is immutable: build a new Route
+// when the members change.
 type Route struct {
 	local     []hop // local lists the receivers of this member's own changes.
 	forwarded []hop // forwarded lists the receivers of changes from other members.
-	// meshed has the node IDs of the members that send to the whole zone, so their changes need no forwarding.
+	// meshed has the node IDs of the members that send to the whole zone, so their changes need no
+	// forwarding.
 	meshed map[string]bool
 }
 
-// hop is a receiver, followed by the members that forward in its place while it is silent. A receiver in a full mesh
-// forwards nothing, and has no stand-ins.
+// hop is a receiver, followed by the members that forward in its place while it is silent. A
+// receiver in a full mesh forwards nothing, and has no stand-ins.
 type hop struct {
 	members []Member
 	pace    pace
@@ -57,7 +60,8 @@ func newHop(ring []Member, at int) hop {
 	return h
 }
 
-// receivers returns the members of a hop that get a rumor now: all up to the first one that is not silent.
+// receivers returns the members of a hop that get a rumor now: all up to the first one that is not
+// silent.
 func receivers(members []Member) []Member {
 	for i := range len(members) - 1 {
 		if !members[i].Sender.silent() {
@@ -89,7 +93,8 @@ func NewRoute(self Member, others []Member) *Route {
 		if len(relays[zone]) > 0 {
 			candidates = relays[zone]
 		}
-		// Choosing by our position on the ring spreads this zone's members over the other zone's relays.
+		// Choosing by our position on the ring spreads this zone's members over the other zone's
+		// relays.
 		slices.SortFunc(candidates, byName)
 		r.local = append(r.local, newHop(candidates, position))
 	}
@@ -104,8 +109,9 @@ func NewRoute(self Member, others []Member) *Route {
 	return r
 }
 
-// Spread sends or queues the entries in some slots of a map's store. from is the node ID of the member that sent the
-// entries, or empty for local changes. Only the store's event loop may call Spread. It never blocks, and copies slots.
+// Spread sends or queues the entries in some slots of a map's store. from is the node ID of the
+// member that sent the entries, or empty for local changes. Only the store's event loop may call
+// Spread. It never blocks, and copies slots.
 func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	lane, hops := laneLocal, r.local
 	if from != "" {
@@ -125,7 +131,8 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	}
 }
 
-// bypass queues the entries of an unacknowledged packet for the members that forward in place of its receiver.
+// bypass queues the entries of an unacknowledged packet for the members that forward in place of
+// its receiver.
 func (r *Route) bypass(receiver *Sender, f *flight) {
 	for _, h := range r.local {
 		if at := slices.IndexFunc(h.members, func(m Member) bool { return m.Sender == receiver }); at >= 0 {
@@ -136,7 +143,8 @@ func (r *Route) bypass(receiver *Sender, f *flight) {
 	}
 }
 
-// Addrs returns the addresses of all regular receivers, without the stand-ins that replace a silent receiver.
+// Addrs returns the addresses of all regular receivers, without the stand-ins that replace a silent
+// receiver.
 func (r *Route) Addrs() (addrs []string) {
 	for _, h := range r.local {
 		addrs = append(addrs, h.members[0].Sender.to.Addr)
@@ -146,8 +154,8 @@ func (r *Route) Addrs() (addrs []string) {
 
 func byName(a, b Member) int { return cmp.Compare(a.Name, b.Name) }
 
-// audience selects the receivers within this member's zone: all others in a full mesh, else the successors on the
-// ring. It sorts others, and also returns this member's position on the ring.
+// audience selects the receivers within this member's zone: all others in a full mesh, else the
+// successors on the ring. It sorts others, and also returns this member's position on the ring.
 func audience(others []Member, self string) (chosen []hop, position int, mesh bool) {
 	slices.SortFunc(others, byName)
 	position, _ = slices.BinarySearchFunc(others, Member{Name: self}, byName)
@@ -168,10 +176,11 @@ func audience(others []Member, self string) (chosen []hop, position int, mesh bo
 	return chosen, position, false
 }
 
-// Successors returns the ring distances from a member to the members that it sends to. There are floor(log2(members)/2)
-// distances, but at least minSuccessors. They grow geometrically from 1, except the last one (see farthest). Distance 1
-// alone reaches all members, and every release uses it, so mixed clusters work. The other distances save hops. Each member
-// receives from as many members as it sends to.
+// Successors returns the ring distances from a member to the members that it sends to. There are
+// floor(log2(members)/2) distances, but at least minSuccessors. They grow geometrically from 1,
+// except the last one (see farthest). Distance 1 alone reaches all members, and every release uses
+// it, so mixed clusters work. The other distances save hops. Each member receives from as many
+// members as it sends to.
 func Successors(members int) []int {
 	n := max(minSuccessors, int(math.Log2(float64(members))/2))
 	distances := make([]int, n)

@@ -44,7 +44,8 @@ type Sender struct {
 	flights flights
 	window  *semaphore.Weighted
 	stalled atomic.Bool
-	// pace says how much latency this queue may trade for fewer frames. The latest route to queue rumors sets it.
+	// pace says how much latency this queue may trade for fewer frames. The latest route to queue
+	// rumors sets it.
 	pace  atomic.Uint32
 	moves atomic.Uint64 // moves is a seqlock for Idle. It is odd while slots may be in neither out nor flights.
 
@@ -87,7 +88,8 @@ func (s *Sender) Idle() bool {
 	return before%2 == 0 && s.flights.none() && s.out.len() == 0 && s.moves.Load() == before
 }
 
-// Drain waits until the Sender is idle. It returns false if the member stalls or is gone, or if ctx ends.
+// Drain waits until the Sender is idle. It returns false if the member stalls or is gone, or if ctx
+// ends.
 func (s *Sender) Drain(ctx context.Context) bool {
 	for !s.Idle() {
 		if s.ctx.Err() != nil || s.Stalled() || !worker.Pause(ctx, 5*time.Millisecond) {
@@ -102,8 +104,8 @@ func (s *Sender) Backlog() (keys int, oldest time.Duration) {
 	return s.out.len(), s.out.age(time.Now())
 }
 
-// sendNow sends local changes on the caller's goroutine. It returns false if they must be queued instead, because
-// they exceed one packet or the Sender is not idle.
+// sendNow sends local changes on the caller's goroutine. It returns false if they must be queued
+// instead, because they exceed one packet or the Sender is not idle.
 func (s *Sender) sendNow(m Map, slots []crdt.Slot) bool {
 	if !s.mayUsePacket(m, len(slots)) || !s.Idle() || s.Stalled() {
 		return false
@@ -180,11 +182,13 @@ func (s *Sender) packetTimeout() time.Duration {
 	return timeout
 }
 
-// silent reports whether the member's acknowledgements are overdue. Such a member is probably not forwarding rumors.
+// silent reports whether the member's acknowledgements are overdue. Such a member is probably not
+// forwarding rumors.
 func (s *Sender) silent() bool { return s.flights.silent(s.to.Link.RTT(), time.Now()) }
 
-// bypass hands the entries of lost packets to the receiver's stand-ins, which forward in its place. If the receiver is
-// silent, the packets still in flight are handed over too, because the resend can block this goroutine for seconds.
+// bypass hands the entries of lost packets to the receiver's stand-ins, which forward in its place.
+// If the receiver is silent, the packets still in flight are handed over too, because the resend
+// can block this goroutine for seconds.
 func (s *Sender) bypass(packets []*flight) {
 	if s.silent() {
 		packets = slices.Concat(packets, s.flights.inFlight())
@@ -228,8 +232,8 @@ func (s *Sender) flush() (largest int) {
 	return largest
 }
 
-// sendFrame sends one frame from a queue of count slots, and returns the frame's size. After a failure the slots
-// are queued again, unless the member has stalled.
+// sendFrame sends one frame from a queue of count slots, and returns the frame's size. After a
+// failure the slots are queued again, unless the member has stalled.
 func (s *Sender) sendFrame(batch *wire.BatchWriter, lane int, queue queueID, count int, resend bool) (size int, ok bool) {
 	m := queue.Map
 	packet := !resend && s.mayUsePacket(m, count)
@@ -237,8 +241,8 @@ func (s *Sender) sendFrame(batch *wire.BatchWriter, lane int, queue queueID, cou
 	if packet {
 		limit = s.to.Link.PacketCapacity()
 	} else {
-		// The window is reserved before the entries are read, so that they are fresh when they leave. The reservation
-		// covers a full frame, because the queue can grow during the wait.
+		// The window is reserved before the entries are read, so that they are fresh when they
+		// leave. The reservation covers a full frame, because the queue can grow during the wait.
 		reserved = frameWeight(max(s.estimate(m, count), FrameBytes), WindowBytes)
 		if !s.reserve(reserved) {
 			return 0, false
@@ -271,7 +275,8 @@ func (s *Sender) sendFrame(batch *wire.BatchWriter, lane int, queue queueID, cou
 	return batch.Size, true
 }
 
-// fill moves up to limit bytes of entries from a queue into a new batch. It discards the queues of a dropped map.
+// fill moves up to limit bytes of entries from a queue into a new batch. It discards the queues of
+// a dropped map.
 func (s *Sender) fill(batch *wire.BatchWriter, lane int, queue queueID, limit int) error {
 	batch.Reset(s.to.Link.LocalName(), queue.Spec())
 	err := queue.Read(s.ctx, func(store *crdt.Store) {
@@ -285,13 +290,14 @@ func (s *Sender) fill(batch *wire.BatchWriter, lane int, queue queueID, limit in
 	return err
 }
 
-// mayUsePacket reports whether the given number of entries may go by UDP. Maps in a group always use TCP, because packets
-// can be reordered.
+// mayUsePacket reports whether the given number of entries may go by UDP. Maps in a group always
+// use TCP, because packets can be reordered.
 func (s *Sender) mayUsePacket(m Map, entries int) bool {
 	return s.estimate(m, entries) <= s.to.Link.PacketCapacity() && !s.flights.full() && !s.shared.Groups().has(m.Spec().Name)
 }
 
-// estimate returns the approximate size of the next frame for a number of queued entries. It ignores the writers' names.
+// estimate returns the approximate size of the next frame for a number of queued entries. It
+// ignores the writers' names.
 func (s *Sender) estimate(m Map, entries int) int {
 	spec := m.Spec()
 	return min(wire.BatchBytes(s.to.Link.LocalName(), spec, entries), max(FrameBytes, wire.EntryBytes(spec)))
@@ -311,7 +317,8 @@ func (s *Sender) sendPacket(batch *wire.BatchWriter, lane int, m Map) bool {
 	return true
 }
 
-// sendStream sends a batch by TCP, and tracks it as f until it is acknowledged. session is 0 for rumors.
+// sendStream sends a batch by TCP, and tracks it as f until it is acknowledged. session is 0 for
+// rumors.
 func (s *Sender) sendStream(batch *wire.BatchWriter, session wire.Session, f *flight) error {
 	seq := s.shared.seq.Add(1)
 	frame := batch.Encode(s.to.Link.Capabilities(), seq, true, session)
@@ -324,7 +331,8 @@ func (s *Sender) sendStream(batch *wire.BatchWriter, session wire.Session, f *fl
 	return err
 }
 
-// reserve waits until weight more bytes fit into the window. It returns false if the member stalls or is gone.
+// reserve waits until weight more bytes fit into the window. It returns false if the member stalls
+// or is gone.
 func (s *Sender) reserve(weight int64) bool {
 	for !s.window.TryAcquire(weight) {
 		ctx, cancel := context.WithTimeout(s.ctx, max(s.flights.untilStall(time.Now()), time.Millisecond))

@@ -56,7 +56,8 @@ func newSender(t *testing.T) (*Sender, *recorder) {
 	return shared.NewSender(t.Context(), Receiver{Node: "b", Link: r, Repairer: r}), r
 }
 
-// An unacknowledged packet is resent by TCP. Then the member stalls, and gets no rumors until it resumes.
+// An unacknowledged packet is resent by TCP. Then the member stalls, and gets no rumors until it
+// resumes.
 func TestSilentMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, r := newSender(t)
@@ -82,8 +83,8 @@ func TestSilentMember(t *testing.T) {
 	})
 }
 
-// Stream frames that were lost with their connection release their share of the window, even if later frames are
-// acknowledged.
+// Stream frames that were lost with their connection release their share of the window, even if
+// later frames are acknowledged.
 func TestLostFramesReleaseWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, r := newSender(t)
@@ -101,8 +102,8 @@ func TestLostFramesReleaseWindow(t *testing.T) {
 	})
 }
 
-// A Sender is not idle while an unacknowledged packet moves back to the queue. Otherwise a member that is leaving would
-// consider the packet's entries delivered.
+// A Sender is not idle while an unacknowledged packet moves back to the queue. Otherwise a member
+// that is leaving would consider the packet's entries delivered.
 func TestResentIsNotIdle(t *testing.T) {
 	p, _ := newSender(t)
 	p.flusher.Launch = func(func()) bool { return false } // The test calls flushAndExpire itself.

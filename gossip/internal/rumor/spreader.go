@@ -14,11 +14,13 @@ import (
 )
 
 const (
-	// FrameBytes is the size at which a stream frame is full. A single larger entry gets a frame of its own.
+	// FrameBytes is the size at which a stream frame is full. A single larger entry gets a frame of
+	// its own.
 	FrameBytes = 192 << 10
 	// WindowBytes limits the unacknowledged stream frames of rumors to one member.
 	WindowBytes = 2 << 20
-	// minFrameWeight is the least share of a window that a frame takes, so that small frames are limited too.
+	// minFrameWeight is the least share of a window that a frame takes, so that small frames are
+	// limited too.
 	minFrameWeight = 16 << 10
 )
 
@@ -45,12 +47,14 @@ type Link interface {
 	SendStream(frame []byte) error
 }
 
-// Repairer is notified when rumors to one member need repair by anti-entropy. Its methods must not block.
+// Repairer is notified when rumors to one member need repair by anti-entropy. Its methods must not
+// block.
 type Repairer interface {
 	// RumorsLost means that some entries may not have arrived, and will not be resent.
 	RumorsLost()
-	// RumorsStalled means that all queued and unacknowledged frames are about to be dropped. The Repairer must cancel the
-	// context of each open Transfer, or Transfer.Wait would report the dropped frames as merged.
+	// RumorsStalled means that all queued and unacknowledged frames are about to be dropped. The
+	// Repairer must cancel the context of each open Transfer, or Transfer.Wait would report the
+	// dropped frames as merged.
 	RumorsStalled()
 	// RumorsDrained means that the queue is empty, which is a good moment for a repair.
 	RumorsDrained()
@@ -77,8 +81,8 @@ type Spreader struct {
 	sent, resent, dropped, stalls, transferred atomic.Uint64
 }
 
-// New returns a Spreader. Its sequence numbers start at a random value, so that acknowledgements meant for an earlier
-// process match nothing.
+// New returns a Spreader. Its sequence numbers start at a random value, so that acknowledgements
+// meant for an earlier process match nothing.
 func New(cfg Config) *Spreader {
 	s := &Spreader{cfg: cfg}
 	s.writers.New = func() any { return new(wire.BatchWriter) }
@@ -107,7 +111,8 @@ func (s *Spreader) Stats() Stats {
 	return Stats{s.sent.Load(), s.resent.Load(), s.dropped.Load(), s.stalls.Load(), s.transferred.Load()}
 }
 
-// frameWeight returns the share of a window that a frame takes. An oversized frame takes the whole window.
+// frameWeight returns the share of a window that a frame takes. An oversized frame takes the whole
+// window.
 func frameWeight(frameBytes, windowBytes int) int64 {
 	return int64(min(max(frameBytes, minFrameWeight), windowBytes))
 }

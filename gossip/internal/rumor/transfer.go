@@ -12,12 +12,14 @@ import (
 const (
 	// TransferWindowBytes limits the unacknowledged frames of one Transfer.
 	TransferWindowBytes = 1 << 20
-	// prefetchSlots is how many entries are prefetched together. The entries of a bucket are scattered in memory.
+	// prefetchSlots is how many entries are prefetched together. The entries of a bucket are
+	// scattered in memory.
 	prefetchSlots = 64
 )
 
-// Transfer sends the entries of one anti-entropy session. It has its own window, so that bulk does not block
-// rumors, but it shares the Sender's acknowledgements and stall detection. It is not safe for concurrent use.
+// Transfer sends the entries of one anti-entropy session. It has its own window, so that bulk does
+// not block rumors, but it shares the Sender's acknowledgements and stall detection. It is not safe
+// for concurrent use.
 type Transfer struct {
 	sender   *Sender
 	ctx      context.Context
@@ -27,7 +29,8 @@ type Transfer struct {
 	window   *semaphore.Weighted
 }
 
-// NewTransfer opens a Transfer whose waits end with ctx. progress is called for each acknowledged frame, and must not block.
+// NewTransfer opens a Transfer whose waits end with ctx. progress is called for each acknowledged
+// frame, and must not block.
 func (s *Sender) NewTransfer(ctx context.Context, session wire.Session, m Map, progress func()) *Transfer {
 	return &Transfer{sender: s, ctx: ctx, session: session, m: m, progress: progress, window: semaphore.NewWeighted(TransferWindowBytes)}
 }

@@ -26,8 +26,8 @@ import (
 // These tests run the real memberlist. If one fails after an upgrade, memberlist has changed something
 // that this package describes. TestPacketWith and TestFrameOf do the same for packets with frames.
 
-// sentStream runs send on a new memberlist, and returns all bytes that the memberlist writes to its stream. The stream gets
-// no answer.
+// sentStream runs send on a new memberlist, and returns all bytes that the memberlist writes to its
+// stream. The stream gets no answer.
 func sentStream(n *network, config *memberlist.Config, send func(*agent)) []byte {
 	a, other := n.start("a", addrA, config), n.listen(addrB)
 	go send(a)
@@ -125,8 +125,8 @@ func TestContractPushPull(t *testing.T) {
 	}
 }
 
-// memberlist writes a message in one call, so the whole message gets the outer encryption layer. The receiving memberlist
-// can read the message only through OpenStream.
+// memberlist writes a message in one call, so the whole message gets the outer encryption layer.
+// The receiving memberlist can read the message only through OpenStream.
 func TestContractSealedStream(t *testing.T) {
 	keys, frame := keyringOf(1), bytes.Repeat([]byte("a frame"), 20000)
 	for _, opens := range []bool{true, false} {
@@ -146,8 +146,8 @@ func TestContractSealedStream(t *testing.T) {
 	}
 }
 
-// The outer encryption layer keeps memberlist's packets within PacketOverhead. memberlist refuses a packet that still has
-// the outer layer, or that Disarm has changed.
+// The outer encryption layer keeps memberlist's packets within PacketOverhead. memberlist refuses a
+// packet that still has the outer layer, or that Disarm has changed.
 func TestContractPackets(t *testing.T) {
 	keys, frame := keyringOf(1), []byte("a frame")
 	packet := packetOf(t, frame, cluster, keys)
@@ -214,7 +214,8 @@ func TestContractTicks(t *testing.T) {
 	})
 }
 
-// memberlist piggybacks each membership update on RetransmitLimit pings. An unanswered ping fails after half a second.
+// memberlist piggybacks each membership update on RetransmitLimit pings. An unanswered ping fails
+// after half a second.
 func TestContractRetransmits(t *testing.T) {
 	for _, members := range []int{2, 9, 10} {
 		virtual(t, func(t *testing.T, n *network) {
@@ -288,8 +289,8 @@ func TestContractRefuted(t *testing.T) {
 	})
 }
 
-// memberlist's log names a sender that has another key or cluster name, and the error of the sender's Join says why the
-// answer was refused.
+// memberlist's log names a sender that has another key or cluster name, and the error of the
+// sender's Join says why the answer was refused.
 func TestContractRefusals(t *testing.T) {
 	for name, test := range map[string]struct {
 		ours, theirs           byte // These are the arguments of keyringOf for the two members.
@@ -319,8 +320,8 @@ func TestContractRefusals(t *testing.T) {
 	}
 }
 
-// Answered is false for a join that gets no connection or no reply. A stream that closes without data is not logged as a
-// fault.
+// Answered is false for a join that gets no connection or no reply. A stream that closes without
+// data is not logged as a fault.
 func TestContractSilence(t *testing.T) {
 	virtual(t, func(t *testing.T, n *network) {
 		config := Config(cluster, nil)
@@ -356,7 +357,8 @@ func (refuser) NotifyAlive(node *memberlist.Node) error {
 	return nil
 }
 
-// TestContractFaults provokes each log line that faults lists, and checks that ParseLine recognizes the line.
+// TestContractFaults provokes each log line that faults lists, and checks that ParseLine recognizes
+// the line.
 func TestContractFaults(t *testing.T) {
 	type provocation struct {
 		config func(*memberlist.Config)

@@ -1,6 +1,6 @@
-// Package swim holds all code that depends on internals of hashicorp/memberlist, our implementation of the SWIM protocol:
-// the bytes of its packets and streams, the timing of its timers, and the text of its log lines and errors. Other packages
-// use only memberlist's API.
+// Package swim holds all code that depends on internals of hashicorp/memberlist, our implementation
+// of the SWIM protocol: the bytes of its packets and streams, the timing of its timers, and the
+// text of its log lines and errors. Other packages use only memberlist's API.
 //
 // The package describes memberlist v0.7.0, and knows nothing of members, maps or entries. The tests in
 // contract_test.go run the real memberlist, and fail if an upgrade changes anything described here.

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Keyring holds memberlist's encryption keys, and the keys for the outer encryption layer (seal.go) that are derived from
-// them. The first key encrypts, and all keys decrypt. Only one of Set, Add, Use and Remove may run at a time; the other
-// methods are safe for concurrent use.
+// Keyring holds memberlist's encryption keys, and the keys for the outer encryption layer (seal.go)
+// that are derived from them. The first key encrypts, and all keys decrypt. Only one of Set, Add,
+// Use and Remove may run at a time; the other methods are safe for concurrent use.
 type Keyring struct {
 	ring  *memberlist.Keyring
 	seals atomic.Pointer[[]*sealKey] // seals has one derived key for each key of ring, in the same order.
@@ -40,15 +40,16 @@ func (k *Keyring) Use(key []byte) error { return errors.Join(k.ring.UseKey(key),
 
 // Remove uninstalls a key. The primary key cannot be removed.
 func (k *Keyring) Remove(key []byte) error {
-	// memberlist's RemoveKey modifies the slice that a concurrent decryption may be reading. UseKey first replaces that
-	// slice with a copy.
+	// memberlist's RemoveKey modifies the slice that a concurrent decryption may be reading. UseKey
+	// first replaces that slice with a copy.
 	if err := k.ring.UseKey(k.ring.GetPrimaryKey()); err != nil {
 		return err
 	}
 	return errors.Join(k.ring.RemoveKey(bytes.Clone(key)), k.derive())
 }
 
-// Set replaces all keys. A key that is in both the old and the new set keeps decrypting throughout the change.
+// Set replaces all keys. A key that is in both the old and the new set keeps decrypting throughout
+// the change.
 func (k *Keyring) Set(keys [][]byte) error {
 	for _, key := range keys {
 		if err := k.Add(key); err != nil {

@@ -34,7 +34,8 @@ var faults = []string{
 	"Failed to decode", "failed to receive",
 }
 
-// ParseLine interprets one line of memberlist's log, given without its newline. Most lines yield the zero Event.
+// ParseLine interprets one line of memberlist's log, given without its newline. Most lines yield
+// the zero Event.
 func ParseLine(line string) (e Event) {
 	if rest, ok := strings.CutPrefix(line, "[INFO] memberlist: Suspect "); ok {
 		if name, _, ok := strings.Cut(rest, " has failed"); ok {
@@ -66,8 +67,8 @@ func refusalIn(text string) Refusal {
 	return NotRefused
 }
 
-// RefusalOf returns why Memberlist.Join refused the peer's answer. It matches the error text, because Join does not wrap
-// errors.
+// RefusalOf returns why Memberlist.Join refused the peer's answer. It matches the error text,
+// because Join does not wrap errors.
 func RefusalOf(joinErr error) Refusal { return refusalIn(joinErr.Error()) }
 
 // Answered reports whether the remote side answered a Memberlist.Join that failed with joinErr.
@@ -75,7 +76,8 @@ func Answered(joinErr error) bool {
 	return !containsAny(joinErr.Error(), "dial", "timeout", "deadline", "closed")
 }
 
-// JoinCause strips the prefix that Memberlist.Join puts before the cause in the error text of a join at addr.
+// JoinCause strips the prefix that Memberlist.Join puts before the cause in the error text of a
+// join at addr.
 func JoinCause(addr, text string) string {
 	if _, cause, found := strings.Cut(text, "failed to join "+addr+": "); found {
 		return cause

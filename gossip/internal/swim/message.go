@@ -21,12 +21,12 @@ const (
 	encryptByte  = 10
 	checksumByte = 12
 	labelByte    = 244
-	// SealedByte starts a message that has our outer encryption layer (seal.go). memberlist does not know this type, and
-	// refuses it. In a stream, a 4-byte length follows.
+	// SealedByte starts a message that has our outer encryption layer (seal.go). memberlist does
+	// not know this type, and refuses it. In a stream, a 4-byte length follows.
 	SealedByte = 0xe5
 
-	// encryptVersion is the only encryption version that members write. memberlist panics on a version 0 message with wrong
-	// padding, and on a stream whose message is empty.
+	// encryptVersion is the only encryption version that members write. memberlist panics on a
+	// version 0 message with wrong padding, and on a stream whose message is empty.
 	encryptVersion = 1
 	streamHeader   = 1 + 4 // A stream's message starts with its type and its length.
 	nonceBytes     = 12
@@ -49,8 +49,9 @@ func labelBytes(b []byte) int {
 	return min(len(b), 2+int(b[1]))
 }
 
-// Disarm invalidates the version byte of a packet that claims encryption version 0, on which memberlist can panic.
-// memberlist then refuses the packet and logs its sender. Call Disarm only if encryption is on.
+// Disarm invalidates the version byte of a packet that claims encryption version 0, on which
+// memberlist can panic. memberlist then refuses the packet and logs its sender. Call Disarm only if
+// encryption is on.
 func Disarm(packet []byte) {
 	if b := packet[labelBytes(packet):]; len(b) > 0 && b[0] == 0 {
 		b[0] = 0xff
@@ -63,11 +64,12 @@ type Opening struct {
 	length int // length is the size of the whole stream: 0 if not known yet, -1 if the stream does not state it.
 }
 
-// maxOpening is the largest size of a stream's label, message type, length and encryption version together.
+// maxOpening is the largest size of a stream's label, message type, length and encryption version
+// together.
 const maxOpening = 2 + memberlist.LabelMaxSize + streamHeader + 1
 
-// Inspect examines the next bytes of the stream. After an error, memberlist must not read these bytes: the message would
-// make it panic or allocate a lot of memory.
+// Inspect examines the next bytes of the stream. After an error, memberlist must not read these
+// bytes: the message would make it panic or allocate a lot of memory.
 func (o *Opening) Inspect(b []byte) error {
 	if o.length != 0 {
 		return nil
@@ -97,5 +99,6 @@ func (o *Opening) Inspect(b []byte) error {
 	return nil
 }
 
-// Complete reports whether the stream's message is encrypted and has arrived in full, given the number of bytes read so far.
+// Complete reports whether the stream's message is encrypted and has arrived in full, given the
+// number of bytes read so far.
 func (o *Opening) Complete(read int64) bool { return o.length > 0 && read >= int64(o.length) }

@@ -5,8 +5,8 @@ import (
 	"hash/crc32"
 )
 
-// userAt is the offset of userByte in a decrypted packet that carries a frame. Such a packet starts with checksumByte, the
-// CRC-32 of all following bytes, and userByte (memberlist's net.go).
+// userAt is the offset of userByte in a decrypted packet that carries a frame. Such a packet starts
+// with checksumByte, the CRC-32 of all following bytes, and userByte (memberlist's net.go).
 const userAt = 1 + 4
 
 // PacketOverhead returns the maximum number of bytes that a packet adds to its frame.
@@ -29,9 +29,9 @@ func PacketWith(frame []byte, cluster string, keys *Keyring) []byte {
 	return packet
 }
 
-// FrameOf extracts the frame from a packet, as memberlist would. It returns false if the packet holds no frame, or has a
-// format that members do not send. keys is nil without encryption. FrameOf does not modify packet, but the frame may alias
-// it.
+// FrameOf extracts the frame from a packet, as memberlist would. It returns false if the packet
+// holds no frame, or has a format that members do not send. keys is nil without encryption. FrameOf
+// does not modify packet, but the frame may alias it.
 func FrameOf(packet []byte, cluster string, keys *Keyring) ([]byte, bool) {
 	label := labelBytes(packet)
 	if label != 2+len(cluster) || int(packet[1]) != len(cluster) || string(packet[2:label]) != cluster {

@@ -33,7 +33,8 @@ func packetOf(t *testing.T, frame []byte, cluster string, keys *Keyring) (packet
 	return packet
 }
 
-// memberlist decodes the packets that PacketWith builds. Earlier releases read all packets through memberlist.
+// memberlist decodes the packets that PacketWith builds. Earlier releases read all packets through
+// memberlist.
 func TestPacketWith(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
 	first, _ := NewKeyring([][]byte{one})
@@ -59,7 +60,8 @@ func TestPacketWith(t *testing.T) {
 	}
 }
 
-// FrameOf finds the frame in a packet that memberlist sent, and finds no frame in a packet that memberlist would refuse.
+// FrameOf finds the frame in a packet that memberlist sent, and finds no frame in a packet that
+// memberlist would refuse.
 func TestFrameOf(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
 	first, _ := NewKeyring([][]byte{one})

@@ -42,7 +42,8 @@ type Member struct {
 	Meta        []byte
 	Incarnation uint32
 	State       int
-	// Vsn has the lowest, highest and current version of memberlist's protocol, then the same for the delegate's protocol.
+	// Vsn has the lowest, highest and current version of memberlist's protocol, then the same for
+	// the delegate's protocol.
 	Vsn []byte
 }
 
@@ -57,7 +58,8 @@ func (m *Member) Protocol() byte {
 	return m.Vsn[5]
 }
 
-// SetProtocol sets the lowest, highest and current version of the member's delegate protocol to version.
+// SetProtocol sets the lowest, highest and current version of the member's delegate protocol to
+// version.
 func (m *Member) SetProtocol(version byte) { m.Vsn = append(m.Vsn[:3:3], version, version, version) }
 
 // Encode returns the message in memberlist's format, starting with the type byte.
@@ -114,8 +116,8 @@ type Editor interface {
 	Outbound(*PushPull) (changed bool)
 }
 
-// Stream wraps a connection that memberlist uses. It passes push/pulls through an Editor, and leaves all other messages
-// unchanged, including malformed ones.
+// Stream wraps a connection that memberlist uses. It passes push/pulls through an Editor, and
+// leaves all other messages unchanged, including malformed ones.
 type Stream struct {
 	net.Conn
 	Cluster    string
@@ -133,7 +135,8 @@ func (s *Stream) Read(b []byte) (int, error) {
 	return s.in.Read(b)
 }
 
-// open reads the start of the stream, edits a push/pull if there is one, and returns the reader that memberlist reads from.
+// open reads the start of the stream, edits a push/pull if there is one, and returns the reader
+// that memberlist reads from.
 func (s *Stream) open() io.Reader {
 	r := record(s.Conn)
 	_, err := r.Peek(1)
@@ -174,8 +177,8 @@ func (s *Stream) open() io.Reader {
 	return r.replay(append(r.read[:label:label], message...))
 }
 
-// Write passes an outbound push/pull through the Editor. It relies on memberlist writing the label first, and then each
-// message in a single call.
+// Write passes an outbound push/pull through the Editor. It relies on memberlist writing the label
+// first, and then each message in a single call.
 func (s *Stream) Write(b []byte) (int, error) {
 	if !s.Editor.EditsOutbound() {
 		return s.Conn.Write(b)

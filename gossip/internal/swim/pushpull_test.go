@@ -18,22 +18,24 @@ type pipe struct {
 func (p *pipe) Read(b []byte) (int, error)  { return p.in.Read(b) }
 func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// cardEditor changes each push/pull by adding a Card, so that memberlist has to decode the output of Encode.
+// cardEditor changes each push/pull by adding a Card, so that memberlist has to decode the output
+// of Encode.
 type cardEditor struct{ in, out PushPull } // in and out keep the messages from before the edit.
 
 func (e *cardEditor) Inbound(m *PushPull) bool  { e.in, m.Card = *m, []byte("card"); return true }
 func (e *cardEditor) EditsOutbound() bool       { return true }
 func (e *cardEditor) Outbound(m *PushPull) bool { e.out, m.Card = *m, []byte("card"); return true }
 
-// With several keys, any message can look like a push/pull under a wrong key. Stream must still edit only the real
-// push/pulls.
+// With several keys, any message can look like a push/pull under a wrong key. Stream must still
+// edit only the real push/pulls.
 func TestManyKeys(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	keys, err := NewKeyring([][]byte{one, two})
 	if err != nil {
 		t.Fatal(err)
 	}
-	// ambiguous encrypts a message with the key by, and retries until the result looks like a push/pull under the key other.
+	// ambiguous encrypts a message with the key by, and retries until the result looks like a
+	// push/pull under the key other.
 	ambiguous := func(message, by, other []byte) []byte {
 		alone, _ := NewKeyring([][]byte{other})
 		block, _ := aes.NewCipher(by)

@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// stickyReader repeats the first read error of a stream forever. The transport ends some streams with an error, which must
-// not get lost.
+// stickyReader repeats the first read error of a stream forever. The transport ends some streams
+// with an error, which must not get lost.
 type stickyReader struct {
 	io.Reader
 	err error

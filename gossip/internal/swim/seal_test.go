@@ -34,8 +34,8 @@ func TestXAES(t *testing.T) {
 	}
 }
 
-// OpenPacket returns a packet unchanged unless a member's key sealed a well-formed message in it. memberlist then refuses
-// the packet.
+// OpenPacket returns a packet unchanged unless a member's key sealed a well-formed message in it.
+// memberlist then refuses the packet.
 func TestSealsOfStrangers(t *testing.T) {
 	ours, err := NewKeyring([][]byte{bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)})
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Worker runs a function whenever it is woken, and never twice at the same time. It has a goroutine only while the
-// function runs. Safe for concurrent use.
+// Worker runs a function whenever it is woken, and never twice at the same time. It has a goroutine
+// only while the function runs. Safe for concurrent use.
 type Worker struct {
 	Launch func(func()) bool // Launch starts a goroutine.
 	Work   func()
@@ -32,7 +32,8 @@ func (w *Worker) Wake() {
 	}
 }
 
-// Claim reserves an idle worker, so that the caller can work in its place. If Claim returns true, call Release.
+// Claim reserves an idle worker, so that the caller can work in its place. If Claim returns true,
+// call Release.
 func (w *Worker) Claim() bool { return w.due.CompareAndSwap(0, 1) }
 
 // Release ends a claim, and runs Work if the worker was woken meanwhile.

@@ -29,14 +29,15 @@ type unshared struct {
 
 	local  bool // local is true if the configuration declares the map local.
 	filled bool // filled is true if programs insert elements, which may then be sessions.
-	// risky is true if programs insert elements or may allocate ports from the map. Declaring such a map local could break
-	// connections, so the declaration counts only if the user marks it as confirmed.
+	// risky is true if programs insert elements or may allocate ports from the map. Declaring such
+	// a map local could break connections, so the declaration counts only if the user marks it as
+	// confirmed.
 	risky  bool
 	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
 	before string // before is the step that the operator must take before the agent can open the map.
 	needed bool   // needed is true if there is evidence that connections need the other host's elements.
-	// asked is the text of an open question about the map, or "". If the other host's copy of the map shows that connections need
-	// the map, Compare replaces the question with that finding.
+	// asked is the text of an open question about the map, or "". If the other host's copy of the
+	// map shows that connections need the map, Compare replaces the question with that finding.
 	asked   string
 	numbers string // numbers names the bytes of a replicated map that programs use as a key into this map.
 	selects bool   // selects is true if the map decides which of two replicated tables programs use.
@@ -74,16 +75,17 @@ func (m unshared) hasElements() bool {
 		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}, m.Type)
 }
 
-// isOutputOrCode reports whether the map only carries output, like a ring buffer, or is part of the programs' code, like
-// .rodata.
+// isOutputOrCode reports whether the map only carries output, like a ring buffer, or is part of the
+// programs' code, like .rodata.
 func (m unshared) isOutputOrCode() bool {
 	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
-// question returns a finding that asks the user whether the map needs replication. The parameter "first" is the opening advice
-// of the remedy, which ends with the configuration line that declares the map local. If connections need the other host's
-// elements, that line is never the first answer: it would silence the question, and a rehearsal could wrongly say yes.
+// question returns a finding that asks the user whether the map needs replication. The parameter
+// "first" is the opening advice of the remedy, which ends with the configuration line that declares
+// the map local. If connections need the other host's elements, that line is never the first
+// answer: it would silence the question, and a rehearsal could wrongly say yes.
 func (m unshared) question(first, format string, args ...any) finding.Finding {
 	evidence := fmt.Sprintf(format, args...)
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
@@ -112,11 +114,13 @@ const (
 	suggest   = "if traffic depends on it, take its options from 'mapgossip suggest'"
 )
 
-// inspect returns the shape of a map or of its first inner map, and the line that replicates the map if that is safe.
+// inspect returns the shape of a map or of its first inner map, and the line that replicates the
+// map if that is safe.
 //
-// Replication is safe only for a table that has sessions or is empty here. Otherwise this host's settings or global
-// variables would replace those of the active host. The agent's writes would also stop timers and mix the values of
-// CPUs. The option deletes keeps a cleanup on this host from deleting the active host's elements.
+// Replication is safe only for a table that has sessions or is empty here. Otherwise this host's
+// settings or global variables would replace those of the active host. The agent's writes would
+// also stop timers and mix the values of CPUs. The option deletes keeps a cleanup on this host from
+// deleting the active host's elements.
 func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions bool) (shape mapwatch.Shape, share string) {
 	here, target := m.here(), m.target()
 	if len(inner) > 0 {
@@ -154,8 +158,9 @@ func localLine(target string, confirmed bool) string {
 	return "local: [" + target + "]"
 }
 
-// account adds a finding for each unreplicated map that may need replication, as far as this host alone can tell. Maps that are
-// local, or need a comparison with another host, go to r.others. uses is nil if the code cannot be read.
+// account adds a finding for each unreplicated map that may need replication, as far as this host
+// alone can tell. Maps that are local, or need a comparison with another host, go to r.others. uses
+// is nil if the code cannot be read.
 func (r *Result) account(ctx context.Context, in reach, replicated, allocators []uint32, uses []code.Use) {
 	s, pins := r.setup, r.setup.pins()
 	known := slices.Concat(replicated, allocators)
@@ -168,16 +173,17 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			known = append(known, s.idsAt(named.Target)...)
 		}
 		for _, f := range c.FieldList {
-			// A field of the kind Number holds the number of a row in a table, for example of backends. The table needs no
-			// replication, because a rehearsal checks that this host has each entry's row.
+			// A field of the kind Number holds the number of a row in a table, for example of
+			// backends. The table needs no replication, because a rehearsal checks that this host
+			// has each entry's row.
 			if f.Kind == schema.Number {
 				known = append(known, s.idsAt(f.In)...)
 				r.askUntranslated(f, uses)
 			}
 		}
 	}
-	// Built-in profiles were written from the programs' source code. If all replicated maps have one, an unreplicated map with
-	// sessions gets only a question, and does not count as harmful.
+	// Built-in profiles were written from the programs' source code. If all replicated maps have
+	// one, an unreplicated map with sessions gets only a question, and does not count as harmful.
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
@@ -242,9 +248,10 @@ func (s Setup) numbersOf(m unshared) string {
 	return ""
 }
 
-// askUntranslated looks for row numbers that would reach other hosts untranslated. The given field declares that one struct
-// member holds a row number of a table. Each further struct member that indexes the same table, and has no field, gets a
-// question. Nothing else would reveal such a member, because that table is not compared between hosts.
+// askUntranslated looks for row numbers that would reach other hosts untranslated. The given field
+// declares that one struct member holds a row number of a table. Each further struct member that
+// indexes the same table, and has no field, gets a question. Nothing else would reveal such a
+// member, because that table is not compared between hosts.
 func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
 	table, err := r.setup.Kernel.Open(number.In)
 	if err != nil { // The status of the map reports this error.
@@ -288,17 +295,18 @@ func isStatistic(u code.Use, uses []code.Use) bool {
 	})
 }
 
-// changesDecisions reports whether programs write anything but statistics to a map. Such a map may need replication even if it
-// is equal on both hosts at present, as two empty tables are.
+// changesDecisions reports whether programs write anything but statistics to a map. Such a map may
+// need replication even if it is equal on both hosts at present, as two empty tables are.
 func changesDecisions(uses []code.Use) bool {
 	return slices.ContainsFunc(uses, func(u code.Use) bool { return code.Writes([]code.Use{u}, u.Map) && !isStatistic(u, uses) })
 }
 
-// Ask queries another member about the map with this pin or name. If both are empty, it asks which maps the member replicates.
+// Ask queries another member about the map with this pin or name. If both are empty, it asks which
+// maps the member replicates.
 type Ask func(ctx context.Context, pin, name string) (Survey, error)
 
-// Compare returns the findings for a rehearsal with another member, and may read large maps on both hosts. A nil ask stands
-// for a member that is gone.
+// Compare returns the findings for a rehearsal with another member, and may read large maps on both
+// hosts. A nil ask stands for a member that is gone.
 func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list finding.List) {
 	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // The audit must be repeated with more privileges first.
 		return r.Findings
@@ -311,8 +319,8 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	} else {
 		there = s
 	}
-	// The questions about bytes that may be host-specific rest on this host's values alone. They are removed here, and weighAll
-	// raises them again with the values of both hosts.
+	// The questions about bytes that may be host-specific rest on this host's values alone. They
+	// are removed here, and weighAll raises them again with the values of both hosts.
 	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" })
 	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
@@ -337,8 +345,9 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	return list
 }
 
-// carriedBytes returns the bytes of a map's values that programs may copy into packets or keys. All bytes of a frozen array
-// count, because the analysis replaces a frozen constant by its value and cannot trace where it goes.
+// carriedBytes returns the bytes of a map's values that programs may copy into packets or keys. All
+// bytes of a frozen array count, because the analysis replaces a frozen constant by its value and
+// cannot trace where it goes.
 func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (carried []code.Member) {
 	d, _ := s.Kernel.Describe(m.here()) // If this process may not describe the map, its name decides.
 	if d.Frozen && shape.IsArray() || strings.HasSuffix(m.Name, ".rodata") {
@@ -365,8 +374,9 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if m.local && !m.selects {
 		return f, false
 	}
-	// If programs may put bytes of the map into packets or keys, and the map cannot be replicated, only a comparison can show
-	// that both hosts have the same bytes. So the map counts as needed if it cannot be compared.
+	// If programs may put bytes of the map into packets or keys, and the map cannot be replicated,
+	// only a comparison can show that both hosts have the same bytes. So the map counts as needed
+	// if it cannot be compared.
 	m.needed = m.needed || len(m.carried) > 0 && m.share == ""
 	here, means, err := r.setup.read(ctx, m)
 	if err != nil {
@@ -402,7 +412,8 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	return f, why != ""
 }
 
-// read returns the digest of a map, and the meaning of its bytes as inferred from the code, the types and the elements.
+// read returns the digest of a map, and the meaning of its bytes as inferred from the code, the
+// types and the elements.
 func (s Setup) read(ctx context.Context, of unshared) (Digest, meaning, error) {
 	m, err := of.open(s.Kernel)
 	if err != nil {

@@ -26,8 +26,8 @@ func words(numbers ...uint32) (b []byte) {
 	return b
 }
 
-// withSettings returns a host whose interface lan0 has the given index, and whose programs use a map of settings. That map has
-// one element, or none if value is nil.
+// withSettings returns a host whose interface lan0 has the given index, and whose programs use a
+// map of settings. That map has one element, or none if value is nil.
 func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent, Setup) {
 	a := newAgent("")
 	a.flows.SetUses(use(code.Reads))
@@ -64,8 +64,8 @@ func compareWith(t *testing.T, here, there Setup) finding.List {
 	}).With(finding.Harmful | finding.Suspect)
 }
 
-// TestAccount checks that an unreplicated map causes a finding unless it is equal on both hosts, declared local, or without
-// effect on packets.
+// TestAccount checks that an unreplicated map causes a finding unless it is equal on both hosts,
+// declared local, or without effect on packets.
 func TestAccount(t *testing.T) {
 	first := func(does code.Doing) code.Use { return code.Use{Member: code.Member{Bytes: 4}, Does: does} }
 	reads, inserts := first(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
@@ -128,8 +128,8 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestConstants checks that a difference in .rodata is a question without a safe answer, because a loader may have set a NAT
-// address there. The compiler's literals count as code, and are not compared.
+// TestConstants checks that a difference in .rodata is a question without a safe answer, because a
+// loader may have set a NAT address there. The compiler's literals count as code, and are not compared.
 func TestConstants(t *testing.T) {
 	for name, want := range map[string]int{"nat.rodata": 1, ".rodata": 1, ".rodata.str1.1": 0, ".rodata.cst16": 0, "nat.kconfig": 0} {
 		var hosts []Setup
@@ -148,7 +148,8 @@ func TestConstants(t *testing.T) {
 	}
 }
 
-// TestSettingsInPackets checks that declaring a map local is not offered if the bytes that differ go into packets.
+// TestSettingsInPackets checks that declaring a map local is not offered if the bytes that differ
+// go into packets.
 func TestSettingsInPackets(t *testing.T) {
 	for sent, answers := range map[int]int{0: 1, 4: 0} {
 		uses := []code.Use{use(code.Reads), {Member: code.Member{At: sent, Bytes: 4}, Does: code.Sends}}
@@ -160,8 +161,8 @@ func TestSettingsInPackets(t *testing.T) {
 	}
 }
 
-// TestRehearsalsAgree checks that consecutive rehearsals ask the same questions in the same order, although connections begin
-// between them.
+// TestRehearsalsAgree checks that consecutive rehearsals ask the same questions in the same order,
+// although connections begin between them.
 func TestRehearsalsAgree(t *testing.T) {
 	a, here := withSettings(t, 3, words(100, 200), nil)
 	b, there := withSettings(t, 8, words(100, 201), nil)
@@ -183,8 +184,8 @@ func TestRehearsalsAgree(t *testing.T) {
 	}
 }
 
-// TestGuessesOfAnother covers another member that may not read programs, and so takes any small number for an interface index.
-// The code on this host must decide.
+// TestGuessesOfAnother covers another member that may not read programs, and so takes any small
+// number for an interface index. The code on this host must decide.
 func TestGuessesOfAnother(t *testing.T) {
 	for does, want := range map[code.Doing]int{code.Reads: 0, code.StoresOther: 0, code.Inserts: 1} {
 		hosts := [2]*agent{newAgent(""), newAgent("")}
@@ -205,7 +206,8 @@ type tailCalls struct{ mapwatch.Kernel }
 func (tailCalls) Callees(uint32) ([]uint32, error) { return []uint32{2}, nil }
 func (tailCalls) Inner(string) ([]string, error)   { return nil, mapwatch.ErrPermission }
 
-// TestReach checks that related maps are found through tail calls in both directions, and not in unrelated programs.
+// TestReach checks that related maps are found through tail calls in both directions, and not in
+// unrelated programs.
 func TestReach(t *testing.T) {
 	programs := []mapwatch.Program{
 		{ID: 1, Maps: []mapwatch.ProgramMap{{ID: 1}, {ID: 10, Type: "prog_array"}}},
@@ -219,8 +221,8 @@ func TestReach(t *testing.T) {
 	}
 }
 
-// TestOffers checks that no offered configuration line lets this host overwrite the other host's map, and that local is not the
-// first offer if this host lacks the elements.
+// TestOffers checks that no offered configuration line lets this host overwrite the other host's
+// map, and that local is not the first offer if this host lacks the elements.
 func TestOffers(t *testing.T) {
 	const local = "local: [" + dir + "other]"
 	const share = "{target: " + dir + "other, deletes: newest} or " + local
@@ -268,8 +270,8 @@ func TestOffers(t *testing.T) {
 	}
 }
 
-// TestOfferWithoutAPin checks that a "name:" target is offered only to an agent that has kept CAP_SYS_ADMIN, because the reload
-// would fail otherwise.
+// TestOfferWithoutAPin checks that a "name:" target is offered only to an agent that has kept
+// CAP_SYS_ADMIN, because the reload would fail otherwise.
 func TestOfferWithoutAPin(t *testing.T) {
 	for target, want := range map[string]string{dir + "flows": "bpftool map pin id 2 /sys/fs/bpf/sessions_pin'", "name:flows": "add '{target: name:sessions,"} {
 		a := newAgent("")
@@ -283,8 +285,8 @@ func TestOfferWithoutAPin(t *testing.T) {
 	}
 }
 
-// TestValuesOfTheOwner checks that the other host's values decide whether bytes are an interface index, because this host's map
-// is empty or has only copies.
+// TestValuesOfTheOwner checks that the other host's values decide whether bytes are an interface
+// index, because this host's map is empty or has only copies.
 func TestValuesOfTheOwner(t *testing.T) {
 	for value, want := range map[uint32]string{8: "value[0:4]: interface 8 (lan0)", 0x0500000a: "", 0: "value[0:4]: same 0"} {
 		for _, copied := range []bool{false, true} {
@@ -330,8 +332,8 @@ func FuzzProbe(f *testing.F) {
 	})
 }
 
-// TestOldPinOnTheOtherHost checks for a finding if the other host replicates a map that no program uses. Equal stores then
-// prove nothing.
+// TestOldPinOnTheOtherHost checks for a finding if the other host replicates a map that no program
+// uses. Equal stores then prove nothing.
 func TestOldPinOnTheOtherHost(t *testing.T) {
 	here, there := newAgent(""), newAgent("")
 	there.Unload(dir + "flows")
@@ -340,7 +342,8 @@ func TestOldPinOnTheOtherHost(t *testing.T) {
 	}
 }
 
-// TestOwnMapOfTheOtherHost checks that a fault in a map that only the other host has does not affect a failover to this host.
+// TestOwnMapOfTheOtherHost checks that a fault in a map that only the other host has does not
+// affect a failover to this host.
 func TestOwnMapOfTheOtherHost(t *testing.T) {
 	there := newAgent("").onHost(2)
 	there.Configs = append(there.Configs, option.Parse(option.MapConfig{Name: "own", Target: dir + "own",
@@ -350,8 +353,8 @@ func TestOwnMapOfTheOtherHost(t *testing.T) {
 	}
 }
 
-// TestGuessedInterface covers an agent that may not read programs, and so suspects an interface that the code would refute. Its
-// remedy must be a rehearsal with more privileges.
+// TestGuessedInterface covers an agent that may not read programs, and so suspects an interface
+// that the code would refute. Its remedy must be a rehearsal with more privileges.
 func TestGuessedInterface(t *testing.T) {
 	for err, want := range map[error]int{nil: 0, mapwatch.ErrPermission: 1} {
 		a := newAgent("")
@@ -367,8 +370,8 @@ func TestGuessedInterface(t *testing.T) {
 	}
 }
 
-// TestOldPinLikeADaemonsMap covers a map that no program uses on the other host. It counts as an old pin if this host's
-// programs use the map, and as a daemon's own map otherwise.
+// TestOldPinLikeADaemonsMap covers a map that no program uses on the other host. It counts as an
+// old pin if this host's programs use the map, and as a daemon's own map otherwise.
 func TestOldPinLikeADaemonsMap(t *testing.T) {
 	withLeases := func(used bool) Setup {
 		a, pin := newAgent(""), dir+"leases"

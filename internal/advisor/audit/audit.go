@@ -23,8 +23,9 @@ import (
 
 // Setup is the input of an audit: a snapshot of an agent's configuration and maps.
 type Setup struct {
-	// RunAs tells the user how to get the privileges for reading programs; see privilege.As. Empty means "as root", which an
-	// agent uses because it has dropped its own capabilities and does not know the user's.
+	// RunAs tells the user how to get the privileges for reading programs; see privilege.As. Empty
+	// means "as root", which an agent uses because it has dropped its own capabilities and does not
+	// know the user's.
 	RunAs string
 
 	Kernel     mapwatch.Kernel
@@ -33,7 +34,8 @@ type Setup struct {
 	Maps       []Map      // Maps are the maps of Configs that exist in the kernel.
 	Configured option.Set // Configured is the configuration as written, with its patterns.
 	Local      option.Local
-	// Constants has copies of the programs' .rodata sections, made while the process could still open them.
+	// Constants has copies of the programs' .rodata sections, made while the process could still
+	// open them.
 	Constants Constants
 	NewView   func() *host.View // NewView is nil to use the real host's clock and interfaces.
 }
@@ -54,15 +56,17 @@ type Map struct {
 	sampler  *advisor.Sampler
 }
 
-// NewMap describes a replicated map by its types and the IDs of its kernel maps. There are several IDs if, for example, the
-// target is a map of maps. ids[0] must be a map that programs write. The Map takes ownership of view.
+// NewMap describes a replicated map by its types and the IDs of its kernel maps. There are several
+// IDs if, for example, the target is a map of maps. ids[0] must be a map that programs write. The
+// Map takes ownership of view.
 func NewMap(c option.Parsed, m advisor.TypedMap, ids []uint32, view *host.View) Map {
 	_, value := m.Layouts()
 	return Map{c, ids, m.Shape(), sample.HasTimer(value), advisor.NewSampler(m, ids[0], c.Types, c.FieldList, view)}
 }
 
-// OfAgent returns the Setup of an agent that runs in another process, given its configuration and the status of its maps. ok is
-// false if the targets lead to other kernel maps than the agent's, as on another host. newView becomes Setup.NewView.
+// OfAgent returns the Setup of an agent that runs in another process, given its configuration and
+// the status of its maps. ok is false if the targets lead to other kernel maps than the agent's, as
+// on another host. newView becomes Setup.NewView.
 func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []option.MapConfig, bound []status.MapStatus) (s Setup, ok bool) {
 	s = Setup{Kernel: kernel, Log: slog.New(slog.DiscardHandler), NewView: newView}
 	var configs []option.MapConfig
@@ -79,8 +83,8 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 		if c.Fields == "" && c.Profile == "" { // An earlier release leaves the fields out of /v1/config.
 			c.Fields = fieldsAt(m.Fields)
 		}
-		// The target must lead to the kernel map whose ID the agent reports. That cannot be checked for a replicated map that
-		// combines several kernel maps, because its ID is synthetic.
+		// The target must lead to the kernel map whose ID the agent reports. That cannot be checked
+		// for a replicated map that combines several kernel maps, because its ID is synthetic.
 		if d, err := kernel.Describe(m.Target); m.Bound && !option.HasCopies(c) && (err != nil || d.ID != m.ID) {
 			return Setup{}, false
 		}
@@ -91,7 +95,8 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 	}
 	s.Configs, _ = option.InForce(configs, "")
 	for i, c := range s.Configs {
-		// The agent may have derived the option timer from idle-timeout. Only its status shows that value.
+		// The agent may have derived the option timer from idle-timeout. Only its status shows that
+		// value.
 		if !c.AdoptsTimers() {
 			c.Timer = time.Duration(bound[i].Timer * float64(time.Second))
 		}
@@ -111,8 +116,9 @@ func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []opt
 	return s, true
 }
 
-// fieldsAt converts the text of status.MapStatus.Fields to the syntax of the option fields. It preserves what an audit
-// compares: byte ranges, times and interfaces. If fields overlap, as in a union, the first field wins.
+// fieldsAt converts the text of status.MapStatus.Fields to the syntax of the option fields. It
+// preserves what an audit compares: byte ranges, times and interfaces. If fields overlap, as in a
+// union, the first field wins.
 func fieldsAt(places string) string {
 	var lines []string
 	end := make(map[string]int) // end is where the latest field of the key and of the value ends.
@@ -158,8 +164,8 @@ func Options(maps []option.MapConfig) (list finding.List) {
 	return list
 }
 
-// ConfigFindings returns the findings that do not depend on any program. Run leaves them out, because agent --check reports
-// them separately.
+// ConfigFindings returns the findings that do not depend on any program. Run leaves them out,
+// because agent --check reports them separately.
 func (s Setup) ConfigFindings() finding.List {
 	list := Options(s.Configs.Configs())
 	for _, m := range s.Maps {
@@ -177,7 +183,8 @@ func (s Setup) ConfigFindings() finding.List {
 	return list
 }
 
-// Unwritable returns a finding if the agent must write entries of c to the kernel map at target, and cannot.
+// Unwritable returns a finding if the agent must write entries of c to the kernel map at target,
+// and cannot.
 func Unwritable(kernel mapwatch.Kernel, c option.MapConfig, target string) (f finding.Finding, found bool) {
 	d, err := kernel.Describe(target)
 	if err != nil || c.Direction == option.DirectionSend || !d.Frozen && d.ReadOnly == "" {
@@ -224,10 +231,12 @@ func (s Setup) replicated() (ids []uint32, targets map[uint32]string) {
 	return ids, targets
 }
 
-// Run compares the configuration with the loaded programs, and returns the differences. It can block for a second per program.
+// Run compares the configuration with the loaded programs, and returns the differences. It can
+// block for a second per program.
 //
-// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if a privilege is missing. The
-// result then has a finding of the kind Unreadable, unless the configuration already answers every question.
+// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if a
+// privilege is missing. The result then has a finding of the kind Unreadable, unless the
+// configuration already answers every question.
 func Run(ctx context.Context, s Setup) (*Result, error) {
 	replicated, targets := s.replicated()
 	programs, errPrograms := s.Kernel.Programs()
@@ -275,9 +284,9 @@ func (s Setup) rerun() string {
 	return "run 'mapgossip rehearse' " + cmp.Or(s.RunAs, "as root") + " on this host"
 }
 
-// compare returns the findings from comparing the options of a map with what programs do with its elements. The parameter
-// "kept" is true if the elements are dependents, to which the option keeps of some map links. rerun is the advice to repeat the
-// audit with more privileges.
+// compare returns the findings from comparing the options of a map with what programs do with its
+// elements. The parameter "kept" is true if the elements are dependents, to which the option keeps
+// of some map links. rerun is the advice to repeat the audit with more privileges.
 func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
@@ -286,7 +295,8 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	for _, f := range missing {
 		found := m.missingField(f, sample.Answers(f))
 		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface {
-			// Without the programs' code, this finding is only a guess, because any small number looks like an interface index.
+			// Without the programs' code, this finding is only a guess, because any small number
+			// looks like an interface index.
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
 				rerun, f.Name, schema.Same, found.Setting)
 		}
@@ -304,12 +314,13 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
 			"give the fields with that unit, see 'mapgossip profiles "+m.Profile+"'", "")
 	}
-	// The remaining checks need the programs' code. A built-in profile skips them, because it was written from the source.
+	// The remaining checks need the programs' code. A built-in profile skips them, because it was
+	// written from the source.
 	if m.HasBuiltInProfile() || !readCode {
 		return list
 	}
-	// The option timer makes the agent delete an element when its bpf_timer fires. That is right only if the program's own
-	// timer deletes the element too, and no parent element links to it.
+	// The option timer makes the agent delete an element when its bpf_timer fires. That is right
+	// only if the program's own timer deletes the element too, and no parent element links to it.
 	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)
 	if m.hasTimer && !m.AdoptsTimers() && (ends || m.IdleTimeout == 0) {
 		var severity finding.Severity

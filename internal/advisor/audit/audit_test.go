@@ -27,7 +27,8 @@ var (
 	deletesByTimer = code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.DeletesByTimer}
 )
 
-// agent is a fake kernel with the map flows, together with an agent's configuration and status for that map.
+// agent is a fake kernel with the map flows, together with an agent's configuration and status for
+// that map.
 type agent struct {
 	*fake.Kernel
 	flows      *fake.Map
@@ -87,7 +88,8 @@ func use(does code.Doing) code.Use {
 	return code.Use{Member: code.Member{Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }
 
-// TestRun checks that each difference between programs and configuration is one finding, which the right option removes.
+// TestRun checks that each difference between programs and configuration is one finding, which the
+// right option removes.
 func TestRun(t *testing.T) {
 	clock := func(a *agent) { a.flows.SetUses(use(code.StoresClock), use(code.ComparesClock)) }
 	timer := func(a *agent) {
@@ -146,8 +148,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestRunKeptTimer checks that a missing option timer does not fail a rehearsal if another map refers to the map, because
-// suggest leaves the option out there.
+// TestRunKeptTimer checks that a missing option timer does not fail a rehearsal if another map
+// refers to the map, because suggest leaves the option out there.
 func TestRunKeptTimer(t *testing.T) {
 	a := newAgent("")
 	a.flows.SetLayouts(layout.Layout{}, timerValue)
@@ -159,8 +161,8 @@ func TestRunKeptTimer(t *testing.T) {
 	}
 }
 
-// TestRunUnshared checks that an unreplicated map is an obstacle if it holds connections, and only a question if the manual or
-// suggest would leave it out.
+// TestRunUnshared checks that an unreplicated map is an obstacle if it holds connections, and only
+// a question if the manual or suggest would leave it out.
 func TestRunUnshared(t *testing.T) {
 	copies := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: 1, Bytes: 4}}
 	refreshes := use(code.StoresClock)
@@ -210,7 +212,8 @@ func TestRunUnshared(t *testing.T) {
 	}
 }
 
-// TestRunProfile checks that an unreplicated map next to the maps of a profile is a question, and not an obstacle.
+// TestRunProfile checks that an unreplicated map next to the maps of a profile is a question, and
+// not an obstacle.
 func TestRunProfile(t *testing.T) {
 	a := newAgent("")
 	a.configured[0].Profile = "katran"
@@ -220,7 +223,8 @@ func TestRunProfile(t *testing.T) {
 	}
 }
 
-// TestRunWithoutPrivilege checks that an audit that cannot read code still finds unused maps, and reports the unreadable code.
+// TestRunWithoutPrivilege checks that an audit that cannot read code still finds unused maps, and
+// reports the unreadable code.
 func TestRunWithoutPrivilege(t *testing.T) {
 	a := newAgent("")
 	a.flows.SetUses(use(code.StoresClock))
@@ -262,7 +266,8 @@ func TestOfAgentFields(t *testing.T) {
 	}
 }
 
-// TestOfAgentElsewhere checks that OfAgent refuses a kernel that has another map at the target, as another host's kernel would.
+// TestOfAgentElsewhere checks that OfAgent refuses a kernel that has another map at the target, as
+// another host's kernel would.
 func TestOfAgentElsewhere(t *testing.T) {
 	a := newAgent("")
 	a.maps[0].ID++
@@ -271,7 +276,8 @@ func TestOfAgentElsewhere(t *testing.T) {
 	}
 }
 
-// TestOptions checks that a warning about the option expire is harmful only if the option would delete live connections.
+// TestOptions checks that a warning about the option expire is harmful only if the option would
+// delete live connections.
 func TestOptions(t *testing.T) {
 	list := Options([]option.MapConfig{
 		{Name: "early", Target: dir + "early", MapOptions: option.MapOptions{Timer: time.Hour, Expire: time.Minute}},
@@ -283,8 +289,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// TestGlobals checks that replicated global variables are a question until a field declares them local or the same on all
-// hosts.
+// TestGlobals checks that replicated global variables are a question until a field declares them
+// local or the same on all hosts.
 func TestGlobals(t *testing.T) {
 	for fields, want := range map[string]int{"": 1, "value[0:4]: local confirmed": 0, vouch: 0} {
 		a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "bss", Target: dir + "bss", MapOptions: option.MapOptions{Fields: fields}}}}
@@ -297,8 +303,8 @@ func TestGlobals(t *testing.T) {
 	}
 }
 
-// TestLocalCounter checks that a local field removes the finding about a port counter in a replicated map only if the field is
-// confirmed.
+// TestLocalCounter checks that a local field removes the finding about a port counter in a
+// replicated map only if the field is confirmed.
 func TestLocalCounter(t *testing.T) {
 	for _, does := range []code.Doing{code.Sends, code.MakesKeys, code.GoesRound} {
 		for kind, want := range map[string]int{"local": 1, "local confirmed": 0} {
@@ -313,8 +319,8 @@ func TestLocalCounter(t *testing.T) {
 	}
 }
 
-// TestGuessNamesItsAnswer checks that the advice about a guessed interface names the field that removes the advice. A rehearsal
-// as root does not change what the agent knows.
+// TestGuessNamesItsAnswer checks that the advice about a guessed interface names the field that
+// removes the advice. A rehearsal as root does not change what the agent knows.
 func TestGuessNamesItsAnswer(t *testing.T) {
 	const answer = "value.ifindex: same"
 	for fields, want := range map[string]int{"": 1, answer: 0} {

@@ -10,9 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Constants has copies of the .rodata sections of programs, by the ID of the kernel map. Loaders seldom pin these maps,
-// so an agent can open them only until it drops CAP_SYS_ADMIN. A copy stays true: the map is frozen and read-only for
-// programs, and a program that is loaded again gets a map with another ID.
+// Constants has copies of the .rodata sections of programs, by the ID of the kernel map. Loaders
+// seldom pin these maps, so an agent can open them only until it drops CAP_SYS_ADMIN. A copy stays
+// true: the map is frozen and read-only for programs, and a program that is loaded again gets a map
+// with another ID.
 type Constants map[uint32]constant
 
 // constant is a copy of the single element of a data section. It implements scan.Map.
@@ -27,7 +28,8 @@ func (c constant) Scan(_ context.Context, fn func(keys, values []byte, n int) er
 	return fn(binary.NativeEndian.AppendUint32(nil, 0), c.value, 1)
 }
 
-// ReadConstants copies the constants of the programs that use the replicated maps, as far as this process may open them.
+// ReadConstants copies the constants of the programs that use the replicated maps, as far as this
+// process may open them.
 func (s Setup) ReadConstants(ctx context.Context) Constants {
 	replicated, _ := s.replicated()
 	if len(replicated) == 0 {

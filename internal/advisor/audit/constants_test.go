@@ -27,15 +27,15 @@ func (k withoutSysAdmin) Describe(target string) (mapwatch.Description, error) {
 	return k.Kernel.Describe(target)
 }
 
-// addUnpinned adds a map that an audit finds only through the program. The fake kernel pins it in a directory that audits do
-// not search.
+// addUnpinned adds a map that an audit finds only through the program. The fake kernel pins it in a
+// directory that audits do not search.
 func (a *agent) addUnpinned(shape mapwatch.Shape) *fake.Map {
 	a.second, shape.Target = "/elsewhere/map", "/elsewhere/map"
 	return a.AddMap(shape)
 }
 
-// TestUnpinnedConstants checks that an agent answers queries about .rodata from the copy that it made at its start, and only
-// for the map that it copied.
+// TestUnpinnedConstants checks that an agent answers queries about .rodata from the copy that it
+// made at its start, and only for the map that it copied.
 func TestUnpinnedConstants(t *testing.T) {
 	load := func(a *agent, setting uint32, frozen bool) {
 		a.flows.SetUses(use(code.Reads))
@@ -76,8 +76,8 @@ func TestUnpinnedConstants(t *testing.T) {
 	}
 }
 
-// TestOldPinOfConstants checks that an old pin of .rodata is not compared after the program is reloaded, because it still has
-// the old constants.
+// TestOldPinOfConstants checks that an old pin of .rodata is not compared after the program is
+// reloaded, because it still has the old constants.
 func TestOldPinOfConstants(t *testing.T) {
 	constants := mapwatch.Shape{Target: dir + "constants", Name: "nat.rodata", Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1}
 	a, b := newAgent(""), newAgent("")

@@ -16,15 +16,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their maps differ. Members
-// of different releases compare digests, so the computation never changes.
+// Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their
+// maps differ. Members of different releases compare digests, so the computation never changes.
 //
-// An element has a raw form and a named form. The named form replaces the host's own interface indexes and hardware addresses
-// by the name of their interface. IP addresses are not replaced, because a NAT with another address breaks all connections.
+// An element has a raw form and a named form. The named form replaces the host's own interface
+// indexes and hardware addresses by the name of their interface. IP addresses are not replaced,
+// because a NAT with another address breaks all connections.
 //
-// Sums is a table of checksums, each a sum of hashes over all elements. It has one row for the keys, and one for each column of
-// the values. Each 32-bit word of a value belongs to one column. A row has four sums: the raw or named key, combined with the
-// raw or named column.
+// Sums is a table of checksums, each a sum of hashes over all elements. It has one row for the
+// keys, and one for each column of the values. Each 32-bit word of a value belongs to one column. A
+// row has four sums: the raw or named key, combined with the raw or named column.
 type Digest struct {
 	Shape      string   `json:"shape"`
 	Elements   int      `json:"elements"`
@@ -53,14 +54,16 @@ func (d Digest) sum(row int, key, value form) *uint64 {
 
 func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
 
-// lacksMostOf reports whether the other host's map is populated and this host's has less than half as many elements. An array
-// has the same number of elements on both hosts, so it counts as empty if all its values are zero.
+// lacksMostOf reports whether the other host's map is populated and this host's has less than half
+// as many elements. An array has the same number of elements on both hosts, so it counts as empty
+// if all its values are zero.
 func (d Digest) lacksMostOf(there Digest) bool {
 	blank := func(d Digest) bool { return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 }) }
 	return 2*d.Elements < there.Elements || d.Elements > 1 && blank(d) && !blank(there)
 }
 
-// identity has the interface indexes and hardware addresses of a host, which may appear in its maps of settings.
+// identity has the interface indexes and hardware addresses of a host, which may appear in its maps
+// of settings.
 type identity struct {
 	interfaces map[uint32]string // interfaces has the interface names by index.
 	addresses  map[string]string // addresses has the interface names by hardware address.
@@ -79,8 +82,8 @@ func (id identity) name(to, b []byte) []byte {
 	return to
 }
 
-// find returns the name of the interface whose hardware address or index begins at b[at], and the length of the match. n is 0
-// if nothing matches.
+// find returns the name of the interface whose hardware address or index begins at b[at], and the
+// length of the match. n is 0 if nothing matches.
 func (id identity) find(b []byte, at int) (name string, n int) {
 	const addressBytes = 6
 	if name := id.addresses[string(b[at:min(at+addressBytes, len(b))])]; name != "" {
@@ -108,7 +111,8 @@ func mix(h uint64) uint64 {
 	return h ^ h>>31
 }
 
-// digestOf computes the Digest of a whole map, using at most half a CPU. The scan does not mark elements of an LRU map as used.
+// digestOf computes the Digest of a whole map, using at most half a CPU. The scan does not mark
+// elements of an LRU map as used.
 func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	shape := m.Shape()
 	columns := min((shape.ValueBytes+wordBytes-1)/wordBytes, maxColumns)
@@ -153,7 +157,8 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	return d, err
 }
 
-// appendWords appends each nonzero 32-bit word of a value to the slice, with the word's index in the upper 32 bits.
+// appendWords appends each nonzero 32-bit word of a value to the slice, with the word's index in
+// the upper 32 bits.
 func appendWords(to []uint64, value []byte) []uint64 {
 	for at := 0; at < len(value); at += wordBytes {
 		var word [wordBytes]byte
@@ -164,7 +169,8 @@ func appendWords(to []uint64, value []byte) []uint64 {
 	return to
 }
 
-// meaning says how programs interpret the bytes of a map, and so which bytes a comparison of digests considers.
+// meaning says how programs interpret the bytes of a map, and so which bytes a comparison of
+// digests considers.
 type meaning struct {
 	valueBytes int
 	unread     map[int]bool // unread marks the words of the value on which no decision of a program depends.
@@ -208,8 +214,8 @@ func (m meaning) difference(here, there Digest) string {
 	return why
 }
 
-// firstDifference describes the first column in which the values of two maps differ, or returns "". Elements are matched by the
-// given form of their keys.
+// firstDifference describes the first column in which the values of two maps differ, or returns "".
+// Elements are matched by the given form of their keys.
 func (m meaning) firstDifference(here, there Digest, key form) string {
 	for column := range here.rows() - 1 {
 		read, isInterface := false, false

@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// TestProfileLocal checks that a profile removes the question about the maps that it declares local, and about no others.
+// TestProfileLocal checks that a profile removes the question about the maps that it declares
+// local, and about no others.
 func TestProfileLocal(t *testing.T) {
 	for name, questions := range map[string]int{"fc_v4_map": 0, "sessions": 1} {
 		a := newAgent("")
@@ -40,7 +41,8 @@ func TestProfileClock(t *testing.T) {
 	}
 }
 
-// TestUntranslatedNumber checks for a question if a value has two row numbers of one table, and only the first has a field.
+// TestUntranslatedNumber checks for a question if a value has two row numbers of one table, and
+// only the first has a field.
 func TestUntranslatedNumber(t *testing.T) {
 	const number = ": number in " + dir + "servers by value\n"
 	for second, want := range map[string]string{"": "value[4:8]" + number, "value[4:8]" + number: "", "value[4:8]: same": ""} {

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// unusedMaps returns a finding for each replicated map that no program uses. Unused maps that may hold a daemon's own state are
-// listed in ofDaemons instead.
+// unusedMaps returns a finding for each replicated map that no program uses. Unused maps that may
+// hold a daemon's own state are listed in ofDaemons instead.
 func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
 	used, names := make(map[uint32]bool), make(map[string]bool) // These sets have the IDs and the names of the maps that programs use.
 	// dirs has the pin directories of the replicated maps that programs use.
@@ -42,10 +42,12 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 		if slices.ContainsFunc(append(s.idsAt(strings.TrimSuffix(m.Target, "/*")), m.ids...), func(id uint32) bool { return used[id] }) {
 			continue
 		}
-		// A daemon may pin a map with its own state next to the maps of its programs. The map is taken for such a map if no
-		// program uses a replacement of the same name, and it has no options for connections.
+		// A daemon may pin a map with its own state next to the maps of its programs. The map is
+		// taken for such a map if no program uses a replacement of the same name, and it has no
+		// options for connections.
 		//
-		// HAZARD: the map may instead belong to a program that is not loaded. A rehearsal then counts its entries as surviving.
+		// HAZARD: the map may instead belong to a program that is not loaded. A rehearsal then
+		// counts its entries as surviving.
 		if dirs[path.Dir(m.Target)] && !names[m.shape.Name] && !s.Configs.IsLinked(&m.Parsed) && !m.HasFields() && m.Deletes != option.DeletesNewest {
 			ofDaemons = append(ofDaemons, m.Name)
 			continue
@@ -73,8 +75,8 @@ func idsOf(inner []string) (ids []uint32) {
 	return ids
 }
 
-// hasSessions reports whether a map clearly holds sessions: programs insert and read its elements, and also update their
-// timestamps, delete them by a timer, or fill them from replicated maps.
+// hasSessions reports whether a map clearly holds sessions: programs insert and read its elements,
+// and also update their timestamps, delete them by a timer, or fill them from replicated maps.
 func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	if !of.filled || !slices.ContainsFunc(of.uses, func(u code.Use) bool { return u.Does == code.Reads && !u.Key }) {
 		return false
@@ -91,11 +93,12 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	return advisor.HostLocalMember(key) == "" && !sample.IsStatistics(of.title()) && (refreshed || sample.Does(of.uses, code.DeletesByTimer) || copied && !counters)
 }
 
-// unnamedAllocators returns a finding for each queue or port counter that no option free names, although programs allocate from
-// it for elements of the replicated maps. It also returns the IDs of those maps.
+// unnamedAllocators returns a finding for each queue or port counter that no option free names,
+// although programs allocate from it for elements of the replicated maps. It also returns the IDs
+// of those maps.
 func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list finding.List, ids []uint32) {
-	// sources has, by map ID, the use that suggests that programs allocate from the map. A queue's type alone does not show
-	// that.
+	// sources has, by map ID, the use that suggests that programs allocate from the map. A queue's
+	// type alone does not show that.
 	sources := make(map[uint32]code.Use)
 	for _, u := range uses {
 		_, replicated := pins[u.Map]
@@ -104,8 +107,8 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 			sources[u.From.Map] = u
 		case u.Does == code.GoesRound && (!replicated || s.isUnconfirmedLocal(u.Member)) && u.First >= sample.LowestPort,
 			u.Does == code.GoesBetween:
-			// A counter whose bounds are in its own element, such as a NAT's port counter for each subscriber, needs the option
-			// free even if its map is replicated.
+			// A counter whose bounds are in its own element, such as a NAT's port counter for each
+			// subscriber, needs the option free even if its map is replicated.
 			sources[u.Map] = u
 		}
 	}
@@ -135,8 +138,9 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 	return list, ids
 }
 
-// isUnconfirmedLocal reports whether a struct member of a replicated map is declared local, so that each host keeps its own
-// value, without the word "confirmed" by which the user states that this is intended.
+// isUnconfirmedLocal reports whether a struct member of a replicated map is declared local, so that
+// each host keeps its own value, without the word "confirmed" by which the user states that this is
+// intended.
 func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 	return slices.ContainsFunc(s.Maps, func(m Map) bool {
 		return m.ids[0] == member.Map && slices.ContainsFunc(m.FieldList, func(f schema.Field) bool {
@@ -146,8 +150,8 @@ func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 	})
 }
 
-// allocatorFinding returns the finding about an allocator that the configuration lacks. Its setting is a line of the option
-// free, with a placeholder for the port.
+// allocatorFinding returns the finding about an allocator that the configuration lacks. Its setting
+// is a line of the option free, with a placeholder for the port.
 func allocatorFinding(program, target string, u code.Use) finding.Finding {
 	does, setting := "counts ports up in "+target, "free: "+target+"=PORT"
 	switch u.Does {
@@ -167,7 +171,8 @@ func (s Setup) targetOf(id uint32, name string) string {
 	return unshared{ProgramMap: mapwatch.ProgramMap{Name: name}, pins: s.pins()[id]}.target()
 }
 
-// hasNext reports whether a queue is not empty. This distinguishes a free list from a queue of events, which is usually empty.
+// hasNext reports whether a queue is not empty. This distinguishes a free list from a queue of
+// events, which is usually empty.
 func (s Setup) hasNext(target string) bool {
 	list, err := s.Kernel.FreeList(target)
 	if err != nil {

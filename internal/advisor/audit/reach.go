@@ -19,8 +19,9 @@ type tailCaller interface {
 	Callees(array uint32) ([]uint32, error)
 }
 
-// reach is the set of maps that are related to the replicated maps: the maps of the programs that use them, of the programs
-// that share a map with those programs, and of the programs before and after a tail call.
+// reach is the set of maps that are related to the replicated maps: the maps of the programs that
+// use them, of the programs that share a map with those programs, and of the programs before and
+// after a tail call.
 type reach struct {
 	maps   map[uint32]mapwatch.ProgramMap
 	inner  map[uint32][]uint32 // inner has the IDs of the inner maps of each outer map.
@@ -92,7 +93,8 @@ func (r reach) sorted() []mapwatch.ProgramMap {
 	})
 }
 
-// withInner extends uses, so that each use of an outer map also applies to those of its inner maps whose IDs are given.
+// withInner extends uses, so that each use of an outer map also applies to those of its inner maps
+// whose IDs are given.
 func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
 	for _, u := range uses {
 		for _, id := range r.inner[u.Map] {
@@ -104,8 +106,8 @@ func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
 	return uses
 }
 
-// pins returns the pins of kernel maps by map ID. It searches the directories of the configured pins, and the directories that
-// loaders use by default.
+// pins returns the pins of kernel maps by map ID. It searches the directories of the configured
+// pins, and the directories that loaders use by default.
 func (s Setup) pins() map[uint32][]string {
 	targets := s.Local.Pins()
 	for _, c := range s.Configs {
@@ -129,14 +131,15 @@ func (s Setup) pins() map[uint32][]string {
 	return byID
 }
 
-// opensByID reports whether the agent may open maps that have no pin. The agent keeps CAP_SYS_ADMIN only if its initial
-// configuration has such a target, so a reload cannot add the first such target.
+// opensByID reports whether the agent may open maps that have no pin. The agent keeps CAP_SYS_ADMIN
+// only if its initial configuration has such a target, so a reload cannot add the first such target.
 func (s Setup) opensByID() bool {
 	return slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return !path.IsAbs(c.Target) || option.IsInner(c.Target) })
 }
 
-// pinCommand returns a command that pins a map where Setup.pins finds it. The BPF file system refuses dots in names. The
-// command replaces the pin of an earlier load, and the suffix keeps it from replacing a pin of a loader.
+// pinCommand returns a command that pins a map where Setup.pins finds it. The BPF file system
+// refuses dots in names. The command replaces the pin of an earlier load, and the suffix keeps it
+// from replacing a pin of a loader.
 func pinCommand(id uint32, name string) string {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
@@ -147,7 +150,8 @@ func pinCommand(id uint32, name string) string {
 	return fmt.Sprintf("rm -f %[1]s; bpftool map pin id %[2]d %[1]s", "/sys/fs/bpf/"+cmp.Or(name, "map")+"_pin", id)
 }
 
-// pinFirst returns a remedy that tells the user to pin a map, or "" if the agent can already open the map.
+// pinFirst returns a remedy that tells the user to pin a map, or "" if the agent can already open
+// the map.
 func (s Setup) pinFirst(id uint32, name, target string) string {
 	if path.IsAbs(target) || s.opensByID() {
 		return ""

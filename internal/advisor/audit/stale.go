@@ -12,13 +12,14 @@ type Replacement struct {
 	ID      uint32 // ID identifies the kernel map that the program uses.
 }
 
-// Replacements returns the replacement of each stale replicated map, keyed by the stale map's ID. A map is stale if no program
-// uses it, and a program uses an unreplicated map with the same name, type, key size and value size. The capacity may differ,
-// because programs are often reloaded to enlarge a map. A map that was found by its name is also stale while a program uses any
-// other map of that name. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
+// Replacements returns the replacement of each stale replicated map, keyed by the stale map's ID. A
+// map is stale if no program uses it, and a program uses an unreplicated map with the same name,
+// type, key size and value size. The capacity may differ, because programs are often reloaded to
+// enlarge a map. A map that was found by its name is also stale while a program uses any other map
+// of that name. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
 //
-// HAZARD: without CAP_SYS_ADMIN, a map that programs reach only through an outer map looks unused. It then counts as stale if a
-// program directly uses another map of the same name.
+// HAZARD: without CAP_SYS_ADMIN, a map that programs reach only through an outer map looks unused.
+// It then counts as stale if a program directly uses another map of the same name.
 func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicated []mapwatch.Shape) map[uint32]Replacement {
 	unused, ours := make(map[uint32]mapwatch.Shape), make(map[uint32]bool)
 	for _, s := range replicated {

@@ -6,7 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestReplacements checks that an unused map is stale only if a program uses an unreplicated map of the same name and shape.
+// TestReplacements checks that an unused map is stale only if a program uses an unreplicated map of
+// the same name and shape.
 func TestReplacements(t *testing.T) {
 	type use = mapwatch.ProgramMap
 	hash := func(id uint32, name string, key, value int) use {

@@ -16,17 +16,18 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Survey is a member's description of its kernel maps, which another member requests for a rehearsal. The JSON names are a
-// contract.
+// Survey is a member's description of its kernel maps, which another member requests for a
+// rehearsal. The JSON names are a contract.
 type Survey struct {
 	Shared   []string  `json:"shared"` // Shared has the targets of the maps that the member replicates.
 	Suspects []Suspect `json:"suspects"`
 	Digest   Digest    `json:"digest"` // Digest describes the map that the query named.
 }
 
-// Suspect describes bytes of a replicated map that seem to be valid on one host only. The other member reports them because
-// values that a daemon writes reveal this only on the daemon's host. If Settings is empty, the whole map is suspect, and
-// Evidence continues a sentence that begins with the map's name.
+// Suspect describes bytes of a replicated map that seem to be valid on one host only. The other
+// member reports them because values that a daemon writes reveal this only on the daemon's host. If
+// Settings is empty, the whole map is suspect, and Evidence continues a sentence that begins with
+// the map's name.
 type Suspect struct {
 	Map      string   `json:"map"`
 	Evidence string   `json:"evidence"`
@@ -36,7 +37,8 @@ type Suspect struct {
 // unusedEvidence is part of the protocol between members, because Compare recognizes this exact text.
 const unusedEvidence = "is used by no program: check that its target is not an old pin"
 
-// Answer answers another member's Ask. It reads only the replicated maps and the maps that are related to them.
+// Answer answers another member's Ask. It reads only the replicated maps and the maps that are
+// related to them.
 func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err error) {
 	if probe, mapName, is := strings.Cut(name, probeMark); is {
 		return s.answerProbe(ctx, probe, mapName)
@@ -56,8 +58,9 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
-		// No program here uses these maps, so each holds a daemon's own state or is left over from an earlier load. The asking
-		// member decides: if its programs use the map, the pin on this host is a leftover.
+		// No program here uses these maps, so each holds a daemon's own state or is left over from
+		// an earlier load. The asking member decides: if its programs use the map, the pin on this
+		// host is a leftover.
 		for _, name := range r.ofDaemons {
 			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
 		}
@@ -68,9 +71,9 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	return answer, ctx.Err()
 }
 
-// digestRelated returns the Digest of a map that is related to the replicated maps; see reach. A name may stand for several
-// equal maps, as when a program is loaded once for each interface. A pin that no program is known to use is the last resort,
-// because it may be left over from an earlier load.
+// digestRelated returns the Digest of a map that is related to the replicated maps; see reach. A name
+// may stand for several equal maps, as when a program is loaded once for each interface. A pin that no
+// program is known to use is the last resort, because it may be left over from an earlier load.
 func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, error) {
 	programs, err := s.Kernel.Programs()
 	replicated, _ := s.replicated()
@@ -98,7 +101,8 @@ func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, err
 	return first, err
 }
 
-// digestUnshared returns the Digest of a map that is not replicated. For .rodata, it reads the copy in Setup.Constants.
+// digestUnshared returns the Digest of a map that is not replicated. For .rodata, it reads the copy
+// in Setup.Constants.
 func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) {
 	if copied, has := s.Constants[of.ID]; has {
 		return s.digest(ctx, copied)

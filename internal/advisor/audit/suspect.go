@@ -14,16 +14,17 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// Neither host can judge host-specific bytes alone. A standby's map is empty, or has the times and interface indexes of the
-// active host, whose agent usually may not read programs. So a rehearsal finds the suspect bytes on this host, and lets the
-// other member examine their values.
+// Neither host can judge host-specific bytes alone. A standby's map is empty, or has the times and
+// interface indexes of the active host, whose agent usually may not read programs. So a rehearsal
+// finds the suspect bytes on this host, and lets the other member examine their values.
 
-// probeMark is part of the protocol between members. The name in an Ask can consist of a field to examine (the probe), this
-// mark, and the name of a replicated map. The answer then has one Suspect, whose evidence is a sample.Opinion in JSON. An
-// earlier release answers that it has no such map.
+// probeMark is part of the protocol between members. The name in an Ask can consist of a field to
+// examine (the probe), this mark, and the name of a replicated map. The answer then has one Suspect,
+// whose evidence is a sample.Opinion in JSON. An earlier release answers that it has no such map.
 const probeMark = " of map "
 
-// suspectBytes returns a finding that asks about bytes of a map. Each answer is a configuration line that resolves it.
+// suspectBytes returns a finding that asks about bytes of a map. Each answer is a configuration
+// line that resolves it.
 func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
 		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
@@ -31,9 +32,9 @@ func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 
 const unaccounted = ", and the map's 'fields' do not account for that"
 
-// missingField returns the finding about bytes that may be host-specific, such as a timestamp, and that the option fields does
-// not declare. answers are the configuration lines to offer. If answers is nil, the finding recommends no setting and leaves
-// the choice to the user.
+// missingField returns the finding about bytes that may be host-specific, such as a timestamp, and
+// that the option fields does not declare. answers are the configuration lines to offer. If answers
+// is nil, the finding recommends no setting and leaves the choice to the user.
 func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	either := sample.Answers(f)
 	if answers != nil {
@@ -53,9 +54,10 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	return found
 }
 
-// examine tests whether this host's values, in the bytes that probe names, look like probe's kind: timestamps or interface
-// indexes. It samples the kernel map anew, because the sampler of m can have the layout of replicated entries instead of the
-// layout of elements. If watch is true, examine waits to see whether possible timestamps move with the clock.
+// examine tests whether this host's values, in the bytes that probe names, look like probe's kind:
+// timestamps or interface indexes. It samples the kernel map anew, because the sampler of m can
+// have the layout of replicated entries instead of the layout of elements. If watch is true,
+// examine waits to see whether possible timestamps move with the clock.
 func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch bool) sample.Opinion {
 	targets := []string{m.Target}
 	if option.IsInner(m.Target) {
@@ -92,15 +94,16 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
 }
 
-// weigh returns the finding about bytes that may be host-specific, or nil if the values on both hosts leave no question.
+// weigh returns the finding about bytes that may be host-specific, or nil if the values on both
+// hosts leave no question.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
 	o, own := s.examine(ctx, m, probe, false), true
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
-		// The other member gave no usable answer. This host's values may be copies that hold the other host's times and
-		// interface indexes, so their failure to fit this host proves nothing.
+		// The other member gave no usable answer. This host's values may be copies that hold the other
+		// host's times and interface indexes, so their failure to fit this host proves nothing.
 		o.Support = max(o.Support, sample.Silent)
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
 		o, own = there, false
@@ -147,9 +150,10 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 	return list
 }
 
-// offerOneLine lets the user answer all questions about a map's key, or about its value, with one configuration line such as
-// "value: same". It prepends that line to the answers of each finding. It does so only if there are several findings, and the
-// first answer to each either declares the bytes the same on all hosts or confirms a field that is already local.
+// offerOneLine lets the user answer all questions about a map's key, or about its value, with one
+// configuration line such as "value: same". It prepends that line to the answers of each finding.
+// It does so only if there are several findings, and the first answer to each either declares the
+// bytes the same on all hosts or confirms a field that is already local.
 func (m Map) offerOneLine(list finding.List, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
 	var about []*finding.Finding

@@ -15,7 +15,8 @@ import (
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
-// withMembers returns a host with the given uptime, whose map flows has values with the named 64-bit members.
+// withMembers returns a host with the given uptime, whose map flows has values with the named
+// 64-bit members.
 func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
 	value := layout.Layout{Kind: layout.Struct, Type: "struct session", Bytes: 8 * len(names)}
 	for i, name := range names {
@@ -32,8 +33,8 @@ func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
 	return a, s
 }
 
-// TestTimeOrIdentifier covers a daemon that writes numbers as large as the clock. Only numbers that advance with the clock get
-// the kind time as their first answer.
+// TestTimeOrIdentifier covers a daemon that writes numbers as large as the clock. Only numbers that
+// advance with the clock get the kind time as their first answer.
 func TestTimeOrIdentifier(t *testing.T) {
 	const uptime, subscriber = 400*time.Hour + 1234567, 262_010_000_000_001
 	for name, test := range map[string]struct {
@@ -79,8 +80,8 @@ func TestTimeOrIdentifier(t *testing.T) {
 	}
 }
 
-// TestOneLineForAllChoices checks that one line resolves all questions about a value, if the first answer to each is the kind
-// same.
+// TestOneLineForAllChoices checks that one line resolves all questions about a value, if the first
+// answer to each is the kind same.
 func TestOneLineForAllChoices(t *testing.T) {
 	var names []string
 	var uses []code.Use

@@ -9,7 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// queryMaps queries the live members for a summary of their maps, and records how long each takes to notice a new connection.
+// queryMaps queries the live members for a summary of their maps, and records how long each takes
+// to notice a new connection.
 func (r *run) queryMaps(ctx context.Context) error {
 	summaries := r.view.Summaries(ctx)
 	for _, t := range r.tallies {
@@ -32,8 +33,8 @@ func (r *run) queryMaps(ctx context.Context) error {
 	return nil
 }
 
-// hasConnections reports whether a map has entries and its options mark them as connections. Other maps, such as a blocklist,
-// are scanned less often when idle, but that delay loses no connection.
+// hasConnections reports whether a map has entries and its options mark them as connections. Other
+// maps, such as a blocklist, are scanned less often when idle, but that delay loses no connection.
 func (r *run) hasConnections(m gossip.MapView) bool {
 	return m.Entries > 0 && slices.ContainsFunc(r.order, func(c option.Parsed) bool {
 		return c.Name == m.Name && (c.IdleTimeout > 0 || c.DeclaresActivity() || r.order.IsLinked(&c))

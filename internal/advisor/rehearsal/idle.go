@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// cleanupDelay is the slack for a program's cleanup and its agent. An element may be idle for twice the timeout plus this delay
-// before the timeout is questioned.
+// cleanupDelay is the slack for a program's cleanup and its agent. An element may be idle for twice
+// the timeout plus this delay before the timeout is questioned.
 const cleanupDelay = 10 * time.Second
 
 // idleness records the longest time for which a member has kept an idle connection in one map.
@@ -19,9 +19,10 @@ type idleness struct {
 	deadlines bool // deadlines is true if some timestamp was in the future, which shows that the map stores deadlines.
 }
 
-// noteIdle records how long the connection that is being counted (r.path) has been idle. A dependent element may stay idle for
-// as long as its parents are in use, so its own idle time says nothing. It is measured only if it links to further elements, as
-// the two directions of a connection link to each other. The most recent use of any of them then counts.
+// noteIdle records how long the connection that is being counted (r.path) has been idle. A
+// dependent element may stay idle for as long as its parents are in use, so its own idle time says
+// nothing. It is measured only if it links to further elements, as the two directions of a
+// connection link to each other. The most recent use of any of them then counts.
 func (r *run) noteIdle(t *tally) {
 	m, parts := r.path[0].in, r.path
 	kept := r.order.IsKept(m.Name)
@@ -42,8 +43,8 @@ func (r *run) noteIdle(t *tally) {
 	t.idle[m.Name] = idleness{max(before.longest, idle+t.member.ClockOffset), before.deadlines || ahead}
 }
 
-// askIdle adds a question if the member keeps idle connections much longer than the map's idle-timeout or timer. A failover
-// would delete such connections.
+// askIdle adds a question if the member keeps idle connections much longer than the map's
+// idle-timeout or timer. A failover would delete such connections.
 func (t *tally) askIdle(m *Map) {
 	idle := t.idle[m.Name]
 	if idle.deadlines || t.State != gossip.StateAlive { // The entries of a dead member age, whatever its program would do.

@@ -14,8 +14,8 @@ func (m *fakeMap) Idle(e crdt.Entry) (time.Duration, bool) {
 	return idle, known
 }
 
-// TestIdle checks for a question if the owner keeps an idle connection much longer than the configured timeout, and checks the
-// line that the question offers.
+// TestIdle checks for a question if the owner keeps an idle connection much longer than the
+// configured timeout, and checks the line that the question offers.
 func TestIdle(t *testing.T) {
 	const long = 10 * time.Minute
 	partner := func(idle time.Duration) func(*fakeView, *fakeMap) {

@@ -12,20 +12,23 @@ import (
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
-// Under traffic, some entry is always in flight, and a cleanup on this host has often just deleted a copy that the agent
-// writes again. No configuration prevents these brief gaps, so the verdict is no only if an entry stays missing.
+// Under traffic, some entry is always in flight, and a cleanup on this host has often just deleted
+// a copy that the agent writes again. No configuration prevents these brief gaps, so the verdict is
+// no only if an entry stays missing.
 
 const (
-	// maxWait is how long a rehearsal waits for one kind of obstacle to clear. It covers several scans and polls.
+	// maxWait is how long a rehearsal waits for one kind of obstacle to clear. It covers several
+	// scans and polls.
 	maxWait = 15 * time.Second
-	// steady is how long a restored element must stay in the map, because a cleanup that keeps deleting it does break its
-	// connection.
+	// steady is how long a restored element must stay in the map, because a cleanup that keeps
+	// deleting it does break its connection.
 	steady = 2 * time.Second
 	// The pause between two checks doubles from firstPause to longestPause.
 	firstPause, longestPause = 16 * time.Millisecond, 256 * time.Millisecond
 )
 
-// await repeats check until it returns false or an error, or until maxWait has passed since began. It returns the last result.
+// await repeats check until it returns false or an error, or until maxWait has passed since began.
+// It returns the last result.
 func await(ctx context.Context, began time.Time, check func() (left bool, err error)) (left bool, err error) {
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		if left, err = check(); !left || err != nil || time.Since(began) >= maxWait {
@@ -37,7 +40,8 @@ func await(ctx context.Context, began time.Time, check func() (left bool, err er
 	}
 }
 
-// postponed is a connection whose obstacle may be temporary: one of its elements is in the store, but not in the kernel map.
+// postponed is a connection whose obstacle may be temporary: one of its elements is in the store,
+// but not in the kernel map.
 type postponed struct {
 	of      *tally
 	mapName string
@@ -46,7 +50,8 @@ type postponed struct {
 	seen    time.Time // seen is when a check last found an obstacle.
 }
 
-// postpone queues the connection in r.path for awaitPostponed if its obstacle may be temporary, and reports whether it did.
+// postpone queues the connection in r.path for awaitPostponed if its obstacle may be temporary, and
+// reports whether it did.
 func (r *run) postpone(t *tally, why cause) bool {
 	if why.kind != KindRemoved && why.kind != KindLate || len(r.postponed) >= maxLate ||
 		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has already waited for late entries.
@@ -57,10 +62,12 @@ func (r *run) postpone(t *tally, why cause) bool {
 	return true
 }
 
-// awaitPostponed counts each postponed connection once its obstacle has cleared, or when the wait times out.
+// awaitPostponed counts each postponed connection once its obstacle has cleared, or when the wait
+// times out.
 //
-// A connection that its owner deletes during the wait is normally left out, because this host's cleanup was merely
-// earlier. If most connections of a map are deleted before their copies are restored, they count as lost.
+// A connection that its owner deletes during the wait is normally left out, because this host's
+// cleanup was merely earlier. If most connections of a map are deleted before their copies are
+// restored, they count as lost.
 func (r *run) awaitPostponed(ctx context.Context) error {
 	ended := make(map[string][]postponed)
 	_, err := await(ctx, time.Now(), func() (bool, error) {
@@ -95,7 +102,8 @@ func (r *run) awaitPostponed(ctx context.Context) error {
 	return err
 }
 
-// firstElement returns the element with which a postponed connection begins, unless the connection has ended.
+// firstElement returns the element with which a postponed connection begins, unless the connection
+// has ended.
 func (r *run) firstElement(p postponed) (first element, exists bool) {
 	if first.in = r.mapNamed(p.mapName); first.in.Store == nil { // A reload has removed the map.
 		return first, false
@@ -117,8 +125,9 @@ func (r *run) recheck(p *postponed, first element) bool {
 	return p.why.kind == KindLate || time.Since(p.seen) >= steady
 }
 
-// awaitBehind waits for the other live members to work off the keys that they report as pending, because their latest changes
-// may be missing here until then. It records in tally.behind how many keys remain.
+// awaitBehind waits for the other live members to work off the keys that they report as pending,
+// because their latest changes may be missing here until then. It records in tally.behind how many
+// keys remain.
 func (r *run) awaitBehind(ctx context.Context) error {
 	_, err := await(ctx, time.Now(), func() (left bool, _ error) {
 		for _, m := range r.view.Members() {
@@ -127,8 +136,8 @@ func (r *run) awaitBehind(ctx context.Context) error {
 				continue
 			}
 			for name := range t.member.Missing {
-				// Entries that only wait for capacity in the member's kernel map are left out. Its programs cannot have used
-				// them.
+				// Entries that only wait for capacity in the member's kernel map are left out. Its
+				// programs cannot have used them.
 				keys := m.Missing[name].Waiting - m.Room[name].Waiting
 				if before, checked := t.behind[name]; !checked || before > 0 {
 					t.behind[name], left = keys, left || keys > 0
@@ -140,8 +149,8 @@ func (r *run) awaitBehind(ctx context.Context) error {
 	return err
 }
 
-// awaitHealthy waits for this host to become healthy and ready, which takes a moment after a reload. It does not wait if an
-// obstacle has already decided a rehearsal.
+// awaitHealthy waits for this host to become healthy and ready, which takes a moment after a
+// reload. It does not wait if an obstacle has already decided a rehearsal.
 func (r *run) awaitHealthy(ctx context.Context) error {
 	unwell := func() bool { return len(r.host.Findings.With(finding.Unhealthy|finding.NotReady)) > 0 }
 	for _, t := range r.tallies {

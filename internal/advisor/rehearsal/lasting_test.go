@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
-// TestObstaclesMustLast checks that an obstacle that clears within seconds does not fail a rehearsal, and that a recurring
-// obstacle does.
+// TestObstaclesMustLast checks that an obstacle that clears within seconds does not fail a
+// rehearsal, and that a recurring obstacle does.
 func TestObstaclesMustLast(t *testing.T) {
 	const slow = 6 * time.Second // A busy host may need this long.
 	newEntry := map[string][]crdt.Entry{"flows": {entry("there", 10, 1)}}

@@ -16,7 +16,8 @@ import (
 // maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
 const maxLate = 64 << 10
 
-// lateEntries are the entries of one map whose traffic the rehearsed member handles, and that have not arrived on this host yet.
+// lateEntries are the entries of one map whose traffic the rehearsed member handles, and that have
+// not arrived on this host yet.
 type lateEntries struct {
 	missing map[string]crdt.Entry // missing has the entries that this member lacks, by key. A counted entry is zeroed.
 	stale   map[string]crdt.Entry // stale has the entries of which this member has an older version, by key.
@@ -24,7 +25,8 @@ type lateEntries struct {
 	oldest  int64                 // oldest is the wall time at which the oldest of these entries was written.
 }
 
-// queryLate queries each live member for the entries whose traffic it handles, and notes those that have not arrived here.
+// queryLate queries each live member for the entries whose traffic it handles, and notes those that
+// have not arrived here.
 func (r *run) queryLate(ctx context.Context) error {
 	began := time.Now()
 	for _, t := range r.tallies {
@@ -63,8 +65,9 @@ func (r *run) queryLateIn(ctx context.Context, t *tally, name string) error {
 	})
 }
 
-// lag reports whether the store is behind the entry e. missing means that the store has no live entry for the key, and stale
-// that it has an older version. Both are false if e would lose against the store's version.
+// lag reports whether the store is behind the entry e. missing means that the store has no live
+// entry for the key, and stale that it has an older version. Both are false if e would lose against
+// the store's version.
 func lag(s Store, e crdt.Entry) (missing, stale bool) {
 	slot, known := s.Find(e.Key)
 	if !known {
@@ -103,8 +106,9 @@ func (t *tally) addLate(m *Map, entries []crdt.Entry, carriers gossip.Carriers) 
 	}
 }
 
-// awaitLate gives entries that are in flight the time to arrive. An entry that its member has deleted or dropped
-// meanwhile may never be sent, so the member is queried again about the entries that are left.
+// awaitLate gives entries that are in flight the time to arrive. An entry that its member has
+// deleted or dropped meanwhile may never be sent, so the member is queried again about the entries
+// that are left.
 func (r *run) awaitLate(ctx context.Context) error {
 	removeArrived := func() (left bool, err error) {
 		for _, t := range r.tallies {
@@ -136,8 +140,9 @@ func (r *run) awaitLate(ctx context.Context) error {
 	return err
 }
 
-// keepOnly reduces l to the entries that an earlier query had also reported as not arrived. Newer entries are merely in flight.
-// It removes nothing if several entries of the earlier query never arrived, because replication is then stalled.
+// keepOnly reduces l to the entries that an earlier query had also reported as not arrived. Newer
+// entries are merely in flight. It removes nothing if several entries of the earlier query never
+// arrived, because replication is then stalled.
 func (l *lateEntries) keepOnly(earlier *lateEntries) {
 	isNew := func(key string, _ crdt.Entry) bool {
 		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil
@@ -162,7 +167,8 @@ func (l *lateEntries) removeArrived(m *Map) {
 	}
 }
 
-// writtenAt returns the wall time at which an entry was written or, for a pre-existing element, first seen by an agent.
+// writtenAt returns the wall time at which an entry was written or, for a pre-existing element,
+// first seen by an agent.
 func writtenAt(e crdt.Entry) int64 {
 	if at, found := e.Version.Time.FoundAt(); found {
 		return at
@@ -170,7 +176,8 @@ func writtenAt(e crdt.Entry) int64 {
 	return e.Version.Time.Wall
 }
 
-// walkLate counts the connections whose first element belongs to the named map and has not arrived here yet.
+// walkLate counts the connections whose first element belongs to the named map and has not arrived
+// here yet.
 func (r *run) walkLate(ctx context.Context, name string) error {
 	for _, t := range r.tallies {
 		late := t.late[name]

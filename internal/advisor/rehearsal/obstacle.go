@@ -21,8 +21,8 @@ import (
 type Obstacle struct {
 	Map  string `json:"map"`  // Map is empty if the obstacle concerns the whole host.
 	Kind string `json:"kind"` // Kind is one of the Kind constants.
-	// Ends counts the connections that this obstacle would break. No connection is counted under two obstacles. Ends is 0 if
-	// the number is unknown, or if the harm comes later.
+	// Ends counts the connections that this obstacle would break. No connection is counted under
+	// two obstacles. Ends is 0 if the number is unknown, or if the harm comes later.
 	Ends int    `json:"ends"`
 	Text string `json:"text"` // Text gives the cause and the remedy.
 }
@@ -54,7 +54,8 @@ const (
 // cause identifies an Obstacle, without its count of connections and its text.
 type cause struct{ mapName, kind, detail string }
 
-// conclude completes the Rehearsal of a member: it adds the obstacles that concern whole maps, and writes the text of each.
+// conclude completes the Rehearsal of a member: it adds the obstacles that concern whole maps, and
+// writes the text of each.
 func (r *run) conclude(t *tally) Rehearsal {
 	for name, entries := range t.unknown {
 		if !r.countedElsewhere(name) {
@@ -94,8 +95,8 @@ func (r *run) conclude(t *tally) Rehearsal {
 	return t.Rehearsal
 }
 
-// foldNames merges the obstacles of a map that lacks three or more interfaces or rows, because a wrong field yields an
-// obstacle for each value.
+// foldNames merges the obstacles of a map that lacks three or more interfaces or rows, because a
+// wrong field yields an obstacle for each value.
 func foldNames(all []Obstacle) []Obstacle {
 	for i := 0; i < len(all); i++ {
 		first, ends := all[i], 0
@@ -156,8 +157,9 @@ func (r *run) noteMap(t *tally, m *Map) {
 	}
 }
 
-// AddFindings adds to each rehearsal an obstacle or a question for each finding that can cost connections, unless
-// the rehearsal has it. configs has the targets of the maps. AddFindings reports whether it has added any.
+// AddFindings adds to each rehearsal an obstacle or a question for each finding that can cost
+// connections, unless the rehearsal has it. configs has the targets of the maps. AddFindings
+// reports whether it has added any.
 func AddFindings(to []Rehearsal, findings finding.List, configs option.Set) (added bool) {
 	for i := range to {
 		added = addFindings(&to[i], findings, configs) || added
@@ -166,7 +168,8 @@ func AddFindings(to []Rehearsal, findings finding.List, configs option.Set) (add
 }
 
 func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (added bool) {
-	// Sampling and code analysis can describe the same missing fields in different words, so only one report is kept.
+	// Sampling and code analysis can describe the same missing fields in different words, so only
+	// one report is kept.
 	sampled := make(map[string]bool)
 	for _, o := range to.Obstacles {
 		sampled[o.Map] = sampled[o.Map] || o.Kind == KindFields
@@ -279,12 +282,14 @@ func (r *run) explain(t *tally, why cause) string {
 	return why.detail
 }
 
-// dangles reports whether line i of the option keeps of m seems to be wrong. That is so if the keys that it builds have
-// repeatedly found no element and never found one, while the dependent map has elements without a parent.
+// dangles reports whether line i of the option keeps of m seems to be wrong. That is so if the keys
+// that it builds have repeatedly found no element and never found one, while the dependent map has
+// elements without a parent.
 //
-// Two cases are excused. In a profile, lines that build the same key are alternatives, for example into one map for TCP and one
-// for UDP, so one working line is enough. And a link from a map to itself is accepted if the same link works in the map for the
-// other version of IP: a program may store both directions of an IPv4 connection, but only one for IPv6.
+// Two cases are excused. In a profile, lines that build the same key are alternatives, for example
+// into one map for TCP and one for UDP, so one working line is enough. And a link from a map to
+// itself is accepted if the same link works in the map for the other version of IP: a program may
+// store both directions of an IPv4 connection, but only one for IPv6.
 func (r *run) dangles(m *Map, i int) bool {
 	link := m.Compiled[i]
 	for _, c := range r.order {

@@ -13,12 +13,13 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// Rehearsal says what would happen to the connections of another host if that host died now: whether the programs of this host
-// would find them. The JSON names are a contract.
+// Rehearsal says what would happen to the connections of another host if that host died now:
+// whether the programs of this host would find them. The JSON names are a contract.
 type Rehearsal struct {
 	Host  string `json:"host"`  // Host is the node ID of the other host.
 	State string `json:"state"` // State is the member's state: alive, suspect, dead or left.
-	// Counted is the unit of the numbers: "connections", "entries" (no map has keeps) or "connections and other entries".
+	// Counted is the unit of the numbers: "connections", "entries" (no map has keeps) or
+	// "connections and other entries".
 	Counted   string     `json:"counted"`
 	Total     int        `json:"total"`     // Total is how many connections the other host has.
 	GoOn      int        `json:"go_on"`     // GoOn is how many of them would survive on this host.
@@ -31,8 +32,9 @@ type Rehearsal struct {
 	Questions []Question `json:"questions"`
 	ReadCode  bool       `json:"read_code"` // ReadCode is true if the code of the programs was read.
 
-	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A crash would lose any
-	// connection that is more recent, whatever the verdict. MapDelays has that delay for each map.
+	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A
+	// crash would lose any connection that is more recent, whatever the verdict. MapDelays has that
+	// delay for each map.
 	NoticeDelay float64            `json:"notice_delay_seconds,omitempty"`
 	MapDelays   map[string]float64 `json:"map_notice_delay_seconds,omitempty"`
 }
@@ -70,8 +72,8 @@ type tally struct {
 	summaries []gossip.MapView
 	findings  finding.List
 	ends      map[cause]int // ends counts the connections that each cause would break.
-	// moot counts the connections that are ignored because they refer to a table row that no failover needs, such as a removed
-	// backend.
+	// moot counts the connections that are ignored because they refer to a table row that no
+	// failover needs, such as a removed backend.
 	moot    int
 	late    map[string]*lateEntries // late is keyed by map name.
 	behind  map[string]int          // behind counts, for each map, the keys that the member's agent is still processing.
@@ -79,8 +81,9 @@ type tally struct {
 	unknown map[string]int          // unknown counts the member's entries in each map that this host has never had.
 }
 
-// Select returns the members to rehearse for, sorted by node ID: the member with the given name or, if name is empty, all other
-// members that are alive, suspect or absent. It fails only if no other member has the name.
+// Select returns the members to rehearse for, sorted by node ID: the member with the given name or,
+// if name is empty, all other members that are alive, suspect or absent. It fails only if no other
+// member has the name.
 func Select(members []gossip.Member, self, name string) ([]gossip.Member, error) {
 	selected := make(map[string]gossip.Member)
 	var others []string
@@ -111,8 +114,8 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 	return nil, fmt.Errorf("no member is named %q: name one of %s", name, strings.Join(others, ", "))
 }
 
-// Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million entries, and waits for
-// temporary obstacles to clear. It fails only if the view fails or ctx is done.
+// Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million
+// entries, and waits for temporary obstacles to clear. It fails only if the view fails or ctx is done.
 func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehearsal, err error) {
 	r := run{view: view, tallies: make(map[string]*tally), unused: make(map[string]bool), overflow: make(map[string]int),
 		counted: make(map[string][]uint64), dangling: make(map[linkID]int), begins: make(map[string]int), maps: make(map[string]*Map)}
@@ -126,8 +129,8 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
 		r.unused[f.Map] = true
 	}
-	// This member also reports the maps that its programs have replaced by another kernel map. The audit misses such a map if
-	// its replicated entries have other sizes than its elements.
+	// This member also reports the maps that its programs have replaced by another kernel map. The
+	// audit misses such a map if its replicated entries have other sizes than its elements.
 	for _, m := range view.Members() {
 		for name, why := range m.Unbacked {
 			if m.Self && why == gossip.UnbackedStale {
@@ -193,8 +196,8 @@ func (r *run) mapNamed(name string) *Map {
 	return m
 }
 
-// linkOrder sorts the maps so that each comes before the maps that it refers to. The walk then meets each connection at its
-// first element.
+// linkOrder sorts the maps so that each comes before the maps that it refers to. The walk then
+// meets each connection at its first element.
 func linkOrder(configs option.Set) (order option.Set) {
 	rest := slices.Clone(configs)
 	for len(rest) > 0 {
@@ -207,8 +210,8 @@ func linkOrder(configs option.Set) (order option.Set) {
 	return order
 }
 
-// unit returns the value of Rehearsal.Counted. Elements of several maps form one connection only if the option keeps links
-// them.
+// unit returns the value of Rehearsal.Counted. Elements of several maps form one connection only if
+// the option keeps links them.
 func unit(configs option.Set) string {
 	linked := 0
 	for _, c := range configs {
@@ -253,7 +256,8 @@ func (r *run) countUnknown(ctx context.Context) error {
 	return nil
 }
 
-// add adds connections to the total. They count as surviving if the cause is zero, and as lost otherwise.
+// add adds connections to the total. They count as surviving if the cause is zero, and as lost
+// otherwise.
 func (t *tally) add(why cause, connections int) {
 	t.Total += connections
 	if why.kind == "" {
@@ -263,5 +267,6 @@ func (t *tally) add(why cause, connections int) {
 	}
 }
 
-// note records an obstacle without a count, because it breaks no connection at once or an unknown number of them.
+// note records an obstacle without a count, because it breaks no connection at once or an unknown
+// number of them.
 func (t *tally) note(why cause) { t.ends[why] += 0 }

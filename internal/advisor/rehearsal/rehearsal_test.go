@@ -40,7 +40,8 @@ type fakeView struct {
 	beforeRead func() bool // beforeRead returns false to stop the replicator.
 }
 
-// fakeMap has an element for each entry, unless the test marks an exception. Its links use an entry's value as the key.
+// fakeMap has an element for each entry, unless the test marks an exception. Its links use an
+// entry's value as the key.
 type fakeMap struct {
 	Map
 	*crdt.Store
@@ -136,7 +137,8 @@ func (m *fakeMap) merge(t *testing.T, e crdt.Entry) {
 	}
 }
 
-// add adds a map with the given number of entries from the other host. Unless keeps is "", they refer to the map of that name.
+// add adds a map with the given number of entries from the other host. Unless keeps is "", they
+// refer to the map of that name.
 func (v *fakeView) add(t *testing.T, name string, entries uint32, keeps string) *fakeMap {
 	c := option.MapConfig{Name: name, Target: "/sys/fs/bpf/" + name}
 	m := &fakeMap{Store: crdt.NewStore(4, 4)}
@@ -246,8 +248,8 @@ func TestObstacles(t *testing.T) {
 	}
 }
 
-// TestLinks checks that the linked elements of a connection count once, in any order of the maps, and that the connection is
-// lost if any element is missing.
+// TestLinks checks that the linked elements of a connection count once, in any order of the maps,
+// and that the connection is lost if any element is missing.
 func TestLinks(t *testing.T) {
 	for want, build := range map[string]func(v *fakeView){
 		"5 of 5 connections": func(v *fakeView) { v.add(t, "reverse", 5, ""); v.add(t, "flows", 5, "reverse") },
@@ -286,8 +288,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestLinkOfATwin checks that a map's link to itself is accepted for IPv6 if it works in the IPv4 map. That proves nothing for
-// unrelated maps.
+// TestLinkOfATwin checks that a map's link to itself is accepted for IPv6 if it works in the IPv4
+// map. That proves nothing for unrelated maps.
 func TestLinkOfATwin(t *testing.T) {
 	for name, want := range map[string]string{"flows_v6": "9 of 9 connections", "logins": "9 of 9 connections; 0 keeps logins"} {
 		v := newView()
@@ -304,8 +306,8 @@ func TestLinkOfATwin(t *testing.T) {
 	}
 }
 
-// TestShortReads checks that no iteration of the event loop looks up more than chunkKeys keys. Run must fail if the replicator
-// stops at any point, and must finish if a reload removes the map at any point.
+// TestShortReads checks that no iteration of the event loop looks up more than chunkKeys keys. Run must
+// fail if the replicator stops at any point, and must finish if a reload removes the map at any point.
 func TestShortReads(t *testing.T) {
 	v := newView()
 	m := v.add(t, "flows", 3*chunkSlots, "")
@@ -327,8 +329,8 @@ func TestShortReads(t *testing.T) {
 	}
 }
 
-// TestSelect checks that the live instance of a restarted member is chosen, and that a member that has left for good is chosen
-// only by name.
+// TestSelect checks that the live instance of a restarted member is chosen, and that a member that
+// has left for good is chosen only by name.
 func TestSelect(t *testing.T) {
 	members := []gossip.Member{{Node: "here", Self: true, State: gossip.StateAlive}, {Node: "c", State: gossip.StateLeft},
 		{Node: "b", State: gossip.StateDead, Absent: true}, {Node: "b", State: gossip.StateAlive}, {Node: "b", State: gossip.StateSuspect},
@@ -345,8 +347,8 @@ func TestSelect(t *testing.T) {
 	}
 }
 
-// TestFindings checks that a harmful finding becomes an obstacle and a suspect finding a question, and that repeated findings
-// add nothing.
+// TestFindings checks that a harmful finding becomes an obstacle and a suspect finding a question,
+// and that repeated findings add nothing.
 func TestFindings(t *testing.T) {
 	v := newView()
 	v.add(t, "flows", 10, "")
@@ -374,7 +376,8 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which counts all their connections.
+// TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which
+// counts all their connections.
 func TestEachCauseOnce(t *testing.T) {
 	all := []Obstacle{{"other", KindInterface, 3, "wan0"}}
 	for i := range 56 {

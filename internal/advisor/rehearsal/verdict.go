@@ -19,16 +19,18 @@ const (
 	CannotTell = "cannot tell"
 )
 
-// Question is an uncertainty that keeps a rehearsal from saying yes, but does not justify a no. The JSON names are a contract.
+// Question is an uncertainty that keeps a rehearsal from saying yes, but does not justify a no. The
+// JSON names are a contract.
 type Question struct {
 	Map  string `json:"map"`  // Map is empty if the question concerns the whole host.
 	Kind string `json:"kind"` // Kind is a kind of Obstacle, or one of the kinds below.
 	Text string `json:"text"` // Text gives the evidence, and says how to resolve the question.
-	// Settings are configuration lines, any one of which resolves the question. The first is the safest.
+	// Settings are configuration lines, any one of which resolves the question. The first is the
+	// safest.
 	Settings []string `json:"settings"`
 
-	// Cause is the part of Text that questions about other bytes or maps can have in common. Values has a few sampled values of
-	// the bytes in question.
+	// Cause is the part of Text that questions about other bytes or maps can have in common. Values
+	// has a few sampled values of the bytes in question.
 	Cause  string `json:"cause,omitempty"`
 	Values string `json:"values,omitempty"`
 }
@@ -82,8 +84,8 @@ func (r *Rehearsal) decide() {
 	r.OK = r.Verdict == Yes
 }
 
-// Complete adds a question and a verdict to a rehearsal that came from an agent of an earlier release. Such an agent does not
-// compare the hosts' maps, so its OK cannot be trusted.
+// Complete adds a question and a verdict to a rehearsal that came from an agent of an earlier
+// release. Such an agent does not compare the hosts' maps, so its OK cannot be trusted.
 func (r *Rehearsal) Complete() {
 	if r.Verdict == "" {
 		r.Questions = append(r.Questions, Question{Kind: KindCode, Settings: []string{}, Text: "this agent is of an earlier release, which does not compare the maps of two hosts: update it"})
@@ -91,13 +93,15 @@ func (r *Rehearsal) Complete() {
 	}
 }
 
-// Revise replaces the questions from an agent that cannot read programs with the findings of a privileged audit.
+// Revise replaces the questions from an agent that cannot read programs with the findings of a
+// privileged audit.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
 	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost && q.Kind != KindIdle })
 	addFindings(r, findings, configs)
 }
 
-// Compare returns the findings of an audit for one member, including the findings that need a query to that member.
+// Compare returns the findings of an audit for one member, including the findings that need a query
+// to that member.
 func Compare(ctx context.Context, result *audit.Result, r Rehearsal, ask audit.Ask) finding.List {
 	if r.State != gossip.StateAlive && r.State != gossip.StateSuspect {
 		ask = nil
@@ -119,7 +123,8 @@ func AskMember(ctx context.Context, c *gossip.Cluster, member, pin, name string)
 	return s, err
 }
 
-// Answerer returns the handler for the queries that AskMember sends. setup returns what this member replicates at present.
+// Answerer returns the handler for the queries that AskMember sends. setup returns what this member
+// replicates at present.
 func Answerer(setup func(context.Context) (audit.Setup, error)) func(context.Context, gossip.Remote, []byte) ([]byte, error) {
 	return survey.Handler[gossip.Remote](func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
 		s, err := setup(ctx)

@@ -17,15 +17,15 @@ import (
 type View interface {
 	// Host returns the facts about this host that a rehearsal treats as constant.
 	Host(ctx context.Context) (Host, error)
-	// Read runs f in one iteration of the event loop. lookup never returns nil, and its results are valid
-	// until f returns.
+	// Read runs f in one iteration of the event loop. lookup never returns nil, and its results are
+	// valid until f returns.
 	Read(ctx context.Context, f func(lookup func(name string) *Map)) error
 	// Sweep finds the connections whose deadline has passed, so that Store.IsOver reports them.
 	Sweep(ctx context.Context) error
 	// Audit compares the configuration with the loaded programs, as far as this process may read them.
 	Audit(ctx context.Context) (*audit.Result, error)
-	// Survey queries another member about its map with this pin or name. If both are empty, it asks which maps the member
-	// replicates.
+	// Survey queries another member about its map with this pin or name. If both are empty, it asks
+	// which maps the member replicates.
 	Survey(ctx context.Context, member, pin, name string) (audit.Survey, error)
 
 	// Members returns all known members, this one included.
@@ -34,8 +34,8 @@ type View interface {
 	Carriers() map[string]gossip.Carriers
 	// Summaries queries the living members for a summary of each of their maps.
 	Summaries(ctx context.Context) (byMember map[string][]gossip.MapView)
-	// Differing passes chunks of a member's entries to a callback, including all entries that differ from this member's. It
-	// passes none if either member lacks the map.
+	// Differing passes chunks of a member's entries to a callback, including all entries that
+	// differ from this member's. It passes none if either member lacks the map.
 	Differing(ctx context.Context, member, mapName string, each func([]crdt.Entry) error) error
 }
 
@@ -43,7 +43,8 @@ type View interface {
 type Host struct {
 	Node string
 	Maps option.Set // Maps is the configuration in force, with patterns expanded.
-	// HasRole is true if the host was made active or standby since it booted, so something is likely to order a takeover.
+	// HasRole is true if the host was made active or standby since it booted, so something is
+	// likely to order a takeover.
 	HasRole bool
 	Kernel  mapwatch.Kernel
 
@@ -61,8 +62,8 @@ type Map struct {
 	Shape   mapwatch.Shape
 	Frozen  bool
 	Standby bool
-	// Capacity is, for an LRU map, how many of the most recent entries should be in the kernel map. Older entries may be
-	// absent.
+	// Capacity is, for an LRU map, how many of the most recent entries should be in the kernel map.
+	// Older entries may be absent.
 	Capacity int
 	Refusal  error  // Refusal says why the kernel has refused the pending entries.
 	Compiled []Link // Compiled has the lines of the option keeps, compiled for this kernel map.
@@ -91,17 +92,18 @@ type Link struct {
 	Misfit   error  // Misfit says why the link cannot build a key of that map.
 }
 
-// Store holds the entries of a map in shared form, which is the host-independent form that members exchange. Len, Slots, At and
-// Find match the methods of crdt.Store.
+// Store holds the entries of a map in shared form, which is the host-independent form that members
+// exchange. Len, Slots, At and Find match the methods of crdt.Store.
 type Store interface {
 	Len() (entries, tombstones int)
 	Slots() crdt.Slot
 	At(crdt.Slot) (crdt.Entry, bool)
 	Find(key []byte) (crdt.Slot, bool)
-	// IsOld reports whether the entry belongs to an LRU map and is so old that its absence from the kernel map is no loss.
+	// IsOld reports whether the entry belongs to an LRU map and is so old that its absence from the
+	// kernel map is no loss.
 	IsOld(crdt.Slot, crdt.Entry) bool
-	// IsOver reports whether no failover needs the entry, because its connections are past their deadline or a cleanup has just
-	// deleted them.
+	// IsOver reports whether no failover needs the entry, because its connections are past their
+	// deadline or a cleanup has just deleted them.
 	IsOver(crdt.Slot) bool
 }
 
@@ -111,17 +113,22 @@ type Elements interface {
 	Has(crdt.Entry) bool
 	// Lacks reports whether the entry in a slot is still to be written, or was evicted.
 	Lacks(crdt.Slot) (pending, evicted bool)
-	// MayEvict reports whether the map is a full LRU map, and the entry is so old that its eviction is expected.
+	// MayEvict reports whether the map is a full LRU map, and the entry is so old that its eviction
+	// is expected.
 	MayEvict(crdt.Slot, crdt.Entry) bool
 	// Translate converts the entry to host form, and returns only the errors for the key and the value.
 	Translate(crdt.Entry) (keyErr, valueErr error)
-	// IsTaken reports whether the entry's key is occupied by an element that the option "only" excludes from replication.
+	// IsTaken reports whether the entry's key is occupied by an element that the option "only"
+	// excludes from replication.
 	IsTaken(crdt.Entry) bool
-	// PassedWithin reports whether a time in the entry has passed within the last d, by this host's clock.
+	// PassedWithin reports whether a time in the entry has passed within the last d, by this host's
+	// clock.
 	PassedWithin(e crdt.Entry, d time.Duration) bool
-	// Idle returns how long ago the entry was last used, by this host's clock. A time in the future makes the result negative.
-	// known is false if the entry does not record its last use, or has a declared deadline.
+	// Idle returns how long ago the entry was last used, by this host's clock. A time in the future
+	// makes the result negative. known is false if the entry does not record its last use, or has a
+	// declared deadline.
 	Idle(crdt.Entry) (idle time.Duration, known bool)
-	// Refer returns the key to which Map.Compiled[link] leads from the entry. The other map must have Elements.
+	// Refer returns the key to which Map.Compiled[link] leads from the entry. The other map must
+	// have Elements.
 	Refer(link int, e crdt.Entry) (key []byte, fits bool)
 }

@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// One iteration of the event loop reads at most chunkSlots slots, and looks up about chunkKeys keys.
+	// One iteration of the event loop reads at most chunkSlots slots, and looks up about chunkKeys
+	// keys.
 	chunkSlots = 4096
 	chunkKeys  = 1024
 
-	// maxElements limits how far a chain of links is followed. A real connection has one to three elements.
+	// maxElements limits how far a chain of links is followed. A real connection has one to three
+	// elements.
 	maxElements = 8
 )
 
@@ -42,8 +44,8 @@ type linkID struct {
 	index   int
 }
 
-// measureOverflow finds out how many entries do not fit into each map on standby. Entries that this host
-// could not write in any case need no capacity.
+// measureOverflow finds out how many entries do not fit into each map on standby. Entries that this
+// host could not write in any case need no capacity.
 func (r *run) measureOverflow(ctx context.Context) error {
 	for _, c := range r.order {
 		needed := 0
@@ -61,7 +63,8 @@ func (r *run) measureOverflow(ctx context.Context) error {
 					}
 				}
 				more = next < m.Store.Slots()
-				// An LRU map needs only the most recent entries, and m.Capacity says how many those are.
+				// An LRU map needs only the most recent entries, and m.Capacity says how many those
+				// are.
 				if m.Shape.Evicts() {
 					needed = min(needed, m.Capacity)
 				}
@@ -100,8 +103,9 @@ func (r *run) walk(ctx context.Context) error {
 	return nil
 }
 
-// countedElsewhere reports whether the connections of a map are already counted with an earlier map that refers to it. This
-// applies only if this host lacks one of the two maps. Otherwise, count follows the links of each element.
+// countedElsewhere reports whether the connections of a map are already counted with an earlier map
+// that refers to it. This applies only if this host lacks one of the two maps. Otherwise, count
+// follows the links of each element.
 func (r *run) countedElsewhere(name string) bool {
 	for _, from := range r.order {
 		if from.Name == name {
@@ -149,7 +153,8 @@ func (r *run) setCounted(t *tally, e element) {
 	r.counted[e.in.Name] = bits
 }
 
-// trace sets r.path to the connection that begins with an element, and returns the first cause that would end it.
+// trace sets r.path to the connection that begins with an element, and returns the first cause that
+// would end it.
 func (r *run) trace(t *tally, first element) (why cause) {
 	r.path = append(r.path[:0], first)
 	for i := 0; i < len(r.path); i++ {
@@ -164,7 +169,8 @@ func (r *run) trace(t *tally, first element) (why cause) {
 	return why
 }
 
-// count counts the connection that begins with an element, or postpones it if its obstacle may be temporary.
+// count counts the connection that begins with an element, or postpones it if its obstacle may be
+// temporary.
 func (r *run) count(t *tally, first element) {
 	why := r.trace(t, first)
 	r.begins[first.in.Name]++
@@ -172,8 +178,8 @@ func (r *run) count(t *tally, first element) {
 		t.moot++
 		return
 	}
-	// A full LRU map under traffic has always evicted some old elements since its last scan. That is normal, so these
-	// connections are not counted.
+	// A full LRU map under traffic has always evicted some old elements since its last scan. That
+	// is normal, so these connections are not counted.
 	if elements := first.in.Elements; why.kind == KindRemoved && elements.MayEvict(first.slot, first.entry) && !elements.Has(first.entry) {
 		return
 	}
@@ -183,14 +189,15 @@ func (r *run) count(t *tally, first element) {
 	}
 }
 
-// isMoot reports whether an element can be ignored because it refers to a table row that no failover needs, such as a backend
-// that the element's owner has removed too.
+// isMoot reports whether an element can be ignored because it refers to a table row that no
+// failover needs, such as a backend that the element's owner has removed too.
 func isMoot(e element) bool {
 	var row *schema.MissingRow
 	return e.in.Elements != nil && errors.As(cmp.Or(e.in.Elements.Translate(e.entry)), &row) && row.IsMoot()
 }
 
-// follow appends to r.path the elements that the given element refers to. It returns a cause if their map is missing.
+// follow appends to r.path the elements that the given element refers to. It returns a cause if
+// their map is missing.
 func (r *run) follow(t *tally, from element) (broken cause) {
 	for i, link := range from.in.Compiled {
 		to := r.mapNamed(link.To)
@@ -223,7 +230,8 @@ func (r *run) follow(t *tally, from element) (broken cause) {
 	return cause{}
 }
 
-// obstacleTo returns why the programs of this host would not find an element, or a zero cause if they would.
+// obstacleTo returns why the programs of this host would not find an element, or a zero cause if
+// they would.
 func (r *run) obstacleTo(t *tally, e element) cause {
 	m := e.in
 	switch {
@@ -270,14 +278,15 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	return cause{m.Name, KindRemoved, ""}
 }
 
-// passedOnlyHere reports whether a time of an entry has passed by this host's clock, and not yet by the member's.
+// passedOnlyHere reports whether a time of an entry has passed by this host's clock, and not yet by
+// the member's.
 func (t *tally) passedOnlyHere(m *Map, e crdt.Entry) bool {
 	ahead := -t.member.ClockOffset
 	return ahead >= time.Second && m.Elements != nil && m.Elements.PassedWithin(e, ahead)
 }
 
-// missingName describes the interface or table row that an entry refers to and this host lacks, with the remedy. why is empty
-// if nothing is missing.
+// missingName describes the interface or table row that an entry refers to and this host lacks,
+// with the remedy. why is empty if nothing is missing.
 func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	keyErr, valueErr := m.Elements.Translate(e)
 	err := cmp.Or(keyErr, valueErr)

@@ -15,7 +15,8 @@ import (
 type Advice struct {
 	Fields []Advised
 	Doubts []string // Doubts are open questions. Each is a sentence that begins with the name of the bytes.
-	// HostKeys is true if the keys contain timestamps of this host, so no other host can use the elements.
+	// HostKeys is true if the keys contain timestamps of this host, so no other host can use the
+	// elements.
 	HostKeys bool
 }
 
@@ -32,25 +33,28 @@ type Advised struct {
 	Sure    bool   // Sure is false if the field is only likely, so the user must check the program's source.
 	ahead   bool   // ahead is true if the number looks like a time, but was never seen to be set to the current time.
 	present bool   // present is true if updates set the number to the current time.
-	// instead is the second answer that the user is offered for these bytes, such as "local confirmed". If it is empty, the
-	// second answer is "same", which declares the bytes equal on all hosts.
+	// instead is the second answer that the user is offered for these bytes, such as "local confirmed".
+	// If it is empty, the second answer is "same", which declares the bytes equal on all hosts.
 	instead string
 	window  bool // window is true if the number may be the start of a rate-limit window instead of a plain time.
 
-	// The following fields tell Weigh how to test suspect bytes, which may be host-specific, against their sampled values.
+	// The following fields tell Weigh how to test suspect bytes, which may be host-specific,
+	// against their sampled values.
 	like schema.Kind // like is the kind to test the values against, if the code only hints at one.
 	firm bool        // firm means that no values can refute the suspicion.
 	// weak means that the suspicion stands only if the values clearly fit the kind.
 	weak bool
-	// configured is the declared kind and unit of a Time field, as text, if the code suggests another unit.
+	// configured is the declared kind and unit of a Time field, as text, if the code suggests
+	// another unit.
 	configured string
 }
 
 // FewElements is the number of elements below which a common pattern may be chance.
 const FewElements = 3
 
-// Advise infers the kind of every number in the key and the value. Numbers that are the same on all hosts get no advice. A
-// wrong time or interface field does harm, so several elements must support a field and none may contradict it.
+// Advise infers the kind of every number in the key and the value. Numbers that are the same on all
+// hosts get no advice. A wrong time or interface field does harm, so several elements must support
+// a field and none may contradict it.
 func (w *Watched) Advise() (a Advice) {
 	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {
 		return a
@@ -114,8 +118,8 @@ func (w *Watched) Advise() (a Advice) {
 		}
 	}
 	w.inferWindows(&a)
-	// Numbers that were always 0 get a question only if the programs' code is unknown. Otherwise Suspects judges them by the
-	// code.
+	// Numbers that were always 0 get a question only if the programs' code is unknown. Otherwise
+	// Suspects judges them by the code.
 	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 {
 		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 during this run, so the meaning is unknown. Add a field if your program stores a timestamp, an interface index or a counter there. Otherwise do nothing")
 	}
@@ -127,8 +131,9 @@ func (w *Watched) isZero(of word) bool {
 	return !slices.ContainsFunc(w.series(of, nil), func(numbers []timedNumber) bool { return len(numbers) > 1 || numbers[0].n != 0 })
 }
 
-// infer infers the kind of a number from its samples alone. It returns neither a field nor a question if the number seems to be
-// the same on every host. guessed means that the map has no BTF, so the bytes may be parts of several numbers.
+// infer infers the kind of a number from its samples alone. It returns neither a field nor a
+// question if the number seems to be the same on every host. guessed means that the map has no BTF,
+// so the bytes may be parts of several numbers.
 func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return nil, ""
@@ -172,8 +177,8 @@ func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised,
 	return found, ""
 }
 
-// widen extends a 4-byte counter to 8 bytes if the upper half was 0 in all elements, as it is until the counter passes 4 GB.
-// Without BTF, the two widths look alike.
+// widen extends a 4-byte counter to 8 bytes if the upper half was 0 in all elements, as it is until
+// the counter passes 4 GB. Without BTF, the two widths look alike.
 func (w *Watched) widen(found *Advised, of word) {
 	at := of.at &^ 7
 	whole := rawWord("value", at, 8)
@@ -217,9 +222,10 @@ func namesInterface(name string) bool {
 // rareChance is the probability below which a match is too unlikely to be a coincidence.
 const rareChance = 1e-3
 
-// inferInterface decides whether a number is an interface index. All its nonzero values must be indexes of this host. Most
-// hosts have interfaces 1, 2 and 3, and most programs have such numbers, so a fitting name or unusual indexes are also
-// required. The result is sure only with both, because the name could also denote an index of another machine.
+// inferInterface decides whether a number is an interface index. All its nonzero values must be
+// indexes of this host. Most hosts have interfaces 1, 2 and 3, and most programs have such numbers,
+// so a fitting name or unusual indexes are also required. The result is sure only with both,
+// because the name could also denote an index of another machine.
 func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
 	elements, names := 0, make(map[uint64]string)
 	for _, numbers := range all {
@@ -267,8 +273,9 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 	return nil, ""
 }
 
-// inferCounter decides whether a number counts packets or bytes: it must never shrink, and must grow repeatedly in several
-// elements, by more than a protocol state would. Widely spaced states are recognized by their few distinct values.
+// inferCounter decides whether a number counts packets or bytes: it must never shrink, and must
+// grow repeatedly in several elements, by more than a protocol state would. Widely spaced states
+// are recognized by their few distinct values.
 func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	const maxState = 16
 	if of.bytes < 4 {
@@ -299,8 +306,8 @@ func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 
 const asFlags = "; the bits below did not change, as flags"
 
-// steadyBits returns how many of the lowest bits never changed, or 0 if those bits were 0 in all elements. Some programs keep
-// flags in the low bits of a counter.
+// steadyBits returns how many of the lowest bits never changed, or 0 if those bits were 0 in all
+// elements. Some programs keep flags in the low bits of a counter.
 func steadyBits(all [][]timedNumber) int {
 	var changed, ever uint64
 	for _, numbers := range all {
@@ -316,8 +323,8 @@ func steadyBits(all [][]timedNumber) int {
 	return steady
 }
 
-// inferVariant finds a union member that needs a field in some elements only, and the discriminator that selects those
-// elements, which is one byte or an enum. It returns nil if all elements are alike.
+// inferVariant finds a union member that needs a field in some elements only, and the discriminator
+// that selects those elements, which is one byte or an enum. It returns nil if all elements are alike.
 func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string) {
 	for _, by := range all {
 		if by.number.Kind != layout.Enum && by.bytes != 1 || schema.Overlap(by.at, by.bytes, of.at, of.bytes) {
@@ -364,7 +371,8 @@ func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string
 // maxVariants is the most distinct values that the discriminator of a union may have.
 const maxVariants = 8
 
-// SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, ignoring the advised fields.
+// SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, ignoring
+// the advised fields.
 func (w *Watched) SameOnAllCPUs(a Advice) bool {
 	s, err := w.compile(a.Fields...)
 	if err != nil {

@@ -13,7 +13,8 @@ func storesInPlace(u code.Use) bool {
 	return !u.Key && (u.InPlace && u.Does <= code.Subtracts || u.Does == code.Adds || u.Does == code.Subtracts)
 }
 
-// ChangesInPlace reports whether programs change existing elements. If their code is not known, any change counts.
+// ChangesInPlace reports whether programs change existing elements. If their code is not known, any
+// change counts.
 func (w *Watched) ChangesInPlace() bool {
 	return slices.ContainsFunc(w.Uses, storesInPlace) || len(w.Uses) == 0 && w.changes > 0
 }
@@ -53,11 +54,13 @@ func mark(marks []bool, at, bytes int) {
 	}
 }
 
-// Unchanged returns the byte ranges of the value, such as value[4:16], that never changed in the samples, that no program is
-// known to change, and that no advised field covers. Interface fields are not excluded, because they can be settings.
+// Unchanged returns the byte ranges of the value, such as value[4:16], that never changed in the
+// samples, that no program is known to change, and that no advised field covers. Interface fields
+// are not excluded, because they can be settings.
 func (w *Watched) Unchanged(a Advice) (names []string) { return w.unchanged(a, nil) }
 
-// Common is like Unchanged, but returns only the 4-byte words that are nonzero and the same in all elements.
+// Common is like Unchanged, but returns only the 4-byte words that are nonzero and the same in all
+// elements.
 func (w *Watched) Common(a Advice) (names []string) {
 	others := make([]bool, w.Value.Bytes)
 	for at := 0; at < w.Value.Bytes; at += 4 {
@@ -69,8 +72,8 @@ func (w *Watched) Common(a Advice) (names []string) {
 	return w.unchanged(a, others)
 }
 
-// ValuesRepeat reports whether the values cannot be timestamps, because they are too short or because the average value occurs
-// in several elements.
+// ValuesRepeat reports whether the values cannot be timestamps, because they are too short or
+// because the average value occurs in several elements.
 func (w *Watched) ValuesRepeat() bool {
 	return w.Value.Bytes < 4 || FewElements*len(w.distinct(0, w.Value.Bytes)) <= len(w.elements)
 }

@@ -80,8 +80,9 @@ func (w *Watched) evidence(of word) (t evidence) {
 	return t
 }
 
-// sends reports whether programs put this particular number into packets. A use that covers the whole enclosing value does not
-// count: when the analysis cannot tell a pointer's offset, it attributes the use to every byte of the value.
+// sends reports whether programs put this particular number into packets. A use that covers the
+// whole enclosing value does not count: when the analysis cannot tell a pointer's offset, it
+// attributes the use to every byte of the value.
 func (w *Watched) sends(of word) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		return u.Does == code.Sends && !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (u.Bytes < w.Value.Bytes || u.Bytes == of.bytes)
@@ -103,8 +104,8 @@ func (w *Watched) inParts(of word) bool {
 	return parts
 }
 
-// IsState reports whether the code shows that programs insert elements, or change more than statistics in them. It classifies
-// maps whose samples show no change.
+// IsState reports whether the code shows that programs insert elements, or change more than
+// statistics in them. It classifies maps whose samples show no change.
 func (w *Watched) IsState() bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		switch u.Does {
@@ -117,9 +118,10 @@ func (w *Watched) IsState() bool {
 	})
 }
 
-// refreshed reports whether programs update an advised timestamp or local counter in existing elements, as they do for each
-// packet of a connection. It complements Life.Used, which counts only elements in which nothing else changed, and so misses
-// packets that also change, for example, a sequence number.
+// refreshed reports whether programs update an advised timestamp or local counter in existing
+// elements, as they do for each packet of a connection. It complements Life.Used, which counts only
+// elements in which nothing else changed, and so misses packets that also change, for example, a
+// sequence number.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
 		is := func(kind schema.Kind) bool {
@@ -133,7 +135,8 @@ func (w *Watched) refreshed(a Advice) bool {
 	})
 }
 
-// unitOf converts a unit to the text of schema.Field.Unit. known is false if fields do not support the unit.
+// unitOf converts a unit to the text of schema.Field.Unit. known is false if fields do not support
+// the unit.
 func unitOf(u code.Unit) (text string, known bool) {
 	switch {
 	case u.Jiffies && u.By == 1:
@@ -145,8 +148,9 @@ func unitOf(u code.Unit) (text string, known bool) {
 	return text, known
 }
 
-// hidesClock reports whether programs store only the clock in a number, but in a form that no Time field can describe: in an
-// unsupported unit, or in too few bytes. Sampled values cannot reveal such a timestamp.
+// hidesClock reports whether programs store only the clock in a number, but in a form that no Time
+// field can describe: in an unsupported unit, or in too few bytes. Sampled values cannot reveal
+// such a timestamp.
 func (t evidence) hidesClock(of word) bool {
 	if len(t.clock) != 1 || t.others {
 		return false
@@ -155,8 +159,8 @@ func (t evidence) hidesClock(of word) bool {
 	return !known || (&Advised{Field: schema.Field{Unit: unit}}).orLocal(of).Kind == schema.Local
 }
 
-// weighCode revises the kind that was inferred from a number's samples, using the code of the programs. It never assigns a kind
-// that the sampled values contradict.
+// weighCode revises the kind that was inferred from a number's samples, using the code of the
+// programs. It never assigns a kind that the sampled values contradict.
 func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised, string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return found, question
@@ -193,8 +197,8 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	case t.duration:
 		return found, question
 	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen):
-		// Programs compare the number with the clock, but are not seen to store the clock in it. An example is the time at
-		// which a rate limit lets the next packet pass.
+		// Programs compare the number with the clock, but are not seen to store the clock in it. An
+		// example is the time at which a rate limit lets the next packet pass.
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:

@@ -10,7 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestAdviseUses checks that the programs' code yields fields for a map in which nothing changes, and can overrule the samples.
+// TestAdviseUses checks that the programs' code yields fields for a map in which nothing changes,
+// and can overrule the samples.
 func TestAdviseUses(t *testing.T) {
 	ns, seconds := code.Unit{By: 1}, code.Unit{By: 1e9}
 	use := func(at, bytes int, does code.Doing, unit code.Unit) code.Use {
@@ -62,7 +63,8 @@ func TestAdviseUses(t *testing.T) {
 	}
 }
 
-// TestInterfaceByName checks that each of these member names makes an interface field likely, but not sure.
+// TestInterfaceByName checks that each of these member names makes an interface field likely, but
+// not sure.
 func TestInterfaceByName(t *testing.T) {
 	for _, name := range []string{"ifindex", "out_if_idx", "oif", "ifindex_count", "if_index_len"} {
 		value := schema.Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}

@@ -13,8 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// minAllocated is how many new elements must have ports from an allocator before it counts as found. Nine in ten of the new
-// elements must match as well.
+// minAllocated is how many new elements must have ports from an allocator before it counts as
+// found. Nine in ten of the new elements must match as well.
 const minAllocated = 5
 
 const (
@@ -22,9 +22,10 @@ const (
 	readSkew     = 100 * time.Millisecond // readSkew allows for the maps being read one after the other.
 )
 
-// HandsOut finds the counters in the values of w from which programs allocate ports or addresses for new elements of the other
-// map. It recognizes a counter by new elements that contain the number which the counter had when they were inserted. It
-// returns the counters, and fields that declare all other bytes of the value local to each host.
+// HandsOut finds the counters in the values of w from which programs allocate ports or addresses
+// for new elements of the other map. It recognizes a counter by new elements that contain the
+// number which the counter had when they were inserted. It returns the counters, and fields that
+// declare all other bytes of the value local to each host.
 func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	if w.CPUs > 0 || other.CPUs > 0 {
 		return nil, nil
@@ -59,8 +60,8 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	return given, w.allBut(counters)
 }
 
-// ends returns the first and the last port of a counter, if the code shows them and all samples were in that range. A counter
-// that programs only add to has no last port.
+// ends returns the first and the last port of a counter, if the code shows them and all samples
+// were in that range. A counter that programs only add to has no last port.
 func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	for _, u := range w.Uses {
 		outside := func(n timedNumber) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
@@ -74,8 +75,8 @@ func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	return "", ""
 }
 
-// widePort extends the byte range of a 2-byte port to 4 bytes if the upper half is 0 in all elements, because a counter that
-// never wraps will need those bytes. It returns any other port unchanged.
+// widePort extends the byte range of a 2-byte port to 4 bytes if the upper half is 0 in all elements,
+// because a counter that never wraps will need those bytes. It returns any other port unchanged.
 func (w *Watched) widePort(port string) string {
 	part, bounds, _ := strings.Cut(port, "[")
 	var from, to int
@@ -94,7 +95,8 @@ func (w *Watched) widePort(port string) string {
 	return byteRange(part, from, 4)
 }
 
-// onlyGrows reports whether the code shows that programs add to a number that is too wide to overflow soon, and store nothing else in it.
+// onlyGrows reports whether the code shows that programs add to a number that is too wide to
+// overflow soon, and store nothing else in it.
 func (w *Watched) onlyGrows(of word) bool {
 	adds := false
 	for _, u := range w.Uses {
@@ -108,8 +110,8 @@ func (w *Watched) onlyGrows(of word) bool {
 	return adds
 }
 
-// followsAtDistance reports whether the ports of new elements are at a constant distance from a counter, as when
-// programs add their lowest port to it.
+// followsAtDistance reports whether the ports of new elements are at a constant distance from a
+// counter, as when programs add their lowest port to it.
 func (w *Watched) followsAtDistance(numbers []timedNumber) bool {
 	groups := []map[string]*element{w.elements}
 	for _, of := range w.variants() { // Each protocol can have its own counter.
@@ -169,7 +171,8 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	return fields
 }
 
-// between returns the range of values that a counter had during the interval in which an element was written.
+// between returns the range of values that a counter had during the interval in which an element
+// was written.
 func between(numbers []timedNumber, e reading) (from, to uint64, known bool) {
 	if e.from == 0 {
 		return 0, 0, false

@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// TestHandsOutTwo checks that two counters in one value are both found, one for ports and one for addresses, and that the other
-// bytes become local.
+// TestHandsOutTwo checks that two counters in one value are both found, one for ports and one for
+// addresses, and that the other bytes become local.
 func TestHandsOutTwo(t *testing.T) {
 	cursors := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 12}}
 	flows := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 4}}

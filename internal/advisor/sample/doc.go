@@ -1,18 +1,18 @@
 // Package sample infers what the bytes of a map mean, from repeated reads of its elements and from
 // what the code of its programs does with them.
 //
-// A [Watched] has the samples of one map: for each key, each value that a read found, and the time interval in which the value
-// was written. The package is pure: the caller reads the map and the clock.
+// A [Watched] has the samples of one map: for each key, each value that a read found, and the time
+// interval in which the value was written. The package is pure: the caller reads the map and the clock.
 //
 //   - Which fields a map needs: [Watched.Advise]. Start reading there.
 //   - Whether sampled values refute what the code suggests: [Examine], [Weigh].
 //   - How elements are used and when they expire: [Watched.Life].
 //   - Which elements refer to elements of another map: [Watched.RefersTo], [Watched.CountsReferences].
-//   - Where ports come from: [Watched.Takes] for a queue or set, [Watched.HandsOut] for the port counter
-//     of a host, [Watched.GoesRound] for the port counter of each subscriber.
+//   - Where ports come from: [Watched.Takes] for a queue or set, [Watched.HandsOut] for the port
+//     counter of a host, [Watched.GoesRound] for the port counter of each subscriber.
 //
-// Every result is a guess. A wrong time or interface field does harm, so a field is advised only if several elements support it
-// and none contradicts it. Only strong evidence sets [Advised.Sure].
+// Every result is a guess. A wrong time or interface field does harm, so a field is advised only if
+// several elements support it and none contradicts it. Only strong evidence sets [Advised.Sure].
 //
 // Package node/schema has aliases of the types, so every exported method and field is public.
 // Add functions instead.

@@ -20,8 +20,8 @@ type flow struct {
 	random    uint64        // random is constant for each element.
 }
 
-// member is a number that a simulated program writes, with the kind of field that it needs. The kind is empty for a counter or
-// a number that is the same on every host.
+// member is a number that a simulated program writes, with the kind of field that it needs. The
+// kind is empty for a counter or a number that is the same on every host.
 type member struct {
 	habit string
 	is    string
@@ -73,8 +73,8 @@ func drawMember(random *rand.Rand, h *schema.Host, uptime time.Duration) member 
 	}[random.IntN(22)]
 }
 
-// madeUp samples a simulated program with random struct members for some seconds. It returns the members as a list and by byte
-// range.
+// madeUp samples a simulated program with random struct members for some seconds. It returns the
+// members as a list and by byte range.
 func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	h := busyHost()
@@ -138,8 +138,9 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 	return w, all, members
 }
 
-// TestSureIsRight generates programs whose numbers look like times. Whatever Advise is sure of must be right. Advise must also
-// find most times, but not all: a short uptime, or a number that never changes, can hide a time.
+// TestSureIsRight generates programs whose numbers look like times. Whatever Advise is sure of must
+// be right. Advise must also find most times, but not all: a short uptime, or a number that never
+// changes, can hide a time.
 func TestSureIsRight(t *testing.T) {
 	times, found := 0, 0
 	for seed := range uint64(200) {

@@ -8,7 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// LowestPort is the lowest value at which a port counter may start. A counter that wraps to less is probably a table index.
+// LowestPort is the lowest value at which a port counter may start. A counter that wraps to less is
+// probably a table index.
 const LowestPort = 1024
 
 // UsesOf returns the uses of one map.

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// isIdentity reports whether a number of at most 4 bytes identifies its element, as ports and addresses do. Load
-// generators and resolvers increment such numbers at a steady rate, so they can look like a clock.
+// isIdentity reports whether a number of at most 4 bytes identifies its element, as ports and
+// addresses do. Load generators and resolvers increment such numbers at a steady rate, so they can
+// look like a clock.
 func (w *Watched) isIdentity(of word, all [][]timedNumber) bool {
 	return of.bytes <= 4 && (isSequence(all, of.bytes) || !of.inKey() && w.isInKey(of))
 }
@@ -31,8 +32,8 @@ func (w *Watched) isInKey(of word) bool {
 	return false
 }
 
-// isSequence reports whether each element has its own constant number, and the numbers are evenly spaced. Timestamps of inserts
-// are not spaced so evenly.
+// isSequence reports whether each element has its own constant number, and the numbers are evenly
+// spaced. Timestamps of inserts are not spaced so evenly.
 func isSequence(all [][]timedNumber, bytes int) bool {
 	for _, swap := range []bool{false, true} {
 		var numbers []uint64

@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// TestAdvisePorts checks that ports are not taken for times, in values or in keys, if they count up at a steady rate like a
-// clock.
+// TestAdvisePorts checks that ports are not taken for times, in values or in keys, if they count up
+// at a steady rate like a clock.
 func TestAdvisePorts(t *testing.T) {
 	const uptime = 20 * time.Minute
 	for _, rate := range []int{1, 2, 3, 4, 5, 8, 16, 25, 100, 250, 1000} { // The rate is in connections per second.

@@ -23,8 +23,8 @@ type Life struct {
 	Refreshed  bool          // Refreshed is true if programs update a Time or Local field in existing elements.
 }
 
-// soon is the idle time up to which a delete is not taken for a timeout. The last use has then caused the delete, as the last
-// packet of a connection does.
+// soon is the idle time up to which a delete is not taken for a timeout. The last use has then
+// caused the delete, as the last packet of a connection does.
 const soon = 3 * time.Second
 
 // Life summarizes the samples, given the advised fields.
@@ -71,8 +71,8 @@ func (w *Watched) Life(a Advice) Life {
 	return l
 }
 
-// lastUse returns when programs last set a time of the element. A time that was in the future when it was read is an
-// expiry, so the moment of the change counts instead.
+// lastUse returns when programs last set a time of the element. A time that was in the future when
+// it was read is an expiry, so the moment of the change counts instead.
 func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bool) {
 	last, known = schema.LatestTime(value, e.last(), until)
 	if r := e.values[len(e.values)-1]; known && r.from != 0 && last > r.to+int64(soon) {
@@ -81,10 +81,11 @@ func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bo
 	return last, known
 }
 
-// NoteKeeper tells w about a map k of parent elements. Life then counts a use of a parent as a use of its dependent in w,
-// because programs keep both directions of a connection while either has packets. The Advice has the fields of k. NoteKeeper
-// does nothing if k is a per-CPU map, or if k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but
-// it is public API through node.Study.
+// NoteKeeper tells w about a map k of parent elements. Life then counts a use of a parent as a use
+// of its dependent in w, because programs keep both directions of a connection while either has
+// packets. The Advice has the fields of k. NoteKeeper does nothing if k is a per-CPU map, or if
+// k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but it is public
+// API through node.Study.
 func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
 	s, wrong := k.compile(a.Fields...)
@@ -100,12 +101,14 @@ func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 	}
 }
 
-// usualTimeout is the guess for a program's longest timeout: that of established TCP connections in most NATs.
+// usualTimeout is the guess for a program's longest timeout: that of established TCP connections in
+// most NATs.
 const usualTimeout = 2 * time.Hour
 
-// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless a bpf_timer
-// ends every element. Any other timeout, observed or in the code, is only a lower bound: the program may delete
-// datagram flows after seconds, and leave streams to a daemon that keeps them for hours.
+// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess
+// unless a bpf_timer ends every element. Any other timeout, observed or in the code, is only a
+// lower bound: the program may delete datagram flows after seconds, and leave streams to a daemon
+// that keeps them for hours.
 func (l Life) IdleTimeout() (timeout time.Duration, known bool) {
 	if !l.byTimer {
 		return GuessTimeout(l.Idle), false
@@ -130,12 +133,12 @@ func GuessTimeout(idle time.Duration) time.Duration {
 	return max(usualTimeout, (2 * idle).Truncate(time.Hour))
 }
 
-// timeouts returns the timeouts that the code applies to the advised Time fields, or sets in a bpf_timer. It leaves out very
-// short timeouts, which belong to rate limits.
+// timeouts returns the timeouts that the code applies to the advised Time fields, or sets in a
+// bpf_timer. It leaves out very short timeouts, which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) {
-		// The delay of the bpf_timer is the timeout only if the element has no timestamp. With a timestamp, the timer might
-		// merely schedule a periodic check of that timestamp.
+		// The delay of the bpf_timer is the timeout only if the element has no timestamp. With a
+		// timestamp, the timer might merely schedule a periodic check of that timestamp.
 		for _, u := range w.Uses {
 			if u.Does == code.TimesOut && u.Key {
 				if u.After == 0 {
@@ -148,8 +151,9 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	for _, of := range words("value", w.Value) {
 		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
 		if at < 0 || a.Fields[at].present && w.evidence(of).ends {
-			// The number is no timestamp, or it holds the current time although the code adds a constant to the clock. In the
-			// second case, the constant is part of the program's own clock, and not a timeout.
+			// The number is no timestamp, or it holds the current time although the code adds a
+			// constant to the clock. In the second case, the constant is part of the program's own
+			// clock, and not a timeout.
 			continue
 		}
 		for _, u := range w.Uses {

@@ -12,7 +12,8 @@ import (
 func TestNoteKeeper(t *testing.T) {
 	const now = time.Hour
 	advice := Advice{Fields: []Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}}}}
-	// sampled returns a map with one element, whose value has the time of its last use and the key that it refers to.
+	// sampled returns a map with one element, whose value has the time of its last use and the key
+	// that it refers to.
 	sampled := func(key, refersTo uint32, idle time.Duration) *Watched {
 		w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 12}}
 		value := binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint64(nil, uint64(now-idle)), refersTo)

@@ -10,10 +10,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a timestamp in the same value stays
-// constant, and is reset when the timestamp changes. In the advice, the timestamp's Time field is replaced by a Count field
-// that names the timestamp as the start of its window (Since). A number that goes both up and down when the timestamp changes
-// gets a question instead, because it may be the tokens of a token bucket.
+// inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a
+// timestamp in the same value stays constant, and is reset when the timestamp changes. In the
+// advice, the timestamp's Time field is replaced by a Count field that names the timestamp as the
+// start of its window (Since). A number that goes both up and down when the timestamp changes gets
+// a question instead, because it may be the tokens of a token bucket.
 func (w *Watched) inferWindows(a *Advice) {
 	all := words("value", w.Value)
 	typed := w.Value.Layout.Known()
@@ -58,7 +59,8 @@ func (w *Watched) inferWindows(a *Advice) {
 			found = append(found, f)
 			a.Doubts = slices.DeleteFunc(a.Doubts, func(question string) bool { return strings.HasPrefix(question, of.name+" ") })
 		}
-		// All counters of a map must name the same start of their window, so the first timestamp that fits is taken.
+		// All counters of a map must name the same start of their window, so the first timestamp
+		// that fits is taken.
 		if len(found) > 0 {
 			at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
 			a.Fields = slices.Replace(a.Fields, at, at+1, found...)
@@ -75,7 +77,8 @@ func (w *Watched) inferWindows(a *Advice) {
 	}
 }
 
-// isReset reports whether programs both increment and reset a number. Without BTF, the word may be half of an 8-byte counter.
+// isReset reports whether programs both increment and reset a number. Without BTF, the word may be
+// half of an 8-byte counter.
 func (w *Watched) isReset(of word) bool {
 	t := w.evidence(of)
 	if !t.adds && !w.Value.Layout.Known() {
@@ -90,8 +93,9 @@ const significant = 2 * FewElements
 // moves counts the elements in which a number grew, and those in which it fell.
 type moves struct{ grew, fell int }
 
-// movesBeside counts how a number changes while the timestamp start stays the same, and when start changes. It counts nothing
-// for a number whose highest bit is set, because that may be half of a longer number.
+// movesBeside counts how a number changes while the timestamp start stays the same, and when start
+// changes. It counts nothing for a number whose highest bit is set, because that may be half of a
+// longer number.
 func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	for _, e := range w.elements {
 		var grew, fell [2]int // Index 0 is for an unchanged start, and index 1 for a changed start.
@@ -117,8 +121,9 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	return same, next
 }
 
-// questionWindow marks the Time fields of a map without traffic as unsure. Programs reset a counter next to them, so one may be
-// the start of a rate-limit window. They remain Time fields, because copying another host's clock does more harm.
+// questionWindow marks the Time fields of a map without traffic as unsure. Programs reset a counter
+// next to them, so one may be the start of a rate-limit window. They remain Time fields, because
+// copying another host's clock does more harm.
 func (a *Advice) questionWindow(of word, times []word) {
 	for i, f := range a.Fields {
 		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {

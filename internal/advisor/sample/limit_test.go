@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestAdviseLimits checks that a counter that is reset in each rate-limit window is distinguished from a counter that merely
-// has a timestamp next to it.
+// TestAdviseLimits checks that a counter that is reset in each rate-limit window is distinguished
+// from a counter that merely has a timestamp next to it.
 func TestAdviseLimits(t *testing.T) {
 	const elements, uptime = 30, 10 * time.Hour
 	typed := layout.Layout{Kind: layout.Struct, Type: "struct client", Bytes: 16, Fields: []layout.Field{
@@ -68,8 +68,9 @@ func TestAdviseLimits(t *testing.T) {
 	}
 }
 
-// TestAdviseFewClients covers code that increments and resets an 8-byte counter, as a rate limit does. A few clients are then
-// enough to show the windows. With even fewer clients, the time field is not sure.
+// TestAdviseFewClients covers code that increments and resets an 8-byte counter, as a rate limit
+// does. A few clients are then enough to show the windows. With even fewer clients, the time field
+// is not sure.
 func TestAdviseFewClients(t *testing.T) {
 	counter := code.Member{At: 8, Bytes: 8}
 	for clients, want := range map[int]string{FewElements: "value[8:12]: count since value[0:8]", 1: "value[0:8]: time", 0: "value[0:8]: time"} {

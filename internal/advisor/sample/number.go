@@ -9,11 +9,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Numbering says that a struct member of a map's elements holds the same number as a struct member of a table's rows.
+// Numbering says that a struct member of a map's elements holds the same number as a struct member
+// of a table's rows.
 type Numbering struct{ Element, Row code.Member }
 
-// Numberings returns the struct members of a map's elements that may be row numbers of a table, because programs use them as
-// the table's key or copy them from a row.
+// Numberings returns the struct members of a map's elements that may be row numbers of a table,
+// because programs use them as the table's key or copy them from a row.
 func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all []Numbering) {
 	for _, u := range uses {
 		switch {
@@ -30,11 +31,13 @@ func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all
 // largestNumber is the highest plausible row number. Larger values are taken for addresses or hashes.
 const largestNumber = 1 << 20
 
-// NumberIn proposes a field of the kind Number for a struct member that holds a row number of a table, such as a backend's
-// index. With that field, the agent translates the number between hosts by the row's content, which Field.By names.
+// NumberIn proposes a field of the kind Number for a struct member that holds a row number of a
+// table, such as a backend's index. With that field, the agent translates the number between hosts
+// by the row's content, which Field.By names.
 //
-// The second result is false if the table's names or samples contradict such a field. The third is true if the field is safe as
-// it is. Otherwise the user must check it, and Field.By may be the placeholder BYTES.
+// The second result is false if the table's names or samples contradict such a field. The third is
+// true if the field is safe as it is. Otherwise the user must check it, and Field.By may be the
+// placeholder BYTES.
 func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advised, is, complete bool) {
 	f = w.suspect(n.Element, schema.Number, "programs select a row of that table by it, and each host may number its rows in another way")
 	f.In, f.By = target, cmp.Or(table.endpoint(), "BYTES")
@@ -69,12 +72,13 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 	for key, e := range w.elements {
 		complete = complete && rows[number(n.Element, key, e)]
 	}
-	// The agent takes the number 0 for "no row" and does not translate it, so a table that uses row 0 needs the user's check.
+	// The agent takes the number 0 for "no row" and does not translate it, so a table that uses row
+	// 0 needs the user's check.
 	return f, true, complete && !rows[0]
 }
 
-// endpoint returns the members of the value whose names suggest a server's address, port and protocol, joined by "+". It
-// returns "" if no member is an address.
+// endpoint returns the members of the value whose names suggest a server's address, port and
+// protocol, joined by "+". It returns "" if no member is an address.
 func (w *Watched) endpoint() string {
 	var names []string
 	for _, l := range leaves("value", w.Value, false) {

@@ -24,7 +24,8 @@ const (
 	Agreed                       // Most values are interfaces of this host, or follow its clock.
 )
 
-// Opinion is what one host's samples say about bytes that may be host-specific. The JSON names are part of the protocol.
+// Opinion is what one host's samples say about bytes that may be host-specific. The JSON names are
+// part of the protocol.
 type Opinion struct {
 	Support Support     `json:"support"`
 	Kind    schema.Kind `json:"kind"` // Kind and Unit are what the values fit, if Support is above Silent.
@@ -33,7 +34,8 @@ type Opinion struct {
 	Motion  Motion      `json:"motion,omitempty"`
 }
 
-// Motion says whether the values that were written during sampling advanced with the clock. Members exchange these numbers.
+// Motion says whether the values that were written during sampling advanced with the clock. Members
+// exchange these numbers.
 type Motion int
 
 const (
@@ -42,8 +44,8 @@ const (
 	NotWithClock
 )
 
-// Probe returns the field that Examine should test for suspect bytes. The field is named by its byte range, because another
-// member may lack the map's BTF.
+// Probe returns the field that Examine should test for suspect bytes. The field is named by its
+// byte range, because another member may lack the map's BTF.
 func Probe(w *Watched, f Advised) schema.Field {
 	probe := schema.Field{Name: w.locate(f.Field).String(), Kind: cmp.Or(f.like, f.Kind), Unit: f.Unit}
 	if first, is := firstInArray(w, f.Name); is && probe.Kind == schema.Interface && !f.Sure {
@@ -55,9 +57,9 @@ func Probe(w *Watched, f Advised) schema.Field {
 	return probe
 }
 
-// firstInArray returns the first number of the array that contains the named struct member. The caller tests that number in
-// place of the member. An array for an IPv6 address may hold an IPv4 address, and then all later numbers are 0 and show
-// nothing.
+// firstInArray returns the first number of the array that contains the named struct member. The
+// caller tests that number in place of the member. An array for an IPv6 address may hold an IPv4
+// address, and then all later numbers are 0 and show nothing.
 func firstInArray(w *Watched, name string) (_ word, is bool) {
 	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
 		return word{}, false
@@ -66,8 +68,9 @@ func firstInArray(w *Watched, name string) (_ word, is bool) {
 	return rawWord(partOf(m), m.At, m.Bytes), m.Bytes > 0
 }
 
-// Examine tests the sampled values of some bytes against the kind Time or Interface. Only the host that has written the
-// values can refute a kind, because a copy on another host has foreign times and indexes.
+// Examine tests the sampled values of some bytes against the kind Time or Interface. Only the host
+// that has written the values can refute a kind, because a copy on another host has foreign times
+// and indexes.
 func Examine(w *Watched, probe schema.Field) Opinion {
 	m := w.locate(probe)
 	if m.Bytes == 0 || w.host == nil {
@@ -102,9 +105,9 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	return o
 }
 
-// Weigh revises f, a suspicion that some bytes are host-specific, by the opinion o on their sampled values. If the values
-// clearly fit a kind and unit, the result has these. Weigh returns false if the values refute the suspicion or confirm the
-// configured field, so that the user need not be asked.
+// Weigh revises f, a suspicion that some bytes are host-specific, by the opinion o on their sampled
+// values. If the values clearly fit a kind and unit, the result has these. Weigh returns false if the
+// values refute the suspicion or confirm the configured field, so that the user need not be asked.
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
 	switch {
@@ -121,29 +124,30 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	return f, true
 }
 
-// OnlyNearClock reports whether the only evidence for a Time field is that its values are close to the monotonic clock.
-// Identifiers of 11 to 15 digits can be close to it too.
+// OnlyNearClock reports whether the only evidence for a Time field is that its values are close to
+// the monotonic clock. Identifiers of 11 to 15 digits can be close to it too.
 func OnlyNearClock(f Advised) bool {
 	return f.Kind == schema.Time && strings.HasSuffix(f.Reason, nearClock)
 }
 
-// nearClock is the suffix of Advised.Reason that OnlyNearClock tests. Members exchange reasons, so the text must not change.
+// nearClock is the suffix of Advised.Reason that OnlyNearClock tests. Members exchange reasons, so
+// the text must not change.
 const nearClock = "near this host's monotonic clock"
 
-// EitherAnswer returns a phrase that offers the kind same for an identifier and the kind time for a timestamp, without
-// preferring either.
+// EitherAnswer returns a phrase that offers the kind same for an identifier and the kind time for a
+// timestamp, without preferring either.
 func EitherAnswer(f Advised) string {
 	return fmt.Sprintf("'%s: %s' for an identifier, or '%s' for a timestamp", f.Name, schema.Same, Answers(f)[0])
 }
 
-// SafeAnswers returns the lines for the option fields that would resolve a suspicion, as Answers does, but puts the kind time
-// or interface first only if the samples agree. For a possible timestamp whose unit neither the code nor the samples show, it
-// adds each unit that fits. It returns nil if a timestamp and an identifier are both likely, because either wrong answer breaks
-// connections.
+// SafeAnswers returns the lines for the option fields that would resolve a suspicion, as Answers does,
+// but puts the kind time or interface first only if the samples agree. For a possible timestamp whose
+// unit neither the code nor the samples show, it adds each unit that fits. It returns nil if a
+// timestamp and an identifier are both likely, because either wrong answer breaks connections.
 func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
-	// An address with a port can look like an old timestamp. So values that are merely plausible do not confirm a kind at which
-	// the code only hints (f.like).
+	// An address with a port can look like an old timestamp. So values that are merely plausible do
+	// not confirm a kind at which the code only hints (f.like).
 	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
 	if agree && OnlyNearClock(f) && o.Motion != WithClock {
 		if o.Motion == Undecided {
@@ -171,8 +175,8 @@ type column struct {
 	of word
 }
 
-// latest returns the latest value of the number in each element. It leaves out zero and the maximum, which mean "none" or
-// "never".
+// latest returns the latest value of the number in each element. It leaves out zero and the
+// maximum, which mean "none" or "never".
 func (c column) latest() (numbers []uint64) {
 	for _, history := range c.w.series(c.of, nil) {
 		if n := history[len(history)-1].n; n != 0 && n != c.of.maxValue() && n != math.MaxInt64 {
@@ -182,7 +186,8 @@ func (c column) latest() (numbers []uint64) {
 	return numbers
 }
 
-// vote returns how well the numbers pass a test. Proportions decide, so that one new element does not change the result.
+// vote returns how well the numbers pass a test. Proportions decide, so that one new element does
+// not change the result.
 func vote(numbers []uint64, fits func(uint64) bool) Support {
 	misfits := len(slices.DeleteFunc(slices.Clone(numbers), fits))
 	switch fitting := len(numbers) - misfits; {
@@ -196,8 +201,9 @@ func vote(numbers []uint64, fits func(uint64) bool) Support {
 	return Refuted
 }
 
-// asInterface tests whether a number is an interface index of this host. The kernel allocates indexes in ascending order, so a
-// value far above the highest index cannot be a deleted interface, and refutes the kind even in a single element.
+// asInterface tests whether a number is an interface index of this host. The kernel allocates
+// indexes in ascending order, so a value far above the highest index cannot be a deleted interface,
+// and refutes the kind even in a single element.
 func (c column) asInterface() Opinion {
 	const loopback = 1 // Index 1 proves nothing: every host has it, and flags have the same value.
 	numbers := slices.DeleteFunc(c.latest(), func(n uint64) bool { return n == loopback })
@@ -217,7 +223,8 @@ func (c column) asInterface() Opinion {
 	})}
 }
 
-// asTime tests whether a number is a time of the monotonic clock. Only recent times count in units other than the expected one.
+// asTime tests whether a number is a time of the monotonic clock. Only recent times count in units
+// other than the expected one.
 func (c column) asTime(expected string) Opinion {
 	const hours, year = int64(2 * time.Hour), int64(365 * 24 * time.Hour)
 	numbers, now := c.latest(), c.w.until
@@ -242,7 +249,8 @@ func (c column) asTime(expected string) Opinion {
 		switch clock := schema.Monotonic(c.w.host, unit); {
 		case clock == nil:
 		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant:
-			// A constant is not tested as jiffies, because an IPv4 address that ends in .1 can be close to jiffies/256.
+			// A constant is not tested as jiffies, because an IPv4 address that ends in .1 can be
+			// close to jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
 			if unit != expected && constant && between(unit, now-int64(time.Minute), now) != Agreed {
 				// A single address can be near the clock by chance.
@@ -258,7 +266,8 @@ func (c column) asTime(expected string) Opinion {
 		return o
 	}
 	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		// A wall-clock time cannot be a stale monotonic time, so one element is enough to refute the kind.
+		// A wall-clock time cannot be a stale monotonic time, so one element is enough to refute
+		// the kind.
 		from, to := uint64(c.w.host.Booted-year)/ns, uint64(c.w.host.Booted+now+year)/ns
 		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
 			o.Support = Refuted
@@ -267,8 +276,9 @@ func (c column) asTime(expected string) Opinion {
 	return o
 }
 
-// motion decides whether the values that were written during sampling follow the clock. A value is not a timestamp if it
-// was already a minute in the past when it was written, or if successive values advance much more slowly than the clock.
+// motion decides whether the values that were written during sampling follow the clock. A value is
+// not a timestamp if it was already a minute in the past when it was written, or if successive
+// values advance much more slowly than the clock.
 func (c column) motion(unit string) Motion {
 	all, clock := c.w.series(c.of, nil), schema.Monotonic(c.w.host, unit)
 	if clock == nil {
@@ -294,7 +304,8 @@ func (c column) motion(unit string) Motion {
 	return Undecided
 }
 
-// show formats a few of the values for an operator. It adds the interface name, IP address or port that a value may stand for.
+// show formats a few of the values for an operator. It adds the interface name, IP address or port
+// that a value may stand for.
 func (c column) show(o Opinion) string {
 	const longest = 24
 	distinct := make(map[string]bool)

@@ -12,21 +12,22 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Pool has the samples of a free list, usually of ports: which port was at its front, and when. Programs allocate the front
-// port for a new element, so the samples can be matched against new elements.
+// Pool has the samples of a free list, usually of ports: which port was at its front, and when.
+// Programs allocate the front port for a new element, so the samples can be matched against new
+// elements.
 type Pool struct {
 	Bytes int
 	next  []front
-	// isSet is true if the free list is a map whose keys are ports, and not a queue. The field next then has the ports that
-	// were allocated during sampling and not released.
+	// isSet is true if the free list is a map whose keys are ports, and not a queue. The field next
+	// then has the ports that were allocated during sampling and not released.
 	isSet bool
 }
 
 // maxOfSet is how many of the ports that were allocated from a set are compared with new elements.
 const maxOfSet = 64
 
-// PoolOf returns the samples of a map whose keys are ports. The taken ports were free at the first of the two monotonic times,
-// and allocated at the second.
+// PoolOf returns the samples of a map whose keys are ports. The taken ports were free at the first
+// of the two monotonic times, and allocated at the second.
 func PoolOf(taken []string, from, to time.Duration) *Pool {
 	p := &Pool{isSet: true}
 	slices.Sort(taken)
@@ -36,8 +37,8 @@ func PoolOf(taken []string, from, to time.Duration) *Pool {
 	return p
 }
 
-// front is a port that was seen at the front of a queue. first and last are when it was first and last seen there, and taken is
-// when another port replaced it, or 0. All times are monotonic.
+// front is a port that was seen at the front of a queue. first and last are when it was first and
+// last seen there, and taken is when another port replaced it, or 0. All times are monotonic.
 type front struct {
 	value              string
 	first, last, taken int64
@@ -68,7 +69,8 @@ type Taken struct {
 	Port string   // Port is the part of an element that holds the port, as a text for schema.CompileReference.
 	At   string   // At is the byte range of the port in a queue item. It is empty if the port is the whole item.
 	When []string // When selects the elements that use this queue, such as key.protocol=6. Without conditions, all elements do.
-	// Unclear has conditions for other elements, of which too few were seen to tell whether they use the queue.
+	// Unclear has conditions for other elements, of which too few were seen to tell whether they
+	// use the queue.
 	Unclear []string
 	// Zeros are the bytes of a queue item that correspond to no part of an element.
 	Zeros []code.Member
@@ -76,10 +78,11 @@ type Taken struct {
 	twice bool // twice is true if other elements, such as those of the reverse direction, hold each port in another place.
 }
 
-// Takes finds the part of new elements that programs allocate from a free list. It returns false unless the match is certain.
+// Takes finds the part of new elements that programs allocate from a free list. It returns false
+// unless the match is certain.
 //
-// A port counts only if it was at the front of the queue before the map had an element with it. So a queue into which programs
-// push a report of each new element is not mistaken for a free list.
+// A port counts only if it was at the front of the queue before the map had an element with it. So
+// a queue into which programs push a report of each new element is not mistaken for a free list.
 func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	if w.CPUs > 0 || p.IsEmpty() || w.InPart() || p.Bytes < 2 {
 		return t, false
@@ -139,8 +142,8 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	return t, false
 }
 
-// TakesBeside is like Takes for a queue whose items have other data next to the port, such as a use count. The items must have
-// four bytes, and the port is the half with more distinct values.
+// TakesBeside is like Takes for a queue whose items have other data next to the port, such as a use
+// count. The items must have four bytes, and the port is the half with more distinct values.
 func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	if p.Bytes != 4 || p.IsEmpty() || p.isSet {
 		return t, false
@@ -161,8 +164,8 @@ func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	return t, is && len(distinct[i]) >= minAllocated
 }
 
-// portOf returns the reference that yields the allocated port for most of the elements that were inserted when a port was
-// taken.
+// portOf returns the reference that yields the allocated port for most of the elements that were
+// inserted when a port was taken.
 func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string {
 	by := byMembers
 	if raw {
@@ -190,16 +193,16 @@ func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string
 	return join(choose(pieces, sources, pivot, pairs, by), raw)
 }
 
-// mayBeTakenFor reports whether the port f may have been allocated for an element: the element was absent while f was free, and
-// appeared when f was taken.
+// mayBeTakenFor reports whether the port f may have been allocated for an element: the element was
+// absent while f was free, and appeared when f was taken.
 func (f *front) mayBeTakenFor(e *element) bool {
 	began := e.values[0]
 	return began.from >= f.first && began.to >= f.last && began.from <= f.taken+int64(readSkew)
 }
 
-// taking returns the elements that hold a port from the queue, or nil if the matches may be chance. More than half of them must
-// have been inserted while the port was known to be free. Some ports match no element, because connections that end between two
-// reads are never sampled.
+// taking returns the elements that hold a port from the queue, or nil if the matches may be chance.
+// More than half of them must have been inserted while the port was known to be free. Some ports
+// match no element, because connections that end between two reads are never sampled.
 func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 	has, took := make(map[string][]*element), make(map[*element]bool)
 	for key, e := range w.elements {
@@ -233,8 +236,8 @@ func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 	return took
 }
 
-// mirrors returns the elements that were inserted together with an element that took a port, and hold the same port in another
-// place. They usually belong to the reverse direction of a connection.
+// mirrors returns the elements that were inserted together with an element that took a port, and hold
+// the same port in another place. They usually belong to the reverse direction of a connection.
 func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bool {
 	all := make(map[*element]bool)
 	for _, f := range taken {
@@ -251,9 +254,9 @@ func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bo
 	return all
 }
 
-// distinguish returns conditions, such as key.protocol=6, that separate the elements that took a port from others that were
-// inserted at the same time. The first condition excludes the mirrors, which hold the same port in another place, usually for
-// the reverse direction of a connection.
+// distinguish returns conditions, such as key.protocol=6, that separate the elements that took a
+// port from others that were inserted at the same time. The first condition excludes the mirrors,
+// which hold the same port in another place, usually for the reverse direction of a connection.
 func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
 	left := maps.Clone(w.elements) // left has the elements that may have taken a port.
 
@@ -318,7 +321,8 @@ func (w *Watched) variants() []word {
 	return slices.DeleteFunc(variants, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
 }
 
-// groups groups the elements by the value of a struct member. It returns nil if the member changes, or has too many values.
+// groups groups the elements by the value of a struct member. It returns nil if the member changes,
+// or has too many values.
 func (of *word) groups(elements map[string]*element) map[uint64]map[string]*element {
 	all := make(map[uint64]map[string]*element)
 	for key, e := range elements {
@@ -338,7 +342,8 @@ func (of *word) groups(elements map[string]*element) map[uint64]map[string]*elem
 	return all
 }
 
-// countInserted returns how many of the elements were inserted while they were sampled, and how many took a port.
+// countInserted returns how many of the elements were inserted while they were sampled, and how
+// many took a port.
 func countInserted(elements map[string]*element, took map[*element]bool) (all, taking int) {
 	for _, e := range elements {
 		if e.values[0].from != 0 {
@@ -351,8 +356,9 @@ func countInserted(elements map[string]*element, took map[*element]bool) (all, t
 	return all, taking
 }
 
-// condition returns a condition such as key.protocol=6 if the member has one value in all elements that took a port. without
-// has the elements with other values, if so many of them took no port that chance is ruled out.
+// condition returns a condition such as key.protocol=6 if the member has one value in all elements
+// that took a port. without has the elements with other values, if so many of them took no port
+// that chance is ruled out.
 func (of *word) condition(left map[string]*element, took map[*element]bool) (text string, without map[string]*element) {
 	groups := of.groups(left)
 	all, taking := countInserted(left, took)
@@ -373,8 +379,8 @@ func (of *word) condition(left map[string]*element, took map[*element]bool) (tex
 	return of.name + "=" + of.text(with[0]), without
 }
 
-// chanceOfNone returns the probability that a random sample without replacement contains no element of a group. The arguments
-// are the sizes of the group, the sample and the population.
+// chanceOfNone returns the probability that a random sample without replacement contains no element
+// of a group. The arguments are the sizes of the group, the sample and the population.
 func chanceOfNone(group, drawn, all int) float64 {
 	chance := 1.0
 	for i := range drawn {
@@ -383,9 +389,9 @@ func chanceOfNone(group, drawn, all int) float64 {
 	return chance
 }
 
-// against returns a condition on the struct member that tells the two directions of a connection apart. It holds for all
-// elements that took a port, and for less than half of the mirrors, which hold the same port in another place. The second
-// result has the elements that fail the condition.
+// against returns a condition on the struct member that tells the two directions of a connection
+// apart. It holds for all elements that took a port, and for less than half of the mirrors, which
+// hold the same port in another place. The second result has the elements that fail the condition.
 func (of *word) against(left map[string]*element, took, mirrors map[*element]bool) (text string, without map[string]*element) {
 	for n, group := range of.groups(left) {
 		_, taking := countInserted(group, took)
@@ -398,15 +404,16 @@ func (of *word) against(left map[string]*element, took, mirrors map[*element]boo
 	return "", nil
 }
 
-// protocols are the numbers of the IP protocols that NATs track. Each protocol may have its own pool of ports.
+// protocols are the numbers of the IP protocols that NATs track. Each protocol may have its own
+// pool of ports.
 var protocols = []uint64{1, 6, 17, 58, 132, 136}
 
 func areProtocols(groups map[uint64]map[string]*element) bool {
 	return !slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) })
 }
 
-// unclear returns a condition for each IP protocol whose elements took no port, but were too few to decide. Other members are
-// ignored, because they differ between any two elements.
+// unclear returns a condition for each IP protocol whose elements took no port, but were too few to
+// decide. Other members are ignored, because they differ between any two elements.
 func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts []string) {
 	groups := of.groups(left)
 	if !of.inKey() || !areProtocols(groups) {
@@ -420,8 +427,8 @@ func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts
 	return texts
 }
 
-// Compare ranks the results of two maps for the same free list, and is negative if t is the better match. The number of
-// conditions depends on the traffic, so it counts last.
+// Compare ranks the results of two maps for the same free list, and is negative if t is the better
+// match. The number of conditions depends on the traffic, so it counts last.
 func (t Taken) Compare(o Taken) int {
 	rank := func(t Taken) []int {
 		twice := 0

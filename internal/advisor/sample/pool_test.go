@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// pooled simulates a NAT table, whose elements have a protocol, a client port and a public port, and its queues of free ports.
+// pooled simulates a NAT table, whose elements have a protocol, a client port and a public port,
+// and its queues of free ports.
 type pooled struct {
 	Watched
 	dice     *rand.Rand
@@ -65,8 +66,9 @@ func take(q *[]uint16) (port uint16) {
 	return port
 }
 
-// TestTakesBothWays covers a map with two elements for each port, one for each direction, and a queue that few connections use.
-// One element has the public port in its key, and the other has the client's port in the same place.
+// TestTakesBothWays covers a map with two elements for each port, one for each direction, and a
+// queue that few connections use. One element has the public port in its key, and the other has the
+// client's port in the same place.
 func TestTakesBothWays(t *testing.T) {
 	dice := rand.New(rand.NewPCG(3, 4))
 	for takes := minAllocated; takes < 20; takes++ {
@@ -92,8 +94,8 @@ func TestTakesBothWays(t *testing.T) {
 	}
 }
 
-// TestTakes checks that ports that programs take from a queue for new elements are found, and that other uses of a queue are
-// not mistaken for that.
+// TestTakes checks that ports that programs take from a queue for new elements are found, and that
+// other uses of a queue are not mistaken for that.
 func TestTakes(t *testing.T) {
 	dice := rand.New(rand.NewPCG(3, 4))
 	for name, test := range map[string]struct {

@@ -7,16 +7,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Keeper is a map whose elements refer to elements of another map. Key says how to build that map's key; see
-// schema.CompileReference.
+// Keeper is a map whose elements refer to elements of another map. Key says how to build that map's
+// key; see schema.CompileReference.
 type Keeper struct {
 	*Watched
 	Key string
 }
 
-// CountsReferences finds a reference count in the values of w: a number that equals how many elements of the keepers refer to
-// the element. It must be right in nine of ten referenced elements, and programs must also decrement it, because a number that
-// only grows is a statistic.
+// CountsReferences finds a reference count in the values of w: a number that equals how many
+// elements of the keepers refer to the element. It must be right in nine of ten referenced
+// elements, and programs must also decrement it, because a number that only grows is a statistic.
 func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 	counts := make(map[string]uint64)
 	for _, k := range keepers {

@@ -45,7 +45,8 @@ func (l leaf) of(key, value string) string {
 	return key[l.at:][:l.bytes]
 }
 
-// leaves returns the members of a type, in order. If raw is true, it returns 2-byte words instead, followed by any odd byte.
+// leaves returns the members of a type, in order. If raw is true, it returns 2-byte words instead,
+// followed by any odd byte.
 func leaves(part string, t schema.Type, raw bool) (all []leaf) {
 	if raw {
 		for at := 0; at < min(t.Bytes, MostJudged); at += 2 {
@@ -148,8 +149,8 @@ const (
 // pair is an element, and a key of another map that it may refer to.
 type pair struct{ key, value, to string }
 
-// mapping is a rule that builds the key of another map from an element. For each piece of that key, parts says which bytes of
-// the element, or which constant, the piece comes from.
+// mapping is a rule that builds the key of another map from an element. For each piece of that key,
+// parts says which bytes of the element, or which constant, the piece comes from.
 type mapping struct {
 	parts []leaf
 	by    grain
@@ -167,7 +168,8 @@ func (y mapping) to(key string, value []byte) string {
 	return to.String()
 }
 
-// search holds the parameters of a search for a mapping from the elements of one map to the keys of another.
+// search holds the parameters of a search for a mapping from the elements of one map to the keys of
+// another.
 type search struct {
 	other       *Watched
 	here, there func(key []byte) bool // here and there look a key up in the two kernel maps.
@@ -175,10 +177,10 @@ type search struct {
 	reached     map[string]bool       // reached has the keys that earlier mappings lead to.
 }
 
-// RefersTo finds the parts of the elements of w that make up the keys of another map, as the connections of a NAT refer to its
-// reverse table. here and there report whether the two maps have a key at present. RefersTo returns sorted texts for
-// schema.CompileReference, each of which is right for nine in ten elements. There are several texts if a NAT binding has one
-// element for each direction.
+// RefersTo finds the parts of the elements of w that make up the keys of another map, as the
+// connections of a NAT refer to its reverse table. here and there report whether the two maps have a
+// key at present. RefersTo returns sorted texts for schema.CompileReference, each of which is right for
+// nine in ten elements. There are several texts if a NAT binding has one element for each direction.
 func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (texts []string) {
 	s := search{other, here, there, FewElements, make(map[string]bool)}
 	var mappings []mapping
@@ -196,9 +198,10 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (t
 	return texts
 }
 
-// fixKind corrects y if an element refers to several keys that differ in one byte, such as a NAT's keys for the two directions.
-// The search may have matched that byte with something that was constant only by chance, such as a flag for who began the
-// connection. So fixKind makes the byte a constant, unless y takes it from a struct member of the element's own key.
+// fixKind corrects y if an element refers to several keys that differ in one byte, such as a NAT's
+// keys for the two directions. The search may have matched that byte with something that was
+// constant only by chance, such as a flag for who began the connection. So fixKind makes the byte a
+// constant, unless y takes it from a struct member of the element's own key.
 func (w *Watched) fixKind(y mapping, mappings []mapping) {
 	only := func(y mapping, at int) (b byte, is bool) {
 		for key, e := range w.elements {
@@ -309,7 +312,8 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 	return nil
 }
 
-// isValid reports whether a mapping leads nine in ten elements to a key of the other map that no earlier mapping reached.
+// isValid reports whether a mapping leads nine in ten elements to a key of the other map that no
+// earlier mapping reached.
 func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	r, err := schema.CompileReference(y.String(), w.Key, w.Value)
 	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
@@ -328,8 +332,9 @@ func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.insertedApart(s.other, r))
 }
 
-// insertedApart reports whether programs insert the elements of both maps, and most elements that r pairs up were inserted at
-// different times. A one-to-one mapping is then a coincidence, as when TCP and UDP count through the same ports.
+// insertedApart reports whether programs insert the elements of both maps, and most elements that r
+// pairs up were inserted at different times. A one-to-one mapping is then a coincidence, as when
+// TCP and UDP count through the same ports.
 func (w *Watched) insertedApart(other *Watched, r *schema.Reference) bool {
 	if !Inserts(w.Uses) || !Inserts(other.Uses) {
 		return false
@@ -362,9 +367,9 @@ func (w *Watched) markConstant(pieces []leaf) {
 	}
 }
 
-// isPlausible reports whether the constant bytes of a reference can be explained: a single byte is a discriminator, and 12
-// bytes are the prefix of an IPv6 address that ends in an IPv4 address (RFC 6052). Other bytes may have been constant only in
-// the sampled traffic.
+// isPlausible reports whether the constant bytes of a reference can be explained: a single byte is
+// a discriminator, and 12 bytes are the prefix of an IPv6 address that ends in an IPv4 address (RFC
+// 6052). Other bytes may have been constant only in the sampled traffic.
 func isPlausible(chosen []leaf) bool {
 	for i, l := range chosen {
 		if l.bytes == 1 || strings.Trim(l.fixed, "\x00") == "" {
@@ -387,9 +392,10 @@ func isPlausible(chosen []leaf) bool {
 	return true
 }
 
-// choose picks, for each piece of the other map's key, the bytes of an element that the piece comes from. It begins with the
-// piece at the index pivot, which has the most distinct values. For each piece it takes the source that is right for the most
-// pairs of an element and a key, and continues with only those pairs.
+// choose picks, for each piece of the other map's key, the bytes of an element that the piece comes
+// from. It begins with the piece at the index pivot, which has the most distinct values. For each
+// piece it takes the source that is right for the most pairs of an element and a key, and continues
+// with only those pairs.
 func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 	chosen := make([]leaf, len(pieces))
 	order := []int{pivot}
@@ -404,8 +410,8 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 		}
 		p := pieces[i]
 		is := func(s leaf, of pair) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
-		// Zeros are always tried as a constant source. Other constants are less likely, because they may have been constant
-		// only in the sampled traffic.
+		// Zeros are always tried as a constant source. Other constants are less likely, because
+		// they may have been constant only in the sampled traffic.
 		zeros := string(make([]byte, p.bytes))
 		most, best := 0, 0
 		constants := []leaf{fixedLeaf(zeros)}
@@ -453,7 +459,8 @@ func commonest(pairs []pair, at int) string {
 	return string([]byte{byte(slices.Index(count[:], slices.Max(count[:])))})
 }
 
-// join returns the text of a reference. It merges adjacent ranges: value[8:10] and value[10:12] become value[8:12].
+// join returns the text of a reference. It merges adjacent ranges: value[8:10] and value[10:12]
+// become value[8:12].
 func join(parts []leaf, raw bool) string {
 	var names []string
 	var before leaf

@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// natTables returns the two tables of a NAT after some connections: the first maps client, server and protocol to the public
-// port, and the second maps that port back. A third map has the program's settings.
+// natTables returns the two tables of a NAT after some connections: the first maps client, server
+// and protocol to the public port, and the second maps that port back. A third map has the
+// program's settings.
 func natTables(typed bool) (connections, reverse, settings *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -65,8 +66,8 @@ func TestRefersTo(t *testing.T) {
 	}
 }
 
-// TestRefersToPrefix covers a NAT64, in which one table has an IPv4 address and the other has that address after the NAT64
-// prefix. Their keys begin with the IP version.
+// TestRefersToPrefix covers a NAT64, in which one table has an IPv4 address and the other has that
+// address after the NAT64 prefix. Their keys begin with the IP version.
 func TestRefersToPrefix(t *testing.T) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -107,8 +108,8 @@ func TestRefersToPrefix(t *testing.T) {
 	}
 }
 
-// TestRefersToBytes checks that the protocol byte is found without BTF, although its neighboring bytes differ in the two maps.
-// Packed structs have ports and addresses at odd offsets.
+// TestRefersToBytes checks that the protocol byte is found without BTF, although its neighboring
+// bytes differ in the two maps. Packed structs have ports and addresses at odd offsets.
 func TestRefersToBytes(t *testing.T) {
 	order := binary.BigEndian
 	for name, c := range map[string]struct {
@@ -148,8 +149,9 @@ func TestRefersToBytes(t *testing.T) {
 
 func lines(texts []string) string { return strings.Join(texts, "\n") }
 
-// TestRefersToHalves covers a NAT binding with one element for each direction in one map, distinguished by a byte of the key.
-// As distractions, connections have a member of the same name that says who began them, and some keep the client's port.
+// TestRefersToHalves covers a NAT binding with one element for each direction in one map,
+// distinguished by a byte of the key. As distractions, connections have a member of the same name
+// that says who began them, and some keep the client's port.
 func TestRefersToHalves(t *testing.T) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}

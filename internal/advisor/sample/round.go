@@ -11,16 +11,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Round is a port counter: a number that says which port is next, and wraps from the last port to the first.
-// Each subscriber of a NAT can have one.
+// Round is a port counter: a number that says which port is next, and wraps from the last port to
+// the first. Each subscriber of a NAT can have one.
 type Round struct {
-	// Port is the part of the other map's elements that holds the port; see schema.CompileReference. It is empty if programs
-	// derive the port from the counter.
+	// Port is the part of the other map's elements that holds the port; see
+	// schema.CompileReference. It is empty if programs derive the port from the counter.
 	Port string
 	At   string // At names the counter, in the syntax of Field.Name.
 	From string // From is the lowest port, as a field name or a number. It is empty if unknown.
 	To   string // To is the highest port. It is empty if the counter never wraps.
-	// Of is the part of the other map's elements that is the key of their counter. It is empty if there is only one counter.
+	// Of is the part of the other map's elements that is the key of their counter. It is empty if
+	// there is only one counter.
 	Of string
 }
 
@@ -30,12 +31,14 @@ func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 // portBlock is the range of ports that one element allocates.
 type portBlock struct{ low, high uint64 }
 
-// GoesRound finds a port counter in each element of w, such as a NAT's subscriber, from which new elements of the other map get
-// their ports. The functions "here" and "there" report whether w's map and the other map have a key at present. If w has too
-// few elements to show the port range, From and To are empty.
+// GoesRound finds a port counter in each element of w, such as a NAT's subscriber, from which new
+// elements of the other map get their ports. The functions "here" and "there" report whether w's
+// map and the other map have a key at present. If w has too few elements to show the port range,
+// From and To are empty.
 func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
-	// Without BTF, only 2-byte words are tried. That also finds a longer counter, whose lower half holds the port.
+	// Without BTF, only 2-byte words are tried. That also finds a longer counter, whose lower half
+	// holds the port.
 	numbers = slices.DeleteFunc(numbers, func(of word) bool {
 		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
 	})
@@ -63,7 +66,8 @@ func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (
 	return round, round.Port != ""
 }
 
-// mayCountPorts reports whether a number never exceeded 65536, which is one past the last port, and grew in some element.
+// mayCountPorts reports whether a number never exceeded 65536, which is one past the last port, and
+// grew in some element.
 func (w *Watched) mayCountPorts(of word) (grew bool) {
 	for _, numbers := range w.series(of, nil) {
 		for _, n := range numbers {
@@ -86,8 +90,9 @@ func (w *Watched) nameOf(m code.Member) string {
 	return m.String()
 }
 
-// Rounds returns the port counters that the code alone shows: programs increment them between two bounds that are stored in the
-// same element. Round.Port and Round.Of stay empty, because the code does not show which elements get the ports.
+// Rounds returns the port counters that the code alone shows: programs increment them between two
+// bounds that are stored in the same element. Round.Port and Round.Of stay empty, because the code
+// does not show which elements get the ports.
 func (w *Watched) Rounds() (all []Round) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween {
@@ -97,8 +102,9 @@ func (w *Watched) Rounds() (all []Round) {
 	return all
 }
 
-// bounds returns the members that hold the first and the last port of a counter. If the code does not show them, the samples
-// must: the members never change, the counter is always between them, and the ranges of two elements are equal or disjoint.
+// bounds returns the members that hold the first and the last port of a counter. If the code does
+// not show them, the samples must: the members never change, the counter is always between them,
+// and the ranges of two elements are equal or disjoint.
 func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween && u.At == next.at {
@@ -168,8 +174,8 @@ func (w *Watched) ports() (places []leaf) {
 	return slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 || w.oftenChanges(p) })
 }
 
-// oftenChanges reports whether a part of the values changed in more than one of ten elements. Such a part is not a port,
-// because a connection keeps its port.
+// oftenChanges reports whether a part of the values changed in more than one of ten elements. Such
+// a part is not a port, because a connection keeps its port.
 func (w *Watched) oftenChanges(p leaf) bool {
 	changed := 0
 	for key, e := range w.elements {
@@ -181,8 +187,9 @@ func (w *Watched) oftenChanges(p leaf) bool {
 	return 10*changed > len(w.elements)
 }
 
-// portOfNext returns the part of the other map's new elements that equals the counter at the time of their insertion, or "".
-// holder maps an element of the other map to the key of the element that has its counter.
+// portOfNext returns the part of the other map's new elements that equals the counter at the time
+// of their insertion, or "". holder maps an element of the other map to the key of the element that
+// has its counter.
 func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, value []byte) string) string {
 	type port struct {
 		holder string
@@ -215,8 +222,8 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		}
 	}
 	for at, ports := range has { // Each port counts once.
-		// The matches must be different ports. Otherwise any packet counter would match while it passes a small constant that
-		// all elements contain.
+		// The matches must be different ports. Otherwise any packet counter would match while it
+		// passes a small constant that all elements contain.
 		distinct := make(map[uint64]bool)
 		for p := range ports {
 			distinct[p.n] = true

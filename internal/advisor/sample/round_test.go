@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// subscribers simulates a NAT that gives each client a block of ports, and allocates them in sequence. The elements of the
-// reverse table hold the allocated ports.
+// subscribers simulates a NAT that gives each client a block of ports, and allocates them in
+// sequence. The elements of the reverse table hold the allocated ports.
 func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
@@ -84,7 +84,8 @@ func TestGoesRound(t *testing.T) {
 				t.Errorf("typed %v: nothing was given out, and yet: %+v", c.typed, got)
 			}
 		}
-		// With a single subscriber, any member can look like the first port, so only the code shows the range.
+		// With a single subscriber, any member can look like the first port, so only the code shows
+		// the range.
 		single, reverse := subscribers(c.typed, 1, 1, 1024)
 		if got, is := round(single, reverse); !is || got.At != c.want.At || got.From+got.To != "" {
 			t.Errorf("typed %v: of one subscriber, got %+v", c.typed, got)
@@ -96,8 +97,9 @@ func TestGoesRound(t *testing.T) {
 	}
 }
 
-// TestGoesRoundCounter checks that a connection's packet counter is not taken for a port counter, although it lies between two
-// constant members and passes a small number that all reverse elements have.
+// TestGoesRoundCounter checks that a connection's packet counter is not taken for a port counter,
+// although it lies between two constant members and passes a small number that all reverse elements
+// have.
 func TestGoesRoundCounter(t *testing.T) {
 	out, in := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}, &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}
 	for step := range 30 {

@@ -15,13 +15,14 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Advise proposes a field only with good evidence. This file errs on the other side: it finds the suspect bytes, for which
-// there is any evidence that they mean something else on another host. Bytes that the code shows to come from packets or
-// constants are not suspect.
+// Advise proposes a field only with good evidence. This file errs on the other side: it finds the
+// suspect bytes, for which there is any evidence that they mean something else on another host.
+// Bytes that the code shows to come from packets or constants are not suspect.
 
-// Compare checks the configured fields against the samples and the programs' code. The first result has the suspect bytes:
-// those that may mean something else on another host, and have no field or a doubtful one. An item that is not Sure is a
-// question, which any of its Answers resolves. The second result names the Time fields that programs use as a duration.
+// Compare checks the configured fields against the samples and the programs' code. The first result
+// has the suspect bytes: those that may mean something else on another host, and have no field or a
+// doubtful one. An item that is not Sure is a question, which any of its Answers resolves. The
+// second result names the Time fields that programs use as a duration.
 func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
@@ -40,8 +41,8 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 	return missing, wrong
 }
 
-// Suspects returns the bytes that may mean something else on another host, and have no field or a doubtful one. Unlike Compare,
-// it includes those that Weigh would clear by their sampled values.
+// Suspects returns the bytes that may mean something else on another host, and have no field or a
+// doubtful one. Unlike Compare, it includes those that Weigh would clear by their sampled values.
 func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
@@ -64,7 +65,8 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 		advised[i].firm = f.present || f.When != nil
 	}
 	all := slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples())
-	// A suspect hides later suspects within its bytes. So suspects of a known kind come first, and then the longest ranges.
+	// A suspect hides later suspects within its bytes. So suspects of a known kind come first, and
+	// then the longest ranges.
 	rank := func(f Advised) int {
 		if f.Kind != schema.Same && f.like == "" {
 			return math.MaxInt
@@ -104,9 +106,10 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	return narrowed
 }
 
-// narrow splits a suspicion about a long byte range into one for each number in the range, so that samples can refute each
-// separately. The analysis may report a whole struct as combined with the clock although only one of its members is. narrow
-// splits only if the range contains a configured Time field that explains the report.
+// narrow splits a suspicion about a long byte range into one for each number in the range, so that
+// samples can refute each separately. The analysis may report a whole struct as combined with the
+// clock although only one of its members is. narrow splits only if the range contains a configured
+// Time field that explains the report.
 func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (numbers []Advised) {
 	explains := func(o schema.Field) bool { return o.Kind == schema.Time && Overlap(w, o, f.Field) }
 	if f.like != schema.Time || f.firm || !w.Value.Layout.Known() || w.locate(f.Field).Bytes <= 8 || !slices.ContainsFunc(fields, explains) {
@@ -124,8 +127,9 @@ func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (
 	return numbers
 }
 
-// OtherClock returns the name of a Time field that is over a month in the future in most elements, or "". That reveals a wrong
-// unit: jiffies begin near 2³², so jiffies/256 that are read as seconds are half a year ahead.
+// OtherClock returns the name of a Time field that is over a month in the future in most elements,
+// or "". That reveals a wrong unit: jiffies begin near 2³², so jiffies/256 that are read as seconds
+// are half a year ahead.
 func (w *Watched) OtherClock(fields []schema.Field) string {
 	const month = 31 * 24 * time.Hour
 	for _, f := range fields {
@@ -146,8 +150,8 @@ func (w *Watched) OtherClock(fields []schema.Field) string {
 	return ""
 }
 
-// Answers returns the lines for the option fields that would resolve a result of Compare, the likeliest first. Such a line
-// replaces any configured line of the same name.
+// Answers returns the lines for the option fields that would resolve a result of Compare, the
+// likeliest first. Such a line replaces any configured line of the same name.
 func Answers(f Advised) []string {
 	return slices.Compact([]string{f.Name + ": " + f.String(), f.Name + ": " + cmp.Or(f.instead, string(schema.Same))})
 }
@@ -185,8 +189,8 @@ func outside(m code.Member, others []code.Member) code.Member {
 	return m
 }
 
-// suspect returns an Advised that proposes a kind for some bytes. It has the name of the struct member that starts with those
-// bytes and contains them, or else their byte range.
+// suspect returns an Advised that proposes a kind for some bytes. It has the name of the struct
+// member that starts with those bytes and contains them, or else their byte range.
 func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advised {
 	f := Advised{Field: schema.Field{Name: m.String(), Kind: kind}, Reason: reason}
 	for _, p := range w.parts() {
@@ -199,8 +203,8 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 	return f
 }
 
-// MemberName returns the name of the only struct member that has exactly the bytes of f, or else their byte range. Unlike the
-// function words, it includes addresses and ports.
+// MemberName returns the name of the only struct member that has exactly the bytes of f, or else
+// their byte range. Unlike the function words, it includes addresses and ports.
 func MemberName(w *Watched, f schema.Field) string {
 	m := w.locate(f)
 	for _, p := range w.parts() {
@@ -215,7 +219,8 @@ func MemberName(w *Watched, f schema.Field) string {
 	return m.String()
 }
 
-// doubt reports whether the code contradicts a configured field, and returns the alternative with the reason.
+// doubt reports whether the code contradicts a configured field, and returns the alternative with
+// the reason.
 func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	m := w.locate(f)
 	t, other := w.evidence(rawWord("value", m.At, m.Bytes)), Advised{Field: schema.Field{Name: f.Name, Kind: schema.Same}}
@@ -234,8 +239,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 		})
 	}
 	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); {
-	// If a local field is written only at the insert, and is copied to other hosts then (Initial), all hosts have the same
-	// value.
+	// If a local field is written only at the insert, and is copied to other hosts then (Initial),
+	// all hosts have the same value.
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // Flags and port counters are rightly local.
 	case t.sent:
 		other.Reason = "a field is local, and goes into packets"
@@ -253,8 +258,9 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	f.Confirmed = true
 	other.instead = f.String()
-	// An array, or a field that is local initial, usually holds what each host's loader has written. So the first answer keeps
-	// the field local: if the bytes were shared, a standby's values would replace the active host's.
+	// An array, or a field that is local initial, usually holds what each host's loader has
+	// written. So the first answer keeps the field local: if the bytes were shared, a standby's
+	// values would replace the active host's.
 	if other.Reason != "" && (f.Initial || w.Key.Layout.Kind == layout.Bytes) {
 		other.Field = f
 		other.Reason += " (if all hosts must have the same value there, remove the field)"
@@ -262,8 +268,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	return other, other.Reason != ""
 }
 
-// programsFill reports whether programs store something in each of these bytes that they read or send. A daemon writes the
-// other bytes, and can edit them at any time.
+// programsFill reports whether programs store something in each of these bytes that they read or
+// send. A daemon writes the other bytes, and can edit them at any time.
 func (w *Watched) programsFill(m code.Member) bool {
 	for at := m.At; at < m.At+m.Bytes; at++ {
 		used, stored := false, false
@@ -280,7 +286,8 @@ func (w *Watched) programsFill(m code.Member) bool {
 	return true
 }
 
-// suspectsByCode returns the bytes that the programs' code shows to be host-specific, or that the analysis cannot explain.
+// suspectsByCode returns the bytes that the programs' code shows to be host-specific, or that the
+// analysis cannot explain.
 func (w *Watched) suspectsByCode() (all []Advised) {
 	uses := slices.Clone(w.Uses)
 	// A whole number comes before its parts.
@@ -332,7 +339,8 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 	return all
 }
 
-// isPadding reports whether bytes of the value are between the members of its struct, and no program reads them.
+// isPadding reports whether bytes of the value are between the members of its struct, and no
+// program reads them.
 func (w *Watched) isPadding(m code.Member) bool {
 	covers := func(f layout.Field) bool {
 		return schema.Overlap(f.Offset/8, f.Layout.Bytes+min(f.Offset%8, 1), m.At, m.Bytes)
@@ -341,7 +349,8 @@ func (w *Watched) isPadding(m code.Member) bool {
 	return w.Value.Layout.Kind == layout.Struct && !slices.ContainsFunc(w.Value.Layout.Fields, covers) && !t.reads && !t.sent
 }
 
-// suspectsBySamples returns the bytes that look like a time, an interface or a hardware address of this host.
+// suspectsBySamples returns the bytes that look like a time, an interface or a hardware address of
+// this host.
 func (w *Watched) suspectsBySamples() (all []Advised) {
 	if w.host == nil {
 		return nil
@@ -367,12 +376,13 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 	return all
 }
 
-// isPortable reports whether the code shows that a number means the same on all hosts, whatever it looks like.
+// isPortable reports whether the code shows that a number means the same on all hosts, whatever it
+// looks like.
 func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
 
-// Refutes reports whether the programs' code contradicts a field that only the sampled values suggest. For example, a small
-// number that programs increment is no interface index. A real index is not lost that way, because suspectsByCode finds the
-// indexes that programs store or use.
+// Refutes reports whether the programs' code contradicts a field that only the sampled values
+// suggest. For example, a small number that programs increment is no interface index. A real index
+// is not lost that way, because suspectsByCode finds the indexes that programs store or use.
 func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
 	of := rawWord(partOf(m), m.At, m.Bytes)
@@ -381,8 +391,9 @@ func (w *Watched) Refutes(f schema.Field) bool {
 	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
-// resembles guesses the kind of a number that only user space writes. The parameter "read" is true if programs read the number.
-// In that case, small values alone do not suggest an interface index, because the code would show such a use.
+// resembles guesses the kind of a number that only user space writes. The parameter "read" is true
+// if programs read the number. In that case, small values alone do not suggest an interface index,
+// because the code would show such a use.
 func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
@@ -401,8 +412,8 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	case near:
 		return as(schema.Time, o.Unit, namedAndNear)
 	case named && len(w.Uses) > 0:
-		// The name alone suggests a time. That matters only if the code was read, because otherwise all bytes are in question
-		// anyway.
+		// The name alone suggests a time. That matters only if the code was read, because otherwise
+		// all bytes are in question anyway.
 		return as(schema.Time, "", "its name says that it is a time")
 	}
 	return nil

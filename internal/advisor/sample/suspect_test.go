@@ -11,7 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestSuspects checks the answers that are offered for suspect bytes, and that each answer resolves its question.
+// TestSuspects checks the answers that are offered for suspect bytes, and that each answer resolves
+// its question.
 func TestSuspects(t *testing.T) {
 	const now, address = time.Hour, "\x02\x11\x22\x33\x44\x55"
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000, HardwareAddresses: map[string]string{address: "lan0"}}
@@ -68,7 +69,8 @@ func TestSuspects(t *testing.T) {
 	}
 }
 
-// TestPadding checks that padding in a struct is not suspect, although compilers leave stack contents there.
+// TestPadding checks that padding in a struct is not suspect, although compilers leave stack
+// contents there.
 func TestPadding(t *testing.T) {
 	for at, want := range map[int]int{0: 1, 4: 0} {
 		value := layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "port", Layout: schema.NumberOf(4)}}}
@@ -79,8 +81,8 @@ func TestPadding(t *testing.T) {
 	}
 }
 
-// TestSuspectNames checks that a question uses the BTF name of an address, unless that name would cover more than the suspect
-// bytes.
+// TestSuspectNames checks that a question uses the BTF name of an address, unless that name would
+// cover more than the suspect bytes.
 func TestSuspectNames(t *testing.T) {
 	address := schema.NumberOf(4)
 	address.Reversed = true
@@ -101,8 +103,8 @@ func TestSuspectNames(t *testing.T) {
 	}
 }
 
-// TestSamplesOverrule checks that values that contradict a kind remove the field and the question, and that weak evidence
-// removes neither.
+// TestSamplesOverrule checks that values that contradict a kind remove the field and the question,
+// and that weak evidence removes neither.
 func TestSamplesOverrule(t *testing.T) {
 	const now, address = 400 * time.Hour, 0x0500000a
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000}
@@ -154,8 +156,8 @@ func TestSamplesOverrule(t *testing.T) {
 	}
 }
 
-// TestAddressArray checks that the words of an address array that IPv4 leaves zero are not taken for interfaces. Otherwise no
-// IPv6 connection would be replicated.
+// TestAddressArray checks that the words of an address array that IPv4 leaves zero are not taken
+// for interfaces. Otherwise no IPv6 connection would be replicated.
 func TestAddressArray(t *testing.T) {
 	number := schema.NumberOf(4)
 	address := layout.Layout{Kind: layout.Array, Bytes: 8, Count: 2, Element: &number}
@@ -171,8 +173,8 @@ func TestAddressArray(t *testing.T) {
 	}
 }
 
-// TestRangeAroundATime covers a struct that the code combines with the clock as a whole. Only the numbers that the samples
-// leave open get a question.
+// TestRangeAroundATime covers a struct that the code combines with the clock as a whole. Only the
+// numbers that the samples leave open get a question.
 func TestRangeAroundATime(t *testing.T) {
 	const now = 400 * time.Hour
 	value := layout.Layout{Kind: layout.Struct, Bytes: 24}

@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// slack is the longest expected delay between a program's reading of the clock and its write to the map.
+	// slack is the longest expected delay between a program's reading of the clock and its write to
+	// the map.
 	slack = int64(10 * time.Millisecond)
-	// lateSlack replaces slack for a program that reads the clock once for many elements, as daemons and scripts do.
+	// lateSlack replaces slack for a program that reads the clock once for many elements, as
+	// daemons and scripts do.
 	lateSlack = int64(time.Second)
 )
 
@@ -25,10 +27,10 @@ func clockUnits() []string { return []string{"", "us", "ms", "s", "jiffies", "ji
 
 // inferTime decides whether a number is a time of the monotonic clock, and in which unit.
 //
-// The result is sure if updates set the number to the current time, unless a serial number could explain the samples too. A
-// number that is a constant amount ahead of the clock can be a deadline, but also the clock of another host, so it is sure only
-// if it is in nanoseconds and its name says that it is an expiry. A number that is merely near the clock can be a duration, and
-// is never sure.
+// The result is sure if updates set the number to the current time, unless a serial number could
+// explain the samples too. A number that is a constant amount ahead of the clock can be a deadline, but
+// also the clock of another host, so it is sure only if it is in nanoseconds and its name says that it
+// is an expiry. A number that is merely near the clock can be a duration, and is never sure.
 func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advised, question string) {
 	if of.bytes < 4 {
 		return nil, ""
@@ -70,8 +72,8 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 	return found, ""
 }
 
-// repeats reports whether programs wrote the same number into several elements during sampling. A coarse clock does that, and a
-// serial number does not.
+// repeats reports whether programs wrote the same number into several elements during sampling. A
+// coarse clock does that, and a serial number does not.
 func repeats(all [][]timedNumber) bool {
 	last := make(map[uint64]int)
 	for i, numbers := range all {
@@ -85,8 +87,8 @@ func repeats(all [][]timedNumber) bool {
 	return false
 }
 
-// nearTime counts the elements in which a number is close to the monotonic clock in nanoseconds, or returns 0 if the number is
-// not a time. It is meant for elements that were not seen to change.
+// nearTime counts the elements in which a number is close to the monotonic clock in nanoseconds, or
+// returns 0 if the number is not a time. It is meant for elements that were not seen to change.
 func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	if of.bytes < 8 {
 		return 0
@@ -116,8 +118,8 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	return near
 }
 
-// near reports whether n may be a recent or upcoming time of the monotonic clock, in nanoseconds. From a minute after boot, a
-// counter is unlikely to be that large in many elements.
+// near reports whether n may be a recent or upcoming time of the monotonic clock, in nanoseconds.
+// From a minute after boot, a counter is unlikely to be that large in many elements.
 func (w *Watched) near(n uint64) bool {
 	now := uint64(w.until)
 	return now > uint64(time.Minute) && n > now/2 && n < now+now/2
@@ -141,15 +143,16 @@ const (
 	farthest = int64(31 * 24 * time.Hour) // farthest is the longest plausible timeout.
 )
 
-// lead is the offset by which a set of numbers was ahead of a clock when they were written, assuming one offset for all. Write
-// times are known only as intervals, so the offset is a range of ticks.
+// lead is the offset by which a set of numbers was ahead of a clock when they were written, assuming
+// one offset for all. Write times are known only as intervals, so the offset is a range of ticks.
 type lead struct {
 	least, most int64
 	from, to    uint64 // from is the latest start, and to the earliest end, of the write intervals.
 	numbers     int
 }
 
-// with returns the lead that fits the numbers of both l and o. If there is none, the result has least > most.
+// with returns the lead that fits the numbers of both l and o. If there is none, the result has
+// least > most.
 func (l lead) with(o lead) lead {
 	if l.numbers == 0 {
 		return o
@@ -160,9 +163,10 @@ func (l lead) with(o lead) lead {
 // follows reports whether the numbers advanced with the clock. A constant does not.
 func (l lead) follows() bool { return l.numbers > 0 && l.least <= l.most && l.from > l.to }
 
-// followClock counts the elements whose numbers advanced with a clock. The result "set" counts those that updates set to the
-// current time, and "ahead" those that stay a constant amount ahead of it, as deadlines do. late is how long after reading the
-// clock a program may write it. One of the two counts is 0, and both are 0 if more than one in 20 elements did anything else.
+// followClock counts the elements whose numbers advanced with a clock. The result "set" counts
+// those that updates set to the current time, and "ahead" those that stay a constant amount ahead
+// of it, as deadlines do. late is how long after reading the clock a program may write it. One of
+// the two counts is 0, and both are 0 if more than one in 20 elements did anything else.
 func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
 	first, last := clock(min(soonest, w.until)), clock(w.until+farthest)
 	others := 0
@@ -213,8 +217,8 @@ func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, cloc
 	return 0, ahead
 }
 
-// mostAlike counts the numbers that were written equally far ahead of the clock as several others. That suggests deadlines,
-// because programs give all elements of a kind the same timeout.
+// mostAlike counts the numbers that were written equally far ahead of the clock as several others.
+// That suggests deadlines, because programs give all elements of a kind the same timeout.
 func mostAlike(isValid []lead) (alike int) {
 	slices.SortFunc(isValid, func(a, b lead) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.least, b.least)) })
 	for len(isValid) > 0 {

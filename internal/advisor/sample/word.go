@@ -21,8 +21,8 @@ type word struct {
 // MostJudged is how many bytes of a key or value are examined if it has no layout.
 const MostJudged = 512
 
-// words returns the numbers in a type, in the order in which they are examined. Without a layout, these are all aligned words
-// of the first MostJudged bytes, the longest first.
+// words returns the numbers in a type, in the order in which they are examined. Without a layout,
+// these are all aligned words of the first MostJudged bytes, the longest first.
 func words(part string, t schema.Type) (all []word) {
 	if t.Layout.Known() {
 		return appendWords(nil, part, t.Layout, 0, false)
@@ -111,7 +111,8 @@ type timedNumber struct {
 	from, to int64
 }
 
-// series returns the history of a word in each element that passes a filter. A nil filter passes all elements.
+// series returns the history of a word in each element that passes a filter. A nil filter passes
+// all elements.
 func (w *Watched) series(of word, in func(*element) bool) (all [][]timedNumber) {
 	for key, e := range w.elements {
 		if in == nil || in(e) {

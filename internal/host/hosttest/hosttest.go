@@ -1,5 +1,6 @@
-// Package hosttest provides fake host facts for tests with a fake kernel. The advisor compares numbers with the host's uptime and
-// interface indexes, so a test that used the real host would pass on some machines only.
+// Package hosttest provides fake host facts for tests with a fake kernel. The advisor compares
+// numbers with the host's uptime and interface indexes, so a test that used the real host would
+// pass on some machines only.
 package hosttest
 
 import (

@@ -28,8 +28,8 @@ func addPerCPU(r *nodetest.Rig, mapType string, cpus int, o node.MapOptions) *no
 	return r.Start(c, kernel, m)
 }
 
-// TestPerCPURules checks that hosts with 2, 3 and 8 CPUs share the rules of a filter without changing its packet counts. The
-// counts are in the bits above the rule, as in xdp-filter.
+// TestPerCPURules checks that hosts with 2, 3 and 8 CPUs share the rules of a filter without
+// changing its packet counts. The counts are in the bits above the rule, as in xdp-filter.
 func TestPerCPURules(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -114,7 +114,8 @@ func TestPerCPURules(t *testing.T) {
 	}
 }
 
-// TestPerCPUFlows checks that a connection that a program learns or changes on one CPU reaches all CPUs of all hosts.
+// TestPerCPUFlows checks that a connection that a program learns or changes on one CPU reaches all
+// CPUs of all hosts.
 func TestPerCPUFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 0, simnet.Link{})
@@ -152,7 +153,8 @@ func TestPerCPUFlows(t *testing.T) {
 	})
 }
 
-// TestPerCPUOption checks that the option percpu is required for per-CPU maps, and refused for all others.
+// TestPerCPUOption checks that the option percpu is required for per-CPU maps, and refused for all
+// others.
 func TestPerCPUOption(t *testing.T) {
 	for mapType, option := range map[string]node.PerCPU{mapwatch.TypePerCPUHash: "", mapwatch.TypeHash: node.PerCPUSame} {
 		kernel := fake.NewKernel(nil)

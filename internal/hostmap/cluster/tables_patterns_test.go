@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFoundNumberGainsARow starts both hosts with a pre-existing flow whose server number is in neither host's table. Then one
-// host gives that number to a server. Both hosts must send the flow to that server, whichever node ID sorts first.
+// TestFoundNumberGainsARow starts both hosts with a pre-existing flow whose server number is in
+// neither host's table. Then one host gives that number to a server. Both hosts must send the flow
+// to that server, whichever node ID sorts first.
 func TestFoundNumberGainsARow(t *testing.T) {
 	need.Long(t)
 	for first := range 2 {
@@ -42,7 +43,8 @@ func TestFoundNumberGainsARow(t *testing.T) {
 	}
 }
 
-// TestPatternSkipsTable checks that a pattern does not replicate a table of numbers, because each host assigns its own.
+// TestPatternSkipsTable checks that a pattern does not replicate a table of numbers, because each
+// host assigns its own.
 func TestPatternSkipsTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -66,8 +68,8 @@ func TestPatternSkipsTable(t *testing.T) {
 	})
 }
 
-// TestReplicatedTableIsRefused checks that replicating a table of numbers is refused at the start and at a reload, whichever of
-// the two maps is added last.
+// TestReplicatedTableIsRefused checks that replicating a table of numbers is refused at the start
+// and at a reload, whichever of the two maps is added last.
 func TestReplicatedTableIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -16,8 +16,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnerReloadsTable checks that other hosts keep each flow's server while the flow's owner reloads its table of servers,
-// however slowly. The traffic may have moved to those hosts without the owner noticing.
+// TestOwnerReloadsTable checks that other hosts keep each flow's server while the flow's owner
+// reloads its table of servers, however slowly. The traffic may have moved to those hosts without
+// the owner noticing.
 func TestOwnerReloadsTable(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -50,8 +51,8 @@ func TestOwnerReloadsTable(t *testing.T) {
 	}
 }
 
-// TestRemovedRowIsNoFault checks that flows may outlive their server. A host whose table lacks a flow's server is unfit to take
-// traffic only while the flow's owner still has that server.
+// TestRemovedRowIsNoFault checks that flows may outlive their server. A host whose table lacks a
+// flow's server is unfit to take traffic only while the flow's owner still has that server.
 func TestRemovedRowIsNoFault(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -88,8 +89,8 @@ func TestRemovedRowIsNoFault(t *testing.T) {
 	}
 }
 
-// TestRowRemovedOnAllHosts checks that the standby stays fit to take over when a server is removed on all hosts, and becomes
-// unfit if only its own table loses a server.
+// TestRowRemovedOnAllHosts checks that the standby stays fit to take over when a server is removed
+// on all hosts, and becomes unfit if only its own table loses a server.
 func TestRowRemovedOnAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, field := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
@@ -113,8 +114,9 @@ func TestRowRemovedOnAllHosts(t *testing.T) {
 	})
 }
 
-// TestUseOfReusedNumber lets the owner of a flow give the number of the flow's server to a new server. Other hosts must keep the
-// old server until a packet uses the flow on the owner, and then switch to the new one.
+// TestUseOfReusedNumber lets the owner of a flow give the number of the flow's server to a new
+// server. Other hosts must keep the old server until a packet uses the flow on the owner, and then
+// switch to the new one.
 func TestUseOfReusedNumber(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -137,8 +139,9 @@ func TestUseOfReusedNumber(t *testing.T) {
 	})
 }
 
-// TestChangeLeavesNames lets a second host change an untranslated byte of a value. The translated field must come back to the
-// first host unchanged, even if it holds a number without a table row, or the second host's hardware address.
+// TestChangeLeavesNames lets a second host change an untranslated byte of a value. The translated
+// field must come back to the first host unchanged, even if it holds a number without a table row,
+// or the second host's hardware address.
 func TestChangeLeavesNames(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -174,8 +177,9 @@ func TestChangeLeavesNames(t *testing.T) {
 	}
 }
 
-// TestMissingRowAndFitness checks that the cluster is out of sync while one host's table lacks a server. That host is unfit to
-// take traffic only while connections use the server, and not in the first seconds, in which all hosts may be removing it.
+// TestMissingRowAndFitness checks that the cluster is out of sync while one host's table lacks a
+// server. That host is unfit to take traffic only while connections use the server, and not in the
+// first seconds, in which all hosts may be removing it.
 func TestMissingRowAndFitness(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -212,9 +216,10 @@ func TestMissingRowAndFitness(t *testing.T) {
 	})
 }
 
-// TestReusedNumberInCopies gives a server's number to a new server, in a balancer with several kernel maps. An older flow must
-// return to its old server once that has a number again, and a newer flow must keep the new server. Copies of the element in
-// fallback maps, or with other times, must not change that.
+// TestReusedNumberInCopies gives a server's number to a new server, in a balancer with several
+// kernel maps. An older flow must return to its old server once that has a number again, and a
+// newer flow must keep the new server. Copies of the element in fallback maps, or with other times,
+// must not change that.
 func TestReusedNumberInCopies(t *testing.T) {
 	for _, into := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -243,8 +248,9 @@ func TestReusedNumberInCopies(t *testing.T) {
 	}
 }
 
-// TestWaitingPeerLeavesHostFit checks that two busy hosts can still confirm that their stores are equal, and so stay fit to take
-// traffic, while an idle entry waits for a server that one host's table lacks.
+// TestWaitingPeerLeavesHostFit checks that two busy hosts can still confirm that their stores are
+// equal, and so stay fit to take traffic, while an idle entry waits for a server that one host's
+// table lacks.
 func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -252,7 +258,8 @@ func TestWaitingPeerLeavesHostFit(t *testing.T) {
 		r, field := nodetest.New(t, 1, simnet.Link{Delay: 10 * time.Millisecond}), "value[0:4]: "+serverNumber
 		a, b := prepareNumbering(r, r.PrepareHost(0), field, 101, 102, 103), prepareNumbering(r, r.PrepareHost(1), field, 102, 103)
 		for _, h := range []*numbering{a, b} {
-			// The test rig's short interval would make a successful comparison expire before the next one ends on this slow link.
+			// The test rig's short interval would make a successful comparison expire before the
+			// next one ends on this slow link.
 			h.Config.SyncInterval = node.DefaultConfig().SyncInterval
 			h.Up()
 		}
@@ -269,8 +276,9 @@ func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	})
 }
 
-// TestHandoverNeedsAllRows checks that a handover is refused while the other host's table lacks the server of any flow. A planned
-// move can wait, so it does not assume that the server of an idle flow is unused.
+// TestHandoverNeedsAllRows checks that a handover is refused while the other host's table lacks the
+// server of any flow. A planned move can wait, so it does not assume that the server of an idle
+// flow is unused.
 func TestHandoverNeedsAllRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -298,8 +306,8 @@ func TestHandoverNeedsAllRows(t *testing.T) {
 	})
 }
 
-// TestTakeoverReportsMissingRows checks that a takeover reports the entries whose server this host's table lacks, even if they
-// have been idle for so long that the host counts as fit to take over.
+// TestTakeoverReportsMissingRows checks that a takeover reports the entries whose server this host's
+// table lacks, even if they have been idle for so long that the host counts as fit to take over.
 func TestTakeoverReportsMissingRows(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -56,7 +56,8 @@ func numberings(t *testing.T, fields string) (a, b *numbering) {
 	return a, b
 }
 
-// assign replaces the table. Server 0 leaves a number out. The second half of a row differs between hosts.
+// assign replaces the table. Server 0 leaves a number out. The second half of a row differs between
+// hosts.
 func (h *numbering) assign(servers ...int) {
 	for n := range h.rows {
 		_ = h.servers.Remove(pair32(n, 0)[:4], 0)
@@ -88,7 +89,8 @@ func (h *numbering) connect(flow, server int) {
 	}
 }
 
-// serverOf returns the server to which the program sends a flow's packet, or 0 if the program would choose anew.
+// serverOf returns the server to which the program sends a flow's packet, or 0 if the program would
+// choose anew.
 func (h *numbering) serverOf(flow int) int {
 	if value, known := h.Map.Get(nodetest.Number(flow)); known {
 		return h.rows[int(binary.NativeEndian.Uint32(value))]
@@ -124,8 +126,8 @@ func connected(t *testing.T) (a, b *numbering) {
 	return a, b
 }
 
-// TestNumbersWaitForTheirRow checks that an entry stays out of the kernel map while this host's table lacks its server, and that
-// both the status and a failover rehearsal name that server.
+// TestNumbersWaitForTheirRow checks that an entry stays out of the kernel map while this host's
+// table lacks its server, and that both the status and a failover rehearsal name that server.
 func TestNumbersWaitForTheirRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -150,8 +152,8 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 	})
 }
 
-// TestRenumbering checks that elements follow their server to its new number on all hosts, even if the agent was down meanwhile.
-// Rewriting the elements must not be replicated as a change.
+// TestRenumbering checks that elements follow their server to its new number on all hosts, even if
+// the agent was down meanwhile. Rewriting the elements must not be replicated as a change.
 func TestRenumbering(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -195,8 +197,8 @@ func TestRenumbering(t *testing.T) {
 	}
 }
 
-// TestNumberReusedAtOnce lets the program reuse a number for a new server before the agent has reread the table. The agent must
-// not send that flow to the number's previous server.
+// TestNumberReusedAtOnce lets the program reuse a number for a new server before the agent has
+// reread the table. The agent must not send that flow to the number's previous server.
 func TestNumberReusedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -212,8 +214,8 @@ func TestNumberReusedAtOnce(t *testing.T) {
 	})
 }
 
-// TestNumberInKey checks that an element with a number in its key moves to the key with the new number, and leaves nothing
-// behind.
+// TestNumberInKey checks that an element with a number in its key moves to the key with the new
+// number, and leaves nothing behind.
 func TestNumberInKey(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -248,7 +250,8 @@ func TestNumberInKey(t *testing.T) {
 	})
 }
 
-// TestNumberWhenKey checks that a condition on the key decides whether bytes are translated as a number.
+// TestNumberWhenKey checks that a condition on the key decides whether bytes are translated as a
+// number.
 func TestNumberWhenKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber+" when key[7:8]=1")
@@ -319,8 +322,9 @@ func TestTableComesLate(t *testing.T) {
 	})
 }
 
-// TestRenumberingAtRandom checks that the agent never redirects a connection to another server. One host has the traffic. The
-// other hosts renumber, lose and regain servers, and restart. The first host's table changes too, except for the rows in use.
+// TestRenumberingAtRandom checks that the agent never redirects a connection to another server. One
+// host has the traffic. The other hosts renumber, lose and regain servers, and restart. The first
+// host's table changes too, except for the rows in use.
 func TestRenumberingAtRandom(t *testing.T) {
 	need.Long(t)
 	for story := range uint64(8) {
@@ -391,8 +395,8 @@ func TestRenumberingAtRandom(t *testing.T) {
 	}
 }
 
-// TestHardwareAddress checks that a host's own hardware address is translated to that of the interface with the same name, and
-// that other addresses are copied.
+// TestHardwareAddress checks that a host's own hardware address is translated to that of the
+// interface with the same name, and that other addresses are copied.
 func TestHardwareAddress(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -440,8 +444,9 @@ func TestHardwareAddress(t *testing.T) {
 	})
 }
 
-// TestNumberWithoutRow writes a flow whose server number is not in the table, as happens if the wrong table is configured. Other
-// hosts write zero for that number, so a failover rehearsal must report that the flow would not survive.
+// TestNumberWithoutRow writes a flow whose server number is not in the table, as happens if the
+// wrong table is configured. Other hosts write zero for that number, so a failover rehearsal must
+// report that the flow would not survive.
 func TestNumberWithoutRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber)
@@ -457,8 +462,9 @@ func TestNumberWithoutRow(t *testing.T) {
 	})
 }
 
-// TestOwnerRenumberedWhileDown swaps the numbers of two servers while the owner's agent is down. Afterwards, older flows must
-// keep their servers, and a flow that began after the swap must be read with the new numbers.
+// TestOwnerRenumberedWhileDown swaps the numbers of two servers while the owner's agent is down.
+// Afterwards, older flows must keep their servers, and a flow that began after the swap must be
+// read with the new numbers.
 func TestOwnerRenumberedWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -472,8 +478,9 @@ func TestOwnerRenumberedWhileDown(t *testing.T) {
 	})
 }
 
-// TestRenamedInterfaceKeepsElements checks that the elements of another host's connections stay in the kernel map when their
-// interface is renamed on this host. The interface keeps its index, so the elements are still right.
+// TestRenamedInterfaceKeepsElements checks that the elements of another host's connections stay in
+// the kernel map when their interface is renamed on this host. The interface keeps its index, so
+// the elements are still right.
 func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -492,8 +499,8 @@ func TestRenamedInterfaceKeepsElements(t *testing.T) {
 	})
 }
 
-// TestRenumberingOnStandby checks that a standby deletes none of its own elements when its servers get new numbers, because
-// packets can arrive before the takeover.
+// TestRenumberingOnStandby checks that a standby deletes none of its own elements when its servers
+// get new numbers, because packets can arrive before the takeover.
 func TestRenumberingOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -514,8 +521,9 @@ func TestRenumberingOnStandby(t *testing.T) {
 	})
 }
 
-// TestRenumberedWhileUnreadable swaps the numbers of two servers while the agent cannot read the table. A flow that began
-// meanwhile must be read with the new numbers, and older flows must keep their servers.
+// TestRenumberedWhileUnreadable swaps the numbers of two servers while the agent cannot read the
+// table. A flow that began meanwhile must be read with the new numbers, and older flows must keep
+// their servers.
 func TestRenumberedWhileUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -530,8 +538,9 @@ func TestRenumberedWhileUnreadable(t *testing.T) {
 	})
 }
 
-// TestRenumberingWithExpiry checks that a flow with an expiry time keeps its server when the servers get new numbers. A time in
-// the future does not prove that a program has just written the element with the new numbers.
+// TestRenumberingWithExpiry checks that a flow with an expiry time keeps its server when the
+// servers get new numbers. A time in the future does not prove that a program has just written the
+// element with the new numbers.
 func TestRenumberingWithExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := numberings(t, "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s")
@@ -546,8 +555,9 @@ func TestRenumberingWithExpiry(t *testing.T) {
 	})
 }
 
-// TestChangeBehindWaitingEntry lets a program choose another server for a flow, while a newer entry for that flow waits because
-// the host's table lacks its server. The program's choice must win, although it leaves the element's time unchanged.
+// TestChangeBehindWaitingEntry lets a program choose another server for a flow, while a newer entry
+// for that flow waits because the host's table lacks its server. The program's choice must win,
+// although it leaves the element's time unchanged.
 func TestChangeBehindWaitingEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, booted := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now().Add(-time.Hour)

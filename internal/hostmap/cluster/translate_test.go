@@ -19,8 +19,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestOwnAddressInKey lets host a write keys with hardware addresses that are not its own, which are replicated unchanged. While
-// such an address belongs to host b, the entry must stay out of b's map. a's map must never change.
+// TestOwnAddressInKey lets host a write keys with hardware addresses that are not its own, which
+// are replicated unchanged. While such an address belongs to host b, the entry must stay out of b's
+// map. a's map must never change.
 func TestOwnAddressInKey(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -84,8 +85,8 @@ func TestOwnAddressInKey(t *testing.T) {
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
 				want(b, map[byte]byte{4: 1, 2: 2, 9: 9})
 
-				// When an address in one of a's keys becomes a's own, a's elements stay as they are, and the key on b gets b's
-				// address on that interface.
+				// When an address in one of a's keys becomes a's own, a's elements stay as they
+				// are, and the key on b gets b's address on that interface.
 				addresses[0].Store(&map[string][]byte{"lan0": mac(1), "wan0": mac(9)})
 				nodetest.Pass(2 * time.Minute)
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
@@ -95,8 +96,9 @@ func TestOwnAddressInKey(t *testing.T) {
 	}
 }
 
-// TestFields uses two hosts that booted days apart and number their interfaces differently. A flow must be valid on the other
-// host, come back unchanged, and not be sent again as a change when the agent reads back its own write.
+// TestFields uses two hosts that booted days apart and number their interfaces differently. A flow
+// must be valid on the other host, come back unchanged, and not be sent again as a change when the
+// agent reads back its own write.
 func TestFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -134,8 +136,8 @@ func TestFields(t *testing.T) {
 			t.Errorf("a has %+v again, want %+v: the counter is its own", back, want)
 		}
 
-		// Packets that change only the local counters must not be replicated, even if the program rewrites the whole element or a
-		// scan sees the change.
+		// Packets that change only the local counters must not be replicated, even if the program
+		// rewrites the whole element or a scan sees the change.
 		local := func() (sum uint64) { return a.MapStatus(t).Counters.Local + b.MapStatus(t).Counters.Local }
 		before := local()
 		for range 50 {
@@ -161,7 +163,8 @@ func TestFields(t *testing.T) {
 	})
 }
 
-// TestMissingInterface checks that an entry waits for its interface, and that the status names the interface.
+// TestMissingInterface checks that an entry waits for its interface, and that the status names the
+// interface.
 func TestMissingInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -204,8 +207,9 @@ func TestMissingInterface(t *testing.T) {
 	})
 }
 
-// TestSecondName covers an interface name that another host has only as an alternative name. That host accepts the value, and
-// keeps it while the name moves or vanishes. The agent's own writes must not count as changes.
+// TestSecondName covers an interface name that another host has only as an alternative name. That
+// host accepts the value, and keeps it while the name moves or vanishes. The agent's own writes
+// must not count as changes.
 func TestSecondName(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -252,8 +256,8 @@ func TestSecondName(t *testing.T) {
 	})
 }
 
-// TestOtherFields checks that members whose fields differ do not exchange the map, and say so, until another configuration makes
-// the fields equal.
+// TestOtherFields checks that members whose fields differ do not exchange the map, and say so,
+// until another configuration makes the fields equal.
 func TestOtherFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -284,7 +288,8 @@ func TestOtherFields(t *testing.T) {
 	})
 }
 
-// TestEntryInHostForm checks that operators name keys, and see values, in the form of their own kernel map.
+// TestEntryInHostForm checks that operators name keys, and see values, in the form of their own
+// kernel map.
 func TestEntryInHostForm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -309,8 +314,8 @@ func TestEntryInHostForm(t *testing.T) {
 	})
 }
 
-// TestFieldsRestart checks that neither an NTP slew nor a recreated interface during the agent's downtime looks like a change by
-// programs.
+// TestFieldsRestart checks that neither an NTP slew nor a recreated interface during the agent's
+// downtime looks like a change by programs.
 func TestFieldsRestart(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -359,7 +364,8 @@ func TestFieldsRestart(t *testing.T) {
 	})
 }
 
-// TestTypesOfFile checks that struct members are resolved by the types of an object file if the map has no BTF.
+// TestTypesOfFile checks that struct members are resolved by the types of an object file if the map
+// has no BTF.
 func TestTypesOfFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

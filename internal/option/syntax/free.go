@@ -15,8 +15,9 @@ import (
 //	QUEUE=PORT [at BYTES] [when CONDITIONS]
 //	MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY] [when CONDITIONS]
 //
-// The first form is for a pool of free ports, the second for a port counter. Port, At and Of are references, and
-// When has conditions, as package schema compiles them once the types of the maps are known.
+// The first form is for a pool of free ports, the second for a port counter. Port, At and Of are
+// references, and When has conditions, as package schema compiles them once the types of the maps
+// are known.
 type Allocator struct {
 	Target   string // the pool, or the map that holds the counter
 	Port     string // where an element stores its port

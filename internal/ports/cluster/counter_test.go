@@ -38,7 +38,8 @@ func (m stillMap) Lookup(key []byte) ([]byte, error) { m.stand(); return m.Map.L
 
 func (m stillMap) Apply(ops []mapwatch.Op) { m.stand(); m.Map.Apply(ops) }
 
-// TestNumberAfterStandstill checks that an agent that stalled for ten seconds while reading a port counter soon polls it again.
+// TestNumberAfterStandstill checks that an agent that stalled for ten seconds while reading a port
+// counter soon polls it again.
 func TestNumberAfterStandstill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -68,7 +69,8 @@ func TestNumberAfterStandstill(t *testing.T) {
 
 const numberPin = "/sys/fs/bpf/next_port"
 
-// counter is a host with a NAT that allocates ports from a counter, without checking whether they are in use.
+// counter is a host with a NAT that allocates ports from a counter, without checking whether they
+// are in use.
 type counter struct {
 	*nodetest.Host
 	numbers   *fake.Map
@@ -124,8 +126,9 @@ func (h *counter) end(t *testing.T, port uint16) {
 	}
 }
 
-// TestNumberOfNextPort checks that programs with a port counter allocate no port in use: while both hosts carry traffic, after
-// one has died, after a daemon has reset the counter, and when the counter wraps around.
+// TestNumberOfNextPort checks that programs with a port counter allocate no port in use: while both
+// hosts carry traffic, after one has died, after a daemon has reset the counter, and when the
+// counter wraps around.
 func TestNumberOfNextPort(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -174,7 +177,8 @@ func TestNumberOfNextPort(t *testing.T) {
 	}
 }
 
-// TestNumberThatNeverBeginsAgain checks that a port counter that never wraps around moves past the ports in use, and never back.
+// TestNumberThatNeverBeginsAgain checks that a port counter that never wraps around moves past the
+// ports in use, and never back.
 func TestNumberThatNeverBeginsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -191,7 +195,8 @@ func TestNumberThatNeverBeginsAgain(t *testing.T) {
 	})
 }
 
-// TestNumberAtItsEnd checks that a port counter stays at the highest port that it can hold, and does not wrap around.
+// TestNumberAtItsEnd checks that a port counter stays at the highest port that it can hold, and
+// does not wrap around.
 func TestNumberAtItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -213,7 +218,8 @@ func TestNumberAtItsEnd(t *testing.T) {
 	})
 }
 
-// TestNumbersOfSubscribers covers a NAT in which each subscriber has its own ports and its own port counter, in one element.
+// TestNumbersOfSubscribers covers a NAT in which each subscriber has its own ports and its own port
+// counter, in one element.
 func TestNumbersOfSubscribers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -267,7 +273,8 @@ func TestNumbersOfSubscribers(t *testing.T) {
 	})
 }
 
-// TestNumberInOtherOrder checks that the status reports a port counter whose byte order differs from that of the ports.
+// TestNumberInOtherOrder checks that the status reports a port counter whose byte order differs
+// from that of the ports.
 func TestNumberInOtherOrder(t *testing.T) {
 	for port, want := range map[string]string{"=ntohs(key) ": "", "=key ": "ntohs(key.port)"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -296,8 +303,8 @@ func TestNumberInOtherOrder(t *testing.T) {
 	}
 }
 
-// TestNumberThatIsReplicated checks that the status reports a replicated port counter, unless its field is "local initial". One
-// host's counter would lead the others to its ports.
+// TestNumberThatIsReplicated checks that the status reports a replicated port counter, unless its
+// field is "local initial". One host's counter would lead the others to its ports.
 func TestNumberThatIsReplicated(t *testing.T) {
 	for fields, want := range map[string]string{"": "local initial", "value[2:4]: local initial": ""} {
 		synctest.Test(t, func(t *testing.T) {
@@ -313,8 +320,8 @@ func TestNumberThatIsReplicated(t *testing.T) {
 	}
 }
 
-// TestNumberOfShortConnections checks that the agent reports no wrong byte order of the port counter if each connection ends
-// right after it begins. A tombstone has no value from which to read a port.
+// TestNumberOfShortConnections checks that the agent reports no wrong byte order of the port counter if
+// each connection ends right after it begins. A tombstone has no value from which to read a port.
 func TestNumberOfShortConnections(t *testing.T) {
 	for _, port := range []string{"=value[0:2] ", "=ntohs(key) "} {
 		synctest.Test(t, func(t *testing.T) {

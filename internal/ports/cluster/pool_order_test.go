@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFreeInventsNothing gives the option "free" the wrong byte order. The agent must push no port that the queue never had,
-// whichever host ends a connection, and the status must suggest the correct option.
+// TestFreeInventsNothing gives the option "free" the wrong byte order. The agent must push no port
+// that the queue never had, whichever host ends a connection, and the status must suggest the
+// correct option.
 func TestFreeInventsNothing(t *testing.T) {
 	for free, way := range map[string]string{
 		"key+0x0000":               "write ntohs(key)+0x0000",
@@ -38,7 +39,8 @@ func TestFreeInventsNothing(t *testing.T) {
 					h.Up()
 					return h
 				}
-				// The program has ports in network byte order in its keys, and in the order of the host in the queue.
+				// The program has ports in network byte order in its keys, and in the order of the
+				// host in the queue.
 				connect := func(h *nodetest.Router, client uint32) []byte {
 					for {
 						port, err := h.Ports.Pop()

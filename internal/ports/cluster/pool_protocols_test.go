@@ -21,7 +21,8 @@ const (
 	gre  = 47 // has no ports
 )
 
-// natRouter is a host with one table of connections. It takes TCP and UDP ports from a queue each, and ICMP ports from a counter.
+// natRouter is a host with one table of connections. It takes TCP and UDP ports from a queue each,
+// and ICMP ports from a counter.
 type natRouter struct {
 	*nodetest.Host
 	queues map[byte]*fake.Map
@@ -116,8 +117,9 @@ func (h *natRouter) check(t *testing.T, when string) {
 	}
 }
 
-// TestFreePortsOfProtocols covers a map whose connections get their ports from several queues or a counter, or have none. After a
-// failover no new connection gets a port in use, and all ports are free when the connections have ended.
+// TestFreePortsOfProtocols covers a map whose connections get their ports from several queues or a
+// counter, or have none. After a failover no new connection gets a port in use, and all ports are
+// free when the connections have ended.
 func TestFreePortsOfProtocols(t *testing.T) {
 	for name, set := range map[string]func(*node.MapOptions){
 		"now":      func(*node.MapOptions) {},

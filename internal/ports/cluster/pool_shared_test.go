@@ -17,7 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// sharingRouter is a host with a NAT whose keys include the client, so two hosts can allocate the same port without noticing.
+// sharingRouter is a host with a NAT whose keys include the client, so two hosts can allocate the
+// same port without noticing.
 type sharingRouter struct {
 	*nodetest.Host
 	ports *fake.Map
@@ -84,8 +85,8 @@ func (h *sharingRouter) check(t *testing.T, when string) {
 	}
 }
 
-// TestFreePortOfTwoHosts lets two hosts allocate the same port, and ends one connection on its own host. That host must not
-// allocate the port again while the other host uses it.
+// TestFreePortOfTwoHosts lets two hosts allocate the same port, and ends one connection on its own
+// host. That host must not allocate the port again while the other host uses it.
 func TestFreePortOfTwoHosts(t *testing.T) {
 	for _, free := range []string{"key[2:4]", "value[0:2]"} {
 		t.Run(free, func(t *testing.T) {
@@ -111,8 +112,8 @@ func TestFreePortOfTwoHosts(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfTwoHosts checks that the port lists stay right while connections begin on both hosts with the same few ports,
-// and end on either.
+// TestFreePortsOfTwoHosts checks that the port lists stay right while connections begin on both
+// hosts with the same few ports, and end on either.
 func TestFreePortsOfTwoHosts(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(100) {

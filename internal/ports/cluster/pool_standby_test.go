@@ -13,8 +13,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFreePortsAfterKillOnStandby kills a standby's agent after it has taken the active host's ports out of the queue. The ports
-// must return when the connections end, even if the next agent learns of these connections late.
+// TestFreePortsAfterKillOnStandby kills a standby's agent after it has taken the active host's
+// ports out of the queue. The ports must return when the connections end, even if the next agent
+// learns of these connections late.
 func TestFreePortsAfterKillOnStandby(t *testing.T) {
 	need.Long(t)
 	for _, forgets := range []bool{false, true} {
@@ -53,7 +54,8 @@ func TestFreePortsAfterKillOnStandby(t *testing.T) {
 	}
 }
 
-// killKeepingPorts kills an agent and leaves the queue as kill -9 does: the rig lets a killed agent stop in order.
+// killKeepingPorts kills an agent and leaves the queue as kill -9 does: the rig lets a killed agent
+// stop in order.
 func killKeepingPorts(t *testing.T, r *nodetest.Router) {
 	free := r.Ports.Free()
 	r.Down(true)
@@ -69,8 +71,8 @@ func killKeepingPorts(t *testing.T, r *nodetest.Router) {
 	}
 }
 
-// TestFreePortsAfterKillOnStandbyAndQuickReturn checks that the next agent releases the ports that a killed agent took out, even
-// if it syncs at once and takes over before polling its queue.
+// TestFreePortsAfterKillOnStandbyAndQuickReturn checks that the next agent releases the ports that
+// a killed agent took out, even if it syncs at once and takes over before polling its queue.
 func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
 	for _, role := range []node.Role{node.RoleStandby, node.RoleActive} {
 		for _, forgets := range []bool{false, true} {
@@ -107,8 +109,8 @@ func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
 	}
 }
 
-// TestFreeListRenewedOnStandby checks that a standby's new queue is right if, while the program had no queue, one connection of
-// the active host ended and another began.
+// TestFreeListRenewedOnStandby checks that a standby's new queue is right if, while the program had
+// no queue, one connection of the active host ended and another began.
 func TestFreeListRenewedOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -138,7 +140,8 @@ func TestFreeListRenewedOnStandby(t *testing.T) {
 	})
 }
 
-// TestTakeoverAwaitsLargeQueue checks that the takeover returns only when a port in use has left the far end of a queue.
+// TestTakeoverAwaitsLargeQueue checks that the takeover returns only when a port in use has left
+// the far end of a queue.
 func TestTakeoverAwaitsLargeQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 30000

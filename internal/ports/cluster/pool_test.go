@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/portlist"
 )
 
-// TestPortsBesideMore checks that the agent finds a free port that the program stores together with a use count, and leaves that
-// count unchanged.
+// TestPortsBesideMore checks that the agent finds a free port that the program stores together with
+// a use count, and leaves that count unchanged.
 func TestPortsBesideMore(t *testing.T) {
 	for _, list := range []string{mapwatch.TypeQueue, mapwatch.TypeStack} {
 		synctest.Test(t, func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestPortsBesideMore(t *testing.T) {
 	}
 }
 
-// TestFreePortsAfterPause checks that another host's ports leave the far end of the queue as soon as its connections stop
-// arriving, at any moment within a second.
+// TestFreePortsAfterPause checks that another host's ports leave the far end of the queue as soon
+// as its connections stop arriving, at any moment within a second.
 func TestFreePortsAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -93,8 +93,8 @@ func TestFreePortsAfterPause(t *testing.T) {
 
 var listTypes = portlist.Types()
 
-// TestFreePorts checks that new connections get no port that another host's connection uses, while both hosts carry traffic and
-// after one has died. When a connection has ended, its port is free everywhere.
+// TestFreePorts checks that new connections get no port that another host's connection uses, while both
+// hosts carry traffic and after one has died. When a connection has ended, its port is free everywhere.
 func TestFreePorts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -158,8 +158,8 @@ func TestFreePorts(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfAnyStory begins and ends connections at random on both hosts, also simultaneously, while their agents restart.
-// Both port lists must be right in the end.
+// TestFreePortsOfAnyStory begins and ends connections at random on both hosts, also simultaneously,
+// while their agents restart. Both port lists must be right in the end.
 func TestFreePortsOfAnyStory(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(16) {
@@ -211,7 +211,8 @@ func TestFreePortsOfAnyStory(t *testing.T) {
 	}
 }
 
-// TestFreeListRenewed checks that the agent removes the ports in use from the new list that a restarted program fills.
+// TestFreeListRenewed checks that the agent removes the ports in use from the new list that a
+// restarted program fills.
 func TestFreeListRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -243,8 +244,8 @@ func TestFreeListRenewed(t *testing.T) {
 	})
 }
 
-// TestFreeOfOtherBytes lets the option "free" name the wrong bytes, so that no element's port is in the free list. The status
-// must report that, and the agent must leave the list unchanged.
+// TestFreeOfOtherBytes lets the option "free" name the wrong bytes, so that no element's port is in
+// the free list. The status must report that, and the agent must leave the list unchanged.
 func TestFreeOfOtherBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -268,8 +269,8 @@ func TestFreeOfOtherBytes(t *testing.T) {
 	})
 }
 
-// TestFreeInOtherOrder checks that a host with connections reports a queue whose ports have another byte order, and leaves that
-// queue alone.
+// TestFreeInOtherOrder checks that a host with connections reports a queue whose ports have another
+// byte order, and leaves that queue alone.
 func TestFreeInOtherOrder(t *testing.T) {
 	need.Long(t)
 	for free, want := range map[string]string{"key+0x0000": "", "key[1:2]+key[0:1]+0x0000": "key[5:6]+key[4:5]"} {
@@ -354,8 +355,8 @@ func TestFreeFaults(t *testing.T) {
 	}
 }
 
-// TestFreePortsOfTimers checks that the ports of a dead host's connections are free once the agent's timers have ended these
-// connections.
+// TestFreePortsOfTimers checks that the ports of a dead host's connections are free once the
+// agent's timers have ended these connections.
 func TestFreePortsOfTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

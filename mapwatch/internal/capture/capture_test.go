@@ -88,8 +88,9 @@ func TestCloseLeavesSlowDetachToTheKernel(t *testing.T) {
 	})
 }
 
-// TestLoadReadsNoModuleTypes checks that loading the hooks leaves the types of kernel modules unread, because a host
-// may have hundreds of modules. The only module of this test has damaged types, so reading them fails the load.
+// TestLoadReadsNoModuleTypes checks that loading the hooks leaves the types of kernel modules
+// unread, because a host may have hundreds of modules. The only module of this test has damaged
+// types, so reading them fails the load.
 func TestLoadReadsNoModuleTypes(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
@@ -115,7 +116,8 @@ func TestLoadReadsNoModuleTypes(t *testing.T) {
 	if err := unix.Mount(modules, filepath.Dir(btfPath), "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
-	// A host that refuses trampolines fails the load, too, but only after the loader has read the types.
+	// A host that refuses trampolines fails the load, too, but only after the loader has read the
+	// types.
 	if c, err := plan.load(); err == nil {
 		c.Close()
 	} else if strings.Contains(err.Error(), module) {

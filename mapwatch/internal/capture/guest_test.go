@@ -27,7 +27,8 @@ import (
 // except under emulation.
 const guestPatience = 10 * time.Minute
 
-// sharedKernelBTF saves parsing the kernel's types again, which is half the time of a Watch under emulation.
+// sharedKernelBTF saves parsing the kernel's types again, which is half the time of a Watch under
+// emulation.
 var sharedKernelBTF = btf.NewCache()
 
 // captureHost returns the capture.Host inside h, which the public API does not expose.

@@ -43,8 +43,8 @@ func kernelTypes(types *btf.Cache) (*btf.Spec, error) {
 }
 
 // arm64Trampolines, Linux 6.4, is the first kernel that supports hooks on arm64
-// (HAVE_DYNAMIC_FTRACE_WITH_DIRECT_CALLS in arch/arm64/Kconfig). The version only selects an error message,
-// because vendors backport the feature.
+// (HAVE_DYNAMIC_FTRACE_WITH_DIRECT_CALLS in arch/arm64/Kconfig). The version only selects an error
+// message, because vendors backport the feature.
 const arm64Trampolines = 6<<16 | 4<<8
 
 // explainRefusal adds the likely cause and remedy to an error from loading or attaching hooks.
@@ -82,9 +82,10 @@ func explainRefusalOn(arch string, version uint32, action string, err error) err
 	}
 }
 
-// lacksSymbol reports whether the kernel could not find the function to hook. ThinLTO appends ".llvm.HASH" to the
-// symbols of some static functions, while BTF keeps the plain name. bpf_check_attach_target in kernel/bpf/verifier.c
-// then returns ENOENT. The verifier has other causes of ENOENT, so its log decides if there is one.
+// lacksSymbol reports whether the kernel could not find the function to hook. ThinLTO appends
+// ".llvm.HASH" to the symbols of some static functions, while BTF keeps the plain name.
+// bpf_check_attach_target in kernel/bpf/verifier.c then returns ENOENT. The verifier has other
+// causes of ENOENT, so its log decides if there is one.
 func lacksSymbol(err error) bool {
 	if verifier, is := errors.AsType[*ebpf.VerifierError](err); is {
 		return slices.ContainsFunc(verifier.Log, func(line string) bool { return strings.HasPrefix(line, "The address of function ") })

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// ringHold keeps records in a pinned ring until their batches are released. If the agent is killed, the next
-// watch can thus read the unhandled records again. ringHold is safe for concurrent use.
+// ringHold keeps records in a pinned ring until their batches are released. If the agent is killed,
+// the next watch can thus read the unhandled records again. ringHold is safe for concurrent use.
 type ringHold struct {
 	mu       sync.Mutex
 	consumed *uint64     // consumed points to the ring's consumer position, and is nil once the ring is closed.

@@ -23,7 +23,8 @@ type Host struct {
 	Writer Writer
 	// Warn, unless nil, logs a warning with attributes as log/slog takes them.
 	Warn func(message string, attributes ...any)
-	// KernelBTF, unless nil, replaces sys.BTFCache. Tests set it, because emulated loads outlast that cache.
+	// KernelBTF, unless nil, replaces sys.BTFCache. Tests set it, because emulated loads outlast
+	// that cache.
 	KernelBTF *btf.Cache
 }
 
@@ -33,9 +34,10 @@ func (h *Host) warn(message string, attributes ...any) {
 	}
 }
 
-// Watch attaches and tests hooks, and starts to capture changes of distinct maps. The options must be valid
-// and have their defaults filled in. With ModeScan, or if ModeAuto finds that no hooks work, w is nil and
-// whyScan says why the caller must scan. Errors include ErrInUse, ErrPermission and ErrUnsupported.
+// Watch attaches and tests hooks, and starts to capture changes of distinct maps. The options must
+// be valid and have their defaults filled in. With ModeScan, or if ModeAuto finds that no hooks
+// work, w is nil and whyScan says why the caller must scan. Errors include ErrInUse, ErrPermission
+// and ErrUnsupported.
 func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan string, err error) {
 	var p *pins
 	if options.Pins != "" {
@@ -50,8 +52,8 @@ func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, w
 	return w, whyScan, err
 }
 
-// WatchRecords attaches no hooks, and reads the ring of a program that records its own writes to one map.
-// The collection c includes bpf/capture.bpf.c and uses slot 0. The Watch owns c.
+// WatchRecords attaches no hooks, and reads the ring of a program that records its own writes to
+// one map. The collection c includes bpf/capture.bpf.c and uses slot 0. The Watch owns c.
 func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfmap.Options) (*Watch, error) {
 	own := &capture{mode: bpfmap.ModeFexit, collection: c}
 	if err := own.openMaps(); err != nil {
@@ -95,7 +97,8 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	if errors.Is(fexitErr, errNotPinned) {
 		return nil, "", fexitErr
 	}
-	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects only fexit.
+	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects
+	// only fexit.
 	w, fentryErr := h.watchHooks(bpfmap.ModeFentry, shapes, p, options)
 	if errors.Is(fentryErr, errNotPinned) {
 		return nil, "", fentryErr
@@ -110,8 +113,8 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	return fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
 }
 
-// fallBackToScan returns the results of Host.Watch for a caller that must scan. It removes pinned captures,
-// because nobody would read their records.
+// fallBackToScan returns the results of Host.Watch for a caller that must scan. It removes pinned
+// captures, because nobody would read their records.
 func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
 	if p != nil {
 		if err := p.remove(""); err != nil {
@@ -125,8 +128,8 @@ func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) 
 	return nil, reason, nil
 }
 
-// watchHooks starts a watch in one mode. A map type that cannot be hooked is an error, unless the caller
-// asked for ModeAuto.
+// watchHooks starts a watch in one mode. A map type that cannot be hooked is an error, unless the
+// caller asked for ModeAuto.
 func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*Watch, error) {
 	plan, err := h.planCapture(mode, shapes, options.RingBytes, p != nil)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestWatchReleasesKernelTypes checks that a running Watch does not keep the kernel's types, which take megabytes.
-// The capture has no programs, so the test also runs on a host that refuses trampolines.
+// TestWatchReleasesKernelTypes checks that a running Watch does not keep the kernel's types, which take
+// megabytes. The capture has no programs, so the test also runs on a host that refuses trampolines.
 func TestWatchReleasesKernelTypes(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)

@@ -10,14 +10,14 @@ import (
 const (
 	// fencePause is the minimum interval between fences, so that one fence serves many Barrier calls.
 	fencePause = 10 * time.Millisecond
-	// graceAfter is how long a fence polls before it also starts a grace period. Polling alone may never find
-	// a busy CPU between two writes.
+	// graceAfter is how long a fence polls before it also starts a grace period. Polling alone may
+	// never find a busy CPU between two writes.
 	graceAfter = 20 * time.Millisecond
 )
 
-// fence is one attempt to advance the watermark. It first waits until all writes that began before it have
-// finished, by polling (inFlight) or by an RCU grace period. The loop then reads all records that are in
-// the ring, and sets the watermark to the time at which the fence began.
+// fence is one attempt to advance the watermark. It first waits until all writes that began before
+// it have finished, by polling (inFlight) or by an RCU grace period. The loop then reads all
+// records that are in the ring, and sets the watermark to the time at which the fence began.
 type fence struct {
 	began  int64  // began is when the fence began, or 0 if no fence is in progress.
 	done   bool   // done is set once all earlier writes have finished.
@@ -35,8 +35,8 @@ func (l *ringLoop) pollGracePeriod() {
 		l.grace.running = false
 		switch {
 		case l.graceBegan == 0:
-			// The initial grace period outlasted the start of the watch. Writes that began before the hooks were
-			// attached may have finished unseen since then.
+			// The initial grace period outlasted the start of the watch. Writes that began before
+			// the hooks were attached may have finished unseen since then.
 			l.batch.addRescanAll()
 		case err == nil && l.graceBegan >= l.fence.began:
 			l.writesFinished(l.graceBegan)
@@ -46,8 +46,8 @@ func (l *ringLoop) pollGracePeriod() {
 	}
 }
 
-// startFence begins a fence if one is due, and starts a grace period if polling is unavailable or takes too
-// long.
+// startFence begins a fence if one is due, and starts a grace period if polling is unavailable or
+// takes too long.
 func (l *ringLoop) startFence() {
 	if l.fence.began == 0 {
 		if l.watch.now() < l.nextFence() {
@@ -113,9 +113,9 @@ func (l *ringLoop) closeInFlight() {
 
 // writesFinished advances the fence once all writes that started before began have finished.
 //
-// A later write can still be in progress. If a catcher has counted that write and the kernel has not yet
-// counted the skip, the write hides an earlier miss. So the fence restarts if a catcher ran meanwhile, and
-// requests a rescan after missTries attempts.
+// A later write can still be in progress. If a catcher has counted that write and the kernel has
+// not yet counted the skip, the write hides an earlier miss. So the fence restarts if a catcher ran
+// meanwhile, and requests a rescan after missTries attempts.
 func (l *ringLoop) writesFinished(began int64) {
 	if l.fence.began == 0 || l.fence.done {
 		return
@@ -142,8 +142,8 @@ func (l *ringLoop) advanceWatermark() {
 	}
 }
 
-// untilFence returns how long the loop may sleep before a fence needs attention. The end of a grace period
-// wakes the loop by itself.
+// untilFence returns how long the loop may sleep before a fence needs attention. The end of a grace
+// period wakes the loop by itself.
 func (l *ringLoop) untilFence() time.Duration {
 	at := int64(math.MaxInt64)
 	switch {

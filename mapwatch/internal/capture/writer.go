@@ -14,16 +14,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Writer keeps the agent's own map writes from being captured. It runs one caller's writes at a time, and
-// gives the hooks the ID of that caller's thread. The zero value is ready, and safe for concurrent use.
+// Writer keeps the agent's own map writes from being captured. It runs one caller's writes at a
+// time, and gives the hooks the ID of that caller's thread. The zero value is ready, and safe for
+// concurrent use.
 type Writer struct {
 	mu       sync.Mutex // mu is held during a write, and guards the fields below.
 	closed   bool
 	captures []*capture // captures lists the captures that must ignore the writing thread.
 }
 
-// Write runs fn, and the hooks record none of its map system calls. After Close, Write returns false and
-// does not run fn. fn must not call Write.
+// Write runs fn, and the hooks record none of its map system calls. After Close, Write returns
+// false and does not run fn. fn must not call Write.
 func (w *Writer) Write(fn func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -49,8 +50,8 @@ func (w *Writer) Write(fn func()) bool {
 // announceLocked gives the programs the ID of the writing thread, or 0 if no thread writes.
 func (w *Writer) announceLocked(thread uint32) {
 	for _, c := range w.captures {
-		// Setting the shared variable fails only if its size differs from the compiled programs, which the
-		// self-test detects.
+		// Setting the shared variable fails only if its size differs from the compiled programs,
+		// which the self-test detects.
 		_ = c.collection.Variables[captureVarOwnTid].Set(thread)
 	}
 }
@@ -77,8 +78,8 @@ func (w *Writer) Close() {
 	w.closed = true
 }
 
-// ownSlot is a special slot: a process that writes a map with this slot registers as the agent (SLOT_OWN in
-// bpf/capture.bpf.c).
+// ownSlot is a special slot: a process that writes a map with this slot registers as the agent
+// (SLOT_OWN in bpf/capture.bpf.c).
 const ownSlot uint32 = 0xffffffff
 
 // forgetOwnProcess unregisters the agent, so that the programs record the writes of every process.
@@ -86,9 +87,9 @@ func (c *capture) forgetOwnProcess() error {
 	return c.collection.Variables[captureVarOwnTgid].Set(uint32(0))
 }
 
-// learnOwnProcess registers this process as the agent. The programs read its PID and start time themselves,
-// so neither PID namespaces nor PID reuse can confuse them. put must write the private map id, which stays
-// watched with ownSlot.
+// learnOwnProcess registers this process as the agent. The programs read its PID and start time
+// themselves, so neither PID namespaces nor PID reuse can confuse them. put must write the private
+// map id, which stays watched with ownSlot.
 func (c *capture) learnOwnProcess(id uint32, put func() error) error {
 	if err := c.forgetOwnProcess(); err != nil {
 		return err

@@ -22,7 +22,8 @@ func OnBPFFS(path string) bool {
 	return unix.Statfs(path, &fs) != nil || uint32(fs.Type) == unix.BPF_FS_MAGIC
 }
 
-// MakePinDir creates a private directory on a BPF file system if it is missing, and checks that this process may write to it.
+// MakePinDir creates a private directory on a BPF file system if it is missing, and checks that
+// this process may write to it.
 func MakePinDir(dir string) error {
 	there := filepath.Clean(dir)
 	for {

@@ -2,8 +2,8 @@
 
 package sys
 
-// What must hold before this process can create maps and load programs. Distributions backport BPF features
-// to kernels with old version numbers, so only a probe may refuse a kernel.
+// What must hold before this process can create maps and load programs. Distributions backport BPF
+// features to kernels with old version numbers, so only a probe may refuse a kernel.
 
 import (
 	"errors"
@@ -25,8 +25,9 @@ const memlockEnd = 5<<16 | 11<<8
 // obstacle that the load itself would misreport. Errors: ErrPermission.
 func PrepareLoad() error {
 	_ = raiseMemlock() // if that fails and matters, the kernel has no memory for the program
-	// cilium/ebpf v0.22 opens each mount of a BPF file system as a directory, to look for a token. If one
-	// is a file, every creation fails until the process ends (findToken in internal/sys/token.go).
+	// cilium/ebpf v0.22 opens each mount of a BPF file system as a directory, to look for a token.
+	// If one is a file, every creation fails until the process ends (findToken in
+	// internal/sys/token.go).
 	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 	if errors.Is(err, unix.ENOTDIR) {
 		return fmt.Errorf("%w: no program can be loaded while a single pin is mounted; mount the pin's directory instead, such as /sys/fs/bpf, and start again (%w)", bpfmap.ErrPermission, err)
@@ -58,8 +59,8 @@ func PrepareHooks() error {
 	return helperProbe(probeHelper).checkHooks()
 }
 
-// helperProbe returns nil if tracing programs may call a helper, ebpf.ErrNotSupported if they may not, and
-// another error if this process may not find that out.
+// helperProbe returns nil if tracing programs may call a helper, ebpf.ErrNotSupported if they may
+// not, and another error if this process may not find that out.
 type helperProbe func(asm.BuiltinFunc) error
 
 func probeHelper(helper asm.BuiltinFunc) error {
@@ -70,8 +71,9 @@ func (probe helperProbe) lacks(helper asm.BuiltinFunc) bool {
 	return errors.Is(probe(helper), ebpf.ErrNotSupported)
 }
 
-// checkLockdown recognises a lockdown, which withdraws both helpers that read. The library then replaces the first by
-// the second, so only the probe of the second is conclusive. A kernel that lacks the third helper, too, is just too old.
+// checkLockdown recognises a lockdown, which withdraws both helpers that read. The library then
+// replaces the first by the second, so only the probe of the second is conclusive. A kernel that
+// lacks the third helper, too, is just too old.
 func (probe helperProbe) checkLockdown() error {
 	if probe(asm.FnProbeReadKernel) != nil && probe.lacks(asm.FnProbeRead) && !probe.lacks(asm.FnThisCpuPtr) {
 		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", bpfmap.ErrPermission)
@@ -94,7 +96,8 @@ func (probe helperProbe) checkHooks() error {
 // process may not find that out.
 func LacksHelper(helper asm.BuiltinFunc) bool { return helperProbe(probeHelper).lacks(helper) }
 
-// raiseMemlock removes RLIMIT_MEMLOCK of this process, if the kernel may count maps and programs against it.
+// raiseMemlock removes RLIMIT_MEMLOCK of this process, if the kernel may count maps and programs
+// against it.
 func raiseMemlock() error {
 	if version, err := features.LinuxVersionCode(); err == nil && version >= memlockEnd {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
-// ExplainSELinux explains an error of bpf(2) that SELinux caused, and returns nil for any other. The verifier
-// answers EACCES, too, but writes a log.
+// ExplainSELinux explains an error of bpf(2) that SELinux caused, and returns nil for any other.
+// The verifier answers EACCES, too, but writes a log.
 func ExplainSELinux(err error) error {
 	if verifier := (*ebpf.VerifierError)(nil); errors.As(err, &verifier) && len(verifier.Log) > 0 {
 		return nil

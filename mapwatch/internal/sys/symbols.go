@@ -9,7 +9,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 )
 
-// OffsetOf returns how many bits a member is behind the beginning. It also searches anonymous structs and unions.
+// OffsetOf returns how many bits a member is behind the beginning. It also searches anonymous
+// structs and unions.
 func OffsetOf(in btf.Type, name string) (bits int, found bool) {
 	var members []btf.Member
 	switch t := btf.UnderlyingType(in).(type) {
@@ -35,7 +36,8 @@ func OffsetOf(in btf.Type, name string) (bits int, found bool) {
 // CAP_SYSLOG.
 const KallsymsPath = "/proc/kallsyms"
 
-// KallsymsRemedy returns the remedy for addresses that KallsymsPath shows as zeros (kallsyms_show_value in the kernel).
+// KallsymsRemedy returns the remedy for addresses that KallsymsPath shows as zeros
+// (kallsyms_show_value in the kernel).
 func KallsymsRemedy() string {
 	if level, _ := os.ReadFile("/proc/sys/kernel/kptr_restrict"); strings.TrimSpace(string(level)) == "2" {
 		return "set the sysctl kernel.kptr_restrict to 1, because 2 hides them from root, too"

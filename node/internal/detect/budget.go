@@ -9,26 +9,29 @@ import (
 const (
 	// readShare is the budget of all readers in the background.
 	readShare = 0.25
-	// quickShare is the part of readShare that quick scans may use. They stay within it by spacing themselves out (pace.go), and so
-	// never wait for another reader.
+	// quickShare is the part of readShare that quick scans may use. They stay within it by spacing
+	// themselves out (pace.go), and so never wait for another reader.
 	quickShare = 0.15
-	// reservedShare is the rest of readShare. Each map gets an equal part of it, however much the others read.
+	// reservedShare is the rest of readShare. Each map gets an equal part of it, however much the
+	// others read.
 	reservedShare = readShare - quickShare
 )
 
-// Rests of less than leastRest are added up and taken later. So a small map is read without a pause, which would cost another
-// wake-up.
+// Rests of less than leastRest are added up and taken later. So a small map is read without a
+// pause, which would cost another wake-up.
 const leastRest = 10 * time.Millisecond
 
-// At most maxReaders readers work at a time, not counting quick scans. Work is measured as elapsed time, so readers that all began
-// at once would count their waits for a CPU as work. With two, one long read does not hold up the others.
+// At most maxReaders readers work at a time, not counting quick scans. Work is measured as elapsed
+// time, so readers that all began at once would count their waits for a CPU as work. With two, one
+// long read does not hold up the others.
 const maxReaders = 2
 
-// budget schedules the background reads of all maps. A reader reports each piece of its work, and learns how long to rest.
+// budget schedules the background reads of all maps. A reader reports each piece of its work, and
+// learns how long to rest.
 //
-// Each millisecond of work books 1/readShare milliseconds on a shared timeline, and the reader rests until the end of its booking.
-// But a map that keeps within its part of reservedShare rests only for its own work, so a large map cannot hold up a small one. A
-// budget is safe for concurrent use.
+// Each millisecond of work books 1/readShare milliseconds on a shared timeline, and the reader rests
+// until the end of its booking. But a map that keeps within its part of reservedShare rests only for
+// its own work, so a large map cannot hold up a small one. A budget is safe for concurrent use.
 type budget struct {
 	turns chan struct{} // A reader keeps a token in turns during each piece of work.
 
@@ -49,8 +52,8 @@ func (b *budget) addMaps(n int) {
 	b.maps += n
 }
 
-// spend notes work that has ended now, and returns how long the reader must rest. The account is nil for a reader that never
-// rests.
+// spend notes work that has ended now, and returns how long the reader must rest. The account is
+// nil for a reader that never rests.
 func (b *budget) spend(a *account, work time.Duration, now int64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -66,9 +69,10 @@ func (b *budget) spend(a *account, work time.Duration, now int64) time.Duration 
 	return 0
 }
 
-// plausibleWork limits what one piece of work counts for, in a map with the given capacity. A piece that takes longer has not
-// used the CPU all the time: the host has stalled, and a long rest would add to the stall. The limit grows with the capacity,
-// because the kernel reads all buckets of an empty map in one piece.
+// plausibleWork limits what one piece of work counts for, in a map with the given capacity. A piece
+// that takes longer has not used the CPU all the time: the host has stalled, and a long rest would
+// add to the stall. The limit grows with the capacity, because the kernel reads all buckets of an
+// empty map in one piece.
 func plausibleWork(maxEntries int) time.Duration {
 	const perEntry = 20 * time.Nanosecond
 	return time.Second/3 + time.Duration(maxEntries)*perEntry

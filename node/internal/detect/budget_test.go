@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// costlyMap is a kernel map whose reads take virtual time: each chunk takes some, and so does the empty rest of the map.
+// costlyMap is a kernel map whose reads take virtual time: each chunk takes some, and so does the
+// empty rest of the map.
 type costlyMap struct {
 	maxEntries, chunks int
 	chunk, rest        time.Duration
@@ -37,8 +38,8 @@ func (m costlyMap) Scan(_ context.Context, fn func(keys, values []byte, n int) e
 	return nil
 }
 
-// readEachSecond scans the maps for ten minutes. It returns the share of a core that all have taken, and the longest scan of the
-// first map.
+// readEachSecond scans the maps for ten minutes. It returns the share of a core that all have
+// taken, and the longest scan of the first map.
 func readEachSecond(t *testing.T, maps []costlyMap) (share float64, longest time.Duration) {
 	const length = 10 * time.Minute
 	synctest.Test(t, func(t *testing.T) {
@@ -67,7 +68,8 @@ func readEachSecond(t *testing.T, maps []costlyMap) (share float64, longest time
 	return share, longest
 }
 
-// TestBudgetHoldsForAllMaps checks that large maps together get the budget and no more, and that they do not hold up a small map.
+// TestBudgetHoldsForAllMaps checks that large maps together get the budget and no more, and that
+// they do not hold up a small map.
 func TestBudgetHoldsForAllMaps(t *testing.T) {
 	for seed := range seed.Range(10) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -83,7 +85,8 @@ func TestBudgetHoldsForAllMaps(t *testing.T) {
 				longestPiece = max(longestPiece, large.chunk, large.rest, maps[1].chunk, maps[1].rest)
 			}
 		}
-		// If another reader reports during a piece of work, the time of that piece may not count towards its rest.
+		// If another reader reports during a piece of work, the time of that piece may not count
+		// towards its rest.
 		const least = readShare / (1 + readShare)
 		if share, longest := readEachSecond(t, maps); share > readShare*1.03 || share < least || longest > small.chunk+longestPiece {
 			t.Errorf("seed %d: %d maps take %.3f of a core, and a scan of %v takes up to %v", seed, len(maps), share, small.chunk, longest)
@@ -111,7 +114,8 @@ func TestReadersTakeTurns(t *testing.T) {
 	})
 }
 
-// TestStallIsNoWork checks that a read during which the host has stalled is not followed by a rest of several times as long.
+// TestStallIsNoWork checks that a read during which the host has stalled is not followed by a rest
+// of several times as long.
 func TestStallIsNoWork(t *testing.T) {
 	const stall = time.Minute
 	if _, longest := readEachSecond(t, []costlyMap{{maxEntries: 1000, chunks: 1, chunk: stall}}); longest > stall+1001*time.Millisecond {

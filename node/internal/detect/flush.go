@@ -13,8 +13,9 @@ import (
 // flushTimeout limits how long Flush blocks.
 const flushTimeout = 3 * time.Second
 
-// Flush blocks until the stores of the selected maps have every change that programs have made so far, or for flushTimeout at
-// most. It waits for the records of the kernel hooks, and scans the maps whose records may be incomplete.
+// Flush blocks until the stores of the selected maps have every change that programs have made so
+// far, or for flushTimeout at most. It waits for the records of the kernel hooks, and scans the
+// maps whose records may be incomplete.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
@@ -49,15 +50,16 @@ func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) 
 	})
 }
 
-// unsettled reports whether a selected map may have a change that the other members do not know yet, because the changed key is
-// unsettled: it still waits for the lookup that shows its value.
+// unsettled reports whether a selected map may have a change that the other members do not know
+// yet, because the changed key is unsettled: it still waits for the lookup that shows its value.
 func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
 	return slices.ContainsFunc(sc.maps, func(m *Map) bool {
 		return m.Kernel != nil && selected(m.Map) && m.State.Unsettled.HidesChanges()
 	})
 }
 
-// ScanNow compares a whole kernel map with the store at full speed, even if another scan is running. It blocks.
+// ScanNow compares a whole kernel map with the store at full speed, even if another scan is
+// running. It blocks.
 func (sc *Scanner) ScanNow(ctx context.Context, m *Map) error {
 	return sc.scan(ctx, m, nil, scanFinal, nil)
 }

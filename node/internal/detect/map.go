@@ -11,11 +11,12 @@ import (
 type Map struct {
 	*feature.Map
 
-	// Lost means that changes may have gone unnoticed, for example because records of the kernel hooks were lost, a scan has
-	// failed, or this host has taken over. A scan is then due as soon as none is running.
+	// Lost means that changes may have gone unnoticed, for example because records of the kernel
+	// hooks were lost, a scan has failed, or this host has taken over. A scan is then due as soon
+	// as none is running.
 	Lost bool
-	// Drained means that a process has deleted keys with BPF_MAP_LOOKUP_AND_DELETE_BATCH. The kernel hook reports that call but
-	// not its keys, so the next full scan must find them.
+	// Drained means that a process has deleted keys with BPF_MAP_LOOKUP_AND_DELETE_BATCH. The
+	// kernel hook reports that call but not its keys, so the next full scan must find them.
 	Drained  bool
 	LastScan time.Time // LastScan is when the latest regular scan ended.
 
@@ -37,8 +38,8 @@ type Map struct {
 	account account // Unlike the other fields, account is guarded by the lock of the Scanner's budget.
 
 	equal *equality // equal is nil unless the last scan found the kernel map and the store equal.
-	// uses remembers the elements as the latest use scan read them, so that the next one can tell which have changed. It may be
-	// nil.
+	// uses remembers the elements as the latest use scan read them, so that the next one can tell
+	// which have changed. It may be nil.
 	uses *hostmap.Changes
 
 	delays delays
@@ -47,14 +48,15 @@ type Map struct {
 // Scanning reports whether a regular scan is running.
 func (m *Map) Scanning() bool { return m.running }
 
-// Rebind ends the running scans, and forgets what scans have shown. Call it when the Node has opened a kernel map for m anew, for
-// example after a loader has replaced the map.
+// Rebind ends the running scans, and forgets what scans have shown. Call it when the Node has
+// opened a kernel map for m anew, for example after a loader has replaced the map.
 func (m *Map) Rebind() {
 	m.EndLeases()
 	m.equal, m.uses, m.Scans.Count = nil, nil, 0
 }
 
-// EndScans ends the running scans. If the kernel map's first scan is among them, that scan will begin anew.
+// EndScans ends the running scans. If the kernel map's first scan is among them, that scan will
+// begin anew.
 func (m *Map) EndScans() {
 	m.EndLeases()
 	m.equal, m.uses = nil, nil

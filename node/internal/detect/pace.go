@@ -7,14 +7,15 @@ import (
 )
 
 const (
-	// searchShare is the part of quickShare that remains for quick scans that search in the kernel, however long the regular scans
-	// take. Such a search is much cheaper than a regular scan, so it pays off even in the largest maps.
+	// searchShare is the part of quickShare that remains for quick scans that search in the kernel,
+	// however long the regular scans take. Such a search is much cheaper than a regular scan, so it
+	// pays off even in the largest maps.
 	searchShare = 0.05
-	// minPeriod is the shortest time between two quick scans. Less would gain little, because it takes about as long to look a
-	// new key up and send it.
+	// minPeriod is the shortest time between two quick scans. Less would gain little, because it
+	// takes about as long to look a new key up and send it.
 	minPeriod = 10 * time.Millisecond
-	// slowDown makes quick scans fade out when inserts stop: the time between two of them is at least the time since the last
-	// insert, divided by slowDown.
+	// slowDown makes quick scans fade out when inserts stop: the time between two of them is at
+	// least the time since the last insert, divided by slowDown.
 	slowDown = 16
 )
 
@@ -27,8 +28,8 @@ type pace struct {
 	Idle     time.Duration // No program has added a key for this long.
 }
 
-// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans leave
-// no time for them.
+// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for
+// never, if the regular scans leave no time for them.
 func (p pace) Period() time.Duration {
 	share := quickShare/float64(p.Maps) - p.Regular
 	if p.Searches {
@@ -49,6 +50,6 @@ func (w *workTimes) Add(took time.Duration) { *w = workTimes{took, cmp.Or(w[0], 
 // Latest returns the duration of the latest scan, or 0 before the first scan.
 func (w *workTimes) Latest() time.Duration { return w[0] }
 
-// Typical returns the shorter of the two durations, because a single slow scan has probably waited for the CPU. It returns 0
-// before the first scan.
+// Typical returns the shorter of the two durations, because a single slow scan has probably waited
+// for the CPU. It returns 0 before the first scan.
 func (w *workTimes) Typical() time.Duration { return min(w[0], w[1]) }

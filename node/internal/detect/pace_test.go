@@ -9,14 +9,15 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// traffic simulates a busy map for a rereadSchedule: it adds a key each millisecond, and makes all reads that are due.
+// traffic simulates a busy map for a rereadSchedule: it adds a key each millisecond, and makes all
+// reads that are due.
 type traffic struct {
 	rereadSchedule
 	now int64
 }
 
-// run returns how many keys were read, and how many reads that took. The function changed says whether a key changes between two
-// given ages.
+// run returns how many keys were read, and how many reads that took. The function changed says
+// whether a key changes between two given ages.
 func (tr *traffic) run(length time.Duration, changed func(from, to time.Duration) bool) (keys, lookups int) {
 	for end := tr.now + int64(length); tr.now < end; tr.now += int64(time.Millisecond) {
 		tr.Add(0, tr.now)

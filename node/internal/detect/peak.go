@@ -2,8 +2,8 @@ package detect
 
 import "time"
 
-// window is how long a peak collects delays before it starts afresh. It also keeps the previous window, so it forgets a delay
-// after one to two windows.
+// window is how long a peak collects delays before it starts afresh. It also keeps the previous
+// window, so it forgets a delay after one to two windows.
 const window = int64(5 * time.Second)
 
 // peak is the longest delay of the last few seconds. The zero value has none.
@@ -33,8 +33,8 @@ func (p *peak) advance(now int64) {
 	}
 }
 
-// gaps measures the time between the ends of whole reads of a map. Each read visits the elements in the same order, so no
-// element stays unread for much longer.
+// gaps measures the time between the ends of whole reads of a map. Each read visits the elements in
+// the same order, so no element stays unread for much longer.
 type gaps struct {
 	ended int64
 	last  time.Duration
@@ -50,8 +50,9 @@ func (g *gaps) Read(now int64) {
 	g.ended = now
 }
 
-// Longest returns the longest recent time between two reads, or the time since the last read if that is longer. Until two reads
-// have ended, no gap has been measured, and the result is at least the expected gap that the caller passes.
+// Longest returns the longest recent time between two reads, or the time since the last read if
+// that is longer. Until two reads have ended, no gap has been measured, and the result is at least
+// the expected gap that the caller passes.
 func (g *gaps) Longest(expected time.Duration, now int64) time.Duration {
 	switch {
 	case g.ended == 0:

@@ -9,14 +9,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Programs change elements in place, and no kernel hook sees that. For the features that must know of it (feature.Hooks.Polling),
-// the Scanner polls a map: it reads the kernel maps once a second, and all these features share the read.
+// Programs change elements in place, and no kernel hook sees that. For the features that must know
+// of it (feature.Hooks.Polling), the Scanner polls a map: it reads the kernel maps once a second,
+// and all these features share the read.
 
 const (
 	PollInterval = time.Second // PollInterval is the time between the starts of two polls of a map.
-	// pollRest throttles the poll of a large map: the poll pauses so that it lasts about pollRest times as long as its work, if
-	// that is longer than PollInterval. So a poll for one feature uses about 3 % of one CPU, and each further feature adds as
-	// much.
+	// pollRest throttles the poll of a large map: the poll pauses so that it lasts about pollRest
+	// times as long as its work, if that is longer than PollInterval. So a poll for one feature
+	// uses about 3 % of one CPU, and each further feature adds as much.
 	pollRest = 40
 )
 
@@ -43,15 +44,17 @@ func (sc *Scanner) startPolling(ctx context.Context, m *Map) {
 type poll struct {
 	reading *reading
 	m       feature.Lease
-	// visit is a second lease of the same map, for the call that begins each read. It costs less CPU time than the lease m,
-	// because after each call through m the event loop carries out what the map needs.
+	// visit is a second lease of the same map, for the call that begins each read. It costs less
+	// CPU time than the lease m, because after each call through m the event loop carries out what
+	// the map needs.
 	visit   feature.Lease
 	now     func() int64
 	wanted  feature.Hook[func(context.Context, feature.Lease) feature.Poller]
 	pollers []feature.Poller // pollers[i] is the Poller of the feature wanted[i]. It is nil until that feature wants the map polled.
 }
 
-// join asks each feature that has no Poller yet whether it wants the map polled. It reports whether any feature has a Poller.
+// join asks each feature that has no Poller yet whether it wants the map polled. It reports whether
+// any feature has a Poller.
 func (p *poll) join(ctx context.Context) (some bool) {
 	for i, f := range p.wanted {
 		if p.pollers[i] == nil {
@@ -62,7 +65,8 @@ func (p *poll) join(ctx context.Context) (some bool) {
 	return some
 }
 
-// run polls until the map is bound anew or cannot be read. The next scan reports the error of an unreadable map.
+// run polls until the map is bound anew or cannot be read. The next scan reports the error of an
+// unreadable map.
 func (p *poll) run(ctx context.Context) {
 	maps := p.m.Kernel.Watched()
 	for {
@@ -101,7 +105,8 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	})
 }
 
-// ReadFor reads a kernel map once at full speed, passes each chunk to all features, and then calls their Done. It blocks.
+// ReadFor reads a kernel map once at full speed, passes each chunk to all features, and then calls
+// their Done. It blocks.
 func ReadFor(ctx context.Context, m scan.Map, features ...feature.PollHooks) error {
 	return serve(features, func(consumers ...func(scan.Chunk) error) error { return scan.Reader{}.Read(ctx, m, consumers...) })
 }

@@ -13,23 +13,27 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// quickScans is the feature that finds new keys between two regular scans of a map without kernel hooks, while programs add keys.
+// quickScans is the feature that finds new keys between two regular scans of a map without kernel
+// hooks, while programs add keys.
 //
-// A quick scan ignores known keys and deletes, and no other feature sees it. That avoids the side effects of more frequent
-// regular scans. Those would send changing counters more often, would more often catch a list empty while a loader flushes and
-// refills it, and would make rules that count scans act sooner.
+// A quick scan ignores known keys and deletes, and no other feature sees it. That avoids the side
+// effects of more frequent regular scans. Those would send changing counters more often, would more
+// often catch a list empty while a loader flushes and refills it, and would make rules that count
+// scans act sooner.
 type quickScans struct {
 	host    feature.Host
 	sc      *Scanner
 	running map[*Map]*quickScanner
 }
 
-// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted and primed.
+// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted
+// and primed.
 type quickScanner struct {
 	inserts  hostmap.Inserts
 	inserted int64 // At this boot time, the agent last found a new key.
 	primed   bool  // A quick scan of the present kind, search or copy, has run.
-	// wake signals a new key. It cuts short the pause between two quick scans, which grows while the map is idle.
+	// wake signals a new key. It cuts short the pause between two quick scans, which grows while
+	// the map is idle.
 	wake chan struct{}
 }
 
@@ -64,8 +68,9 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// needed reports whether a map needs quick scans. It does if it has no kernel hooks and the operator has not set a scan interval,
-// unless the quick scans of another map already find its new keys (see travelsWith).
+// needed reports whether a map needs quick scans. It does if it has no kernel hooks and the
+// operator has not set a scan interval, unless the quick scans of another map already find its new
+// keys (see travelsWith).
 func (f *quickScans) needed(m *Map) bool {
 	if isDependent(m) {
 		for parent := range f.running {
@@ -77,10 +82,11 @@ func (f *quickScans) needed(m *Map) bool {
 	return m.Stage == feature.Live && f.sc.Capture.ScansByDefault(m.Map)
 }
 
-// travelsWith reports whether quick scans of the map parent also find the new elements of the map dependent. They do if parent
-// links to dependent (option "keeps") and dependent has an idle timeout, because the agent then looks up the dependents of each
-// new element. Such a map needs no quick scans, which leaves more CPU time for parent. The result is false if dependent has links
-// of its own, because it may then also hold connections to which no element of parent links.
+// travelsWith reports whether quick scans of the map parent also find the new elements of the map
+// dependent. They do if parent links to dependent (option "keeps") and dependent has an idle
+// timeout, because the agent then looks up the dependents of each new element. Such a map needs no
+// quick scans, which leaves more CPU time for parent. The result is false if dependent has links of
+// its own, because it may then also hold connections to which no element of parent links.
 func travelsWith(dependent, parent *Map) bool {
 	return isDependent(dependent) && parent.KeepsMap(dependent.Name)
 }
@@ -88,8 +94,8 @@ func travelsWith(dependent, parent *Map) bool {
 // isDependent reports whether m can be the dependent map of travelsWith.
 func isDependent(m *Map) bool { return m.IdleTimeout > 0 && len(m.Links) == 0 }
 
-// noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. It notes the same for each linked map
-// whose new keys that scan also finds, see travelsWith.
+// noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. It notes the
+// same for each linked map whose new keys that scan also finds, see travelsWith.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
 	if scanned.delays.inserts.Read(now); len(scanned.Links) == 0 {
 		return
@@ -120,9 +126,9 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 	return period
 }
 
-// run repeats the quick scans of a map. It returns once they would come no more often than regular scans, or when the kernel map
-// is replaced or cannot be read. Both lease and visit are leases of the map. Calls that change no entry use visit, which costs
-// less CPU time.
+// run repeats the quick scans of a map. It returns once they would come no more often than regular
+// scans, or when the kernel map is replaced or cannot be read. Both lease and visit are leases of
+// the map. Calls that change no entry use visit, which costs less CPU time.
 func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease, visit feature.Lease) {
 	m := r.m
 	var period time.Duration
@@ -143,7 +149,8 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 		began, r.work = f.host.Now(), 0
 		failed := f.scan(ctx, r, lease, q.inserts)
 		err = cmp.Or(failed, visit.Call(ctx, func() {
-			// The first search finds nothing, and may have to load its program. So it does not show how long searches take.
+			// The first search finds nothing, and may have to load its program. So it does not show
+			// how long searches take.
 			if q.primed || !m.searches {
 				if m.quickWork.Add(r.work); failed == nil {
 					f.noteRead(m, f.host.Now())
@@ -155,9 +162,10 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 	}
 }
 
-// errTooManyNewKeys ends the quick scans of a map if the map is full, or if too many new keys wait for a lookup. The remaining
-// keys are left to the next regular scan. Unlike a quick scan, a regular scan limits its pace while a map is filled in bulk, and
-// sends the deletes of a full map before the inserts.
+// errTooManyNewKeys ends the quick scans of a map if the map is full, or if too many new keys wait
+// for a lookup. The remaining keys are left to the next regular scan. Unlike a quick scan, a
+// regular scan limits its pace while a map is filled in bulk, and sends the deletes of a full map
+// before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.

@@ -6,10 +6,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Request is a scan that one or more callers of Node.Scan wait for. Its methods do nothing on a nil Request.
+// Request is a scan that one or more callers of Node.Scan wait for. Its methods do nothing on a nil
+// Request.
 type Request struct {
 	Findings reconcile.Findings
-	// Done is closed when the scan has ended. Keys that differed may still wait for the lookup that confirms their value.
+	// Done is closed when the scan has ended. Keys that differed may still wait for the lookup that
+	// confirms their value.
 	Done chan struct{}
 	Err  error // Err says why the scan has failed. It is set before Done is closed.
 }
@@ -30,8 +32,8 @@ func (a *Request) end(err error) {
 	}
 }
 
-// Request asks for a full scan at full speed. If another scan is running, the requested scan starts after it, and all callers in
-// the meantime get the same Request. The map must have a kernel map.
+// Request asks for a full scan at full speed. If another scan is running, the requested scan starts
+// after it, and all callers in the meantime get the same Request. The map must have a kernel map.
 func (sc *Scanner) Request(ctx context.Context, m *Map) *Request {
 	if m.requested == nil {
 		m.requested = &Request{Done: make(chan struct{})}

@@ -11,29 +11,34 @@ import (
 const (
 	reads = 13 // reads is how many times a new key is read again after its insert.
 
-	// lastReadAge is the time from the insert of a key to its last read. It is long enough to see the reply in a handshake whose
-	// first packet was lost and sent again.
+	// lastReadAge is the time from the insert of a key to its last read. It is long enough to see
+	// the reply in a handshake whose first packet was lost and sent again.
 	lastReadAge = 1600 * time.Millisecond
 
-	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not read again.
+	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not
+	// read again.
 	maxChanges = reads / 2
-	// backOffAfter limits useless reads. Once this many keys have shown no change, or this many in a row have turned out to hold
-	// a counter (see maxChanges), the schedule backs off: it reads only a sample of the new keys.
+	// backOffAfter limits useless reads. Once this many keys have shown no change, or this many in
+	// a row have turned out to hold a counter (see maxChanges), the schedule backs off: it reads
+	// only a sample of the new keys.
 	backOffAfter = 256
-	// changeWorth is how much one changed key lowers the count of unchanged keys, see backOffAfter. For example, a few TCP
-	// connections among many UDP flows suffice to keep the schedule from backing off.
+	// changeWorth is how much one changed key lowers the count of unchanged keys, see backOffAfter.
+	// For example, a few TCP connections among many UDP flows suffice to keep the schedule from
+	// backing off.
 	changeWorth = 512
 	maxCredit   = 32 * changeWorth
-	// While the schedule backs off, it takes at most one of sampleOneIn new keys, and at most one key per sampleEvery.
+	// While the schedule backs off, it takes at most one of sampleOneIn new keys, and at most one
+	// key per sampleEvery.
 	sampleOneIn = 16
 	sampleEvery = 250 * time.Millisecond
 	sampleSkips = 5 // A sampled key skips its first sampleSkips reads, because each of them would wake the agent for a single key.
-	// maxKeys is how many keys a schedule holds. In a full schedule, each new key displaces the oldest key.
+	// maxKeys is how many keys a schedule holds. In a full schedule, each new key displaces the
+	// oldest key.
 	maxKeys = 1 << 16
 )
 
-// ageAt returns how long after its insert a key gets the read with this index. The gaps grow with the age, so a change stays
-// unnoticed for at most about as long as the key has existed.
+// ageAt returns how long after its insert a key gets the read with this index. The gaps grow with
+// the age, so a change stays unnoticed for at most about as long as the key has existed.
 func ageAt(read int) time.Duration {
 	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, lastReadAge / time.Millisecond}[read]
 }
@@ -47,24 +52,25 @@ type recentKey struct {
 	readAt  int64
 }
 
-// rereadSchedule schedules the reads of recently inserted keys: soon after the insert, and then less and less often. The zero
-// value is ready to use.
+// rereadSchedule schedules the reads of recently inserted keys: soon after the insert, and then
+// less and less often. The zero value is ready to use.
 type rereadSchedule struct {
 	queues [reads][]recentKey // queues[i] has the keys that wait for read number i, the oldest key first.
 	len    int
 
-	// unchanged counts the scheduled keys, minus changeWorth for each key that has changed. At backOffAfter, the schedule backs
-	// off. A negative value is a credit for future keys that do not change.
+	// unchanged counts the scheduled keys, minus changeWorth for each key that has changed. At
+	// backOffAfter, the schedule backs off. A negative value is a credit for future keys that do
+	// not change.
 	unchanged int
-	// counters counts the keys in a row that changed at so many reads that they must hold a counter or a time. A key that changes
-	// only a few times resets it.
+	// counters counts the keys in a row that changed at so many reads that they must hold a counter
+	// or a time. A key that changes only a few times resets it.
 	counters int
 	skipped  int // This many keys were added since the last sample.
 	sampleAt int64
 }
 
-// Add schedules the reads of a new key. If reads have lately found no useful change, it takes only a sample of the keys, see
-// backOffAfter.
+// Add schedules the reads of a new key. If reads have lately found no useful change, it takes only
+// a sample of the keys, see backOffAfter.
 func (r *rereadSchedule) Add(slot crdt.Slot, now int64) {
 	k := recentKey{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
@@ -91,8 +97,8 @@ func (r *rereadSchedule) Next() int64 {
 	return next
 }
 
-// Due removes and returns at most limit keys whose read is due. Keys that wait for an earlier read (see ageAt) come first. The
-// caller passes each key that needs further reads to Read, in the same order.
+// Due removes and returns at most limit keys whose read is due. Keys that wait for an earlier read (see
+// ageAt) come first. The caller passes each key that needs further reads to Read, in the same order.
 func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 	for read := range reads {
 		for len(due) < limit && r.dueAt(read) <= now {
@@ -102,8 +108,8 @@ func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 	return due
 }
 
-// Read takes the result of a read, and schedules the next one. For the first change of a key, it returns how long that change
-// can have been unnoticed, and otherwise 0.
+// Read takes the result of a read, and schedules the next one. For the first change of a key, it
+// returns how long that change can have been unnoticed, and otherwise 0.
 func (r *rereadSchedule) Read(k recentKey, changed bool, now int64) (unnoticed time.Duration) {
 	if changed {
 		if k.changes++; k.changes == 1 {
@@ -122,8 +128,9 @@ func (r *rereadSchedule) Read(k recentKey, changed bool, now int64) (unnoticed t
 	return unnoticed
 }
 
-// dueAt returns when the oldest key of a queue is due for its read. The time is rounded up to a grid, so that one wake-up serves
-// many keys of all maps. That delays a read by less than a quarter of the key's age.
+// dueAt returns when the oldest key of a queue is due for its read. The time is rounded up to a
+// grid, so that one wake-up serves many keys of all maps. That delays a read by less than a quarter
+// of the key's age.
 func (r *rereadSchedule) dueAt(read int) int64 {
 	if len(r.queues[read]) == 0 {
 		return math.MaxInt64

@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	// rereadLimit is how many keys of a map are read in one round. Rounds are at least feature.SettleTick apart.
+	// rereadLimit is how many keys of a map are read in one round. Rounds are at least
+	// feature.SettleTick apart.
 	rereadLimit = 512
-	// If one iteration of the event loop brings bulkKeys new keys or more, the map is being filled in bulk or the agent is
-	// catching up. Such keys are not read again.
+	// If one iteration of the event loop brings bulkKeys new keys or more, the map is being filled
+	// in bulk or the agent is catching up. Such keys are not read again.
 	bulkKeys = feature.MergeLimit
 )
 
-// rereads is the feature that reads recently inserted keys again. A connection tracker inserts an element for the first packet,
-// and notes the reply through a pointer, which no hook sees. Until the agent finds that change, another host would drop the
-// connection's data.
+// rereads is the feature that reads recently inserted keys again. A connection tracker inserts an
+// element for the first packet, and notes the reply through a pointer, which no hook sees. Until
+// the agent finds that change, another host would drop the connection's data.
 type rereads struct {
 	host     feature.Host
 	sc       *Scanner
@@ -30,9 +31,10 @@ type rereads struct {
 	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
 }
 
-// recentKeys has one schedule for each origin of a key: inserted here, received from another member, or rewritten. Each schedule
-// decides by itself whether its reads are useless. For example, a standby finds no change in the keys that it receives, but must
-// still read all keys that its own program inserts after a failover.
+// recentKeys has one schedule for each origin of a key: inserted here, received from another
+// member, or rewritten. Each schedule decides by itself whether its reads are useless. For example,
+// a standby finds no change in the keys that it receives, but must still read all keys that its own
+// program inserts after a failover.
 type recentKeys [reconcile.Origins]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
@@ -42,7 +44,8 @@ func (f *rereads) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.add)
 }
 
-// add schedules the rereads of the keys that an iteration of the event loop has found inserted or rewritten.
+// add schedules the rereads of the keys that an iteration of the event loop has found inserted or
+// rewritten.
 func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	if len(r.Recent) == 0 || len(r.Recent) >= bulkKeys || m.Stage != feature.Live {
 		return
@@ -78,8 +81,8 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 	f.timer = time.AfterFunc(time.Duration(due-now), func() { _ = f.host.Loop.CallSoon(context.Background(), func() {}, f.round) })
 }
 
-// round reads the keys that are due. Replication comes first: the reads are put off while records of the kernel hooks wait, or
-// the map is behind with the lookups of unsettled keys.
+// round reads the keys that are due. Replication comes first: the reads are put off while records
+// of the kernel hooks wait, or the map is behind with the lookups of unsettled keys.
 func (f *rereads) round() {
 	f.timerDue = 0
 	var changed []*feature.Map
@@ -110,8 +113,9 @@ func (f *rereads) round() {
 	}
 }
 
-// reread looks the due keys up in the kernel map, and reports whether any has changed. Only a plain hash map can be read in
-// batches, by a BPF program. In an LRU map, that program's lookups would mark the elements as used.
+// reread looks the due keys up in the kernel map, and reports whether any has changed. Only a plain
+// hash map can be read in batches, by a BPF program. In an LRU map, that program's lookups would
+// mark the elements as used.
 func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
 	keys, living := make([]string, 0, len(due)), due[:0]
 	for _, k := range due {

@@ -19,9 +19,10 @@ const (
 	scanRequested                    // Node.Scan requests this scan, which has no rests.
 )
 
-// scan runs a full scan. It passes a kernel map to the event loop, one chunk at a time, and then finds the entries that the
-// kernel map lacks. It returns feature.ErrReplaced if the kernel map was replaced or reopened meanwhile. If kernel is nil, it
-// reads the kernel map that m has at present. It counts the differences in report, unless report is nil.
+// scan runs a full scan. It passes a kernel map to the event loop, one chunk at a time, and then
+// finds the entries that the kernel map lacks. It returns feature.ErrReplaced if the kernel map was
+// replaced or reopened meanwhile. If kernel is nil, it reads the kernel map that m has at present.
+// It counts the differences in report, unless report is nil.
 func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
 	drained := false // The scan moves m.Drained into this variable, and puts it back if the scan fails.
@@ -39,8 +40,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			return
 		}
 		if purpose != scanImport && (m.Stage == feature.Bound || m.Stage == feature.Importing) {
-			// The kernel map was opened after this scan became due. It needs its first scan (scanImport), which alone can decide
-			// whether its contents or the store's entries win.
+			// The kernel map was opened after this scan became due. It needs its first scan
+			// (scanImport), which alone can decide whether its contents or the store's entries win.
 			kernel = nil
 			return
 		}
@@ -48,8 +49,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
-		// With DeletesFirst, the new keys of a full map are held back until the scan ends and has found the deleted keys. A
-		// scanFinal must not hold keys back, because it may be cut short.
+		// With DeletesFirst, the new keys of a full map are held back until the scan ends and has
+		// found the deleted keys. A scanFinal must not hold keys back, because it may be cut short.
 		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
@@ -97,7 +98,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		err = r.readAtOnce(ctx, reader, kernel, false, consume)
 	}
 	if err != nil {
-		// Replacing a kernel map closes the old one, which makes the read fail. In that case, report the replacement.
+		// Replacing a kernel map closes the old one, which makes the read fail. In that case,
+		// report the replacement.
 		if replaced := callIfBound(func() {}); replaced != nil {
 			return replaced
 		}
@@ -121,16 +123,17 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		m.work.Add(r.work)
 		m.noteScanned(began, sc.host.Now())
 		entries, _ := m.State.Store.Len()
-		// If the scan has read as many elements as the store has entries, and all were equal, the map equals the store. That does
-		// not hold for a first scan, which overwrites some elements after reading them. Nor does it hold for several kernel maps
-		// that are replicated as one, where a key that is read twice can hide a missing key.
+		// If the scan has read as many elements as the store has entries, and all were equal, the
+		// map equals the store. That does not hold for a first scan, which overwrites some elements
+		// after reading them. Nor does it hold for several kernel maps that are replicated as one,
+		// where a key that is read twice can hide a missing key.
 		countsProveEquality := purpose != scanImport && len(kernel.Watched()) == 1
 		if countsProveEquality && s.Equal() == entries && read == entries && snapshot.store == m.State.Store.Digest() {
 			m.equal = &snapshot
 		}
 		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
-			// The first scan after a takeover is over, so a missing element counts as deleted again. The agent must still know
-			// that after a restart.
+			// The first scan after a takeover is over, so a missing element counts as deleted
+			// again. The agent must still know that after a restart.
 			sc.SaveState()
 		}
 		for _, f := range features {
@@ -145,15 +148,16 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	})
 }
 
-// compare compares some elements with the store. It also refreshes or expires their entries, if the map's options ask for that.
+// compare compares some elements with the store. It also refreshes or expires their entries, if the
+// map's options ask for that.
 func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool, now int64) {
 	m.State.Scanned(s, e.keys, e.values, e.n, importing, e.readAt, now)
 	sc.SyncClocks()
 	m.State.Conns.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
 }
 
-// settleSoon asks the kernel hooks for their records at once if m has looked up keys. The result of a lookup counts only when all
-// records from before the lookup have arrived.
+// settleSoon asks the kernel hooks for their records at once if m has looked up keys. The result of
+// a lookup counts only when all records from before the lookup have arrived.
 func (sc *Scanner) settleSoon(m *Map) {
 	if m.State.Unsettled.Settling() {
 		sc.Capture.Barrier()

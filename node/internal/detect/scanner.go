@@ -14,18 +14,18 @@ import (
 type Config struct {
 	Capture Capture
 	Seed    maphash.Seed // Seed is for the hashes of chunks.
-	// MaxClockSkew is how far the members' clocks may differ. It is the tolerance in deciding whether a received key is new
-	// enough for rereads.
+	// MaxClockSkew is how far the members' clocks may differ. It is the tolerance in deciding
+	// whether a received key is new enough for rereads.
 	MaxClockSkew time.Duration
 	Time         func() time.Time // Time reads the wall clock, for the status.
 
 	SyncClocks func() // Call SyncClocks before Host.Wall, because someone may have set the wall clock.
-	// LookUp looks up the unsettled keys that are due in the kernel maps of the given maps. A key is unsettled while its value is
-	// uncertain.
+	// LookUp looks up the unsettled keys that are due in the kernel maps of the given maps. A key
+	// is unsettled while its value is uncertain.
 	LookUp   func(...*feature.Map)
 	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
-	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From then on a missing element
-	// means that a program has deleted it, which the next run must know.
+	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From
+	// then on a missing element means that a program has deleted it, which the next run must know.
 	SaveState func()
 }
 
@@ -33,9 +33,11 @@ type Config struct {
 type Capture interface {
 	// Mode returns how the changes of a map are captured, or "" if they are not.
 	Mode(*feature.Map) mapwatch.Mode
-	// ScansByDefault reports whether scans are a map's only capture, and the operator has not set their interval.
+	// ScansByDefault reports whether scans are a map's only capture, and the operator has not set
+	// their interval.
 	ScansByDefault(*feature.Map) bool
-	// Barrier asks the kernel hooks to deliver all records up to this moment, so that Watermark advances even if there are none.
+	// Barrier asks the kernel hooks to deliver all records up to this moment, so that Watermark
+	// advances even if there are none.
 	Barrier()
 	// Watermark returns the boot time before which all records have arrived.
 	Watermark() int64
@@ -47,7 +49,8 @@ type Capture interface {
 	Backlog() bool
 }
 
-// Scanner runs all readers of the kernel maps. Only the event loop may call its methods, unless a method says that it blocks.
+// Scanner runs all readers of the kernel maps. Only the event loop may call its methods, unless a
+// method says that it blocks.
 type Scanner struct {
 	Config
 	host   feature.Host

@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// hurryShare limits the CPU time of the scans that Hurry brings forward to about 1 %. The time from the start of the previous
-// scan to the start of such a scan is at least about hurryShare times the duration of one scan.
+// hurryShare limits the CPU time of the scans that Hurry brings forward to about 1 %. The time from
+// the start of the previous scan to the start of such a scan is at least about hurryShare times the
+// duration of one scan.
 const hurryShare = 100
 
 // StartDue starts the scans that are due.
@@ -26,8 +27,8 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 	}
 }
 
-// outdated reports whether a scan is due. A scan is already due after nine tenths of its interval, so that a call of StartDue
-// that comes a little early does not skip the scan.
+// outdated reports whether a scan is due. A scan is already due after nine tenths of its interval,
+// so that a call of StartDue that comes a little early does not skip the scan.
 func (m *Map) outdated(now int64) bool {
 	interval := m.ScansEvery()
 	if m.awaited > m.scanBegan {
@@ -36,8 +37,9 @@ func (m *Map) outdated(now int64) bool {
 	return now-m.scanBegan >= int64(interval-interval/10)
 }
 
-// Hurry brings the next scan of a map forward, for a feature that must know what programs have inserted before the given boot
-// time. It has an effect only if the map has no kernel hooks, and its scans are short (see hurryShare).
+// Hurry brings the next scan of a map forward, for a feature that must know what programs have
+// inserted before the given boot time. It has an effect only if the map has no kernel hooks, and
+// its scans are short (see hurryShare).
 func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
@@ -106,8 +108,8 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	})
 }
 
-// ImportMaps scans every kernel map for the first time, before the member joins the cluster. It blocks. reconcile.Map.Scanned
-// decides for each element whether the element or the store's entry wins.
+// ImportMaps scans every kernel map for the first time, before the member joins the cluster. It blocks.
+// reconcile.Map.Scanned decides for each element whether the element or the store's entry wins.
 func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	var maps []*Map
 	if err := sc.host.Loop.Call(ctx, func() { maps = sc.withKernel() }); err != nil {
@@ -121,7 +123,8 @@ func (sc *Scanner) ImportMaps(ctx context.Context) error {
 	return nil
 }
 
-// StartImport starts the first scan of a kernel map that the Node has opened after its startup. It does not block.
+// StartImport starts the first scan of a kernel map that the Node has opened after its startup. It
+// does not block.
 func (sc *Scanner) StartImport(ctx context.Context, m *Map) {
 	m.Stage = feature.Importing
 	kernel := m.Kernel

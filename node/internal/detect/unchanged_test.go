@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// TestScanOfDroppedMap covers a reload that drops a map between the start of a scan and the scan's first step. The map then has
-// no kernel map, although the last scan found it equal to the store.
+// TestScanOfDroppedMap covers a reload that drops a map between the start of a scan and the scan's
+// first step. The map then has no kernel map, although the last scan found it equal to the store.
 func TestScanOfDroppedMap(t *testing.T) {
 	events := loop.New()
 	go events.Run(func() (event func()) {

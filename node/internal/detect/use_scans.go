@@ -12,13 +12,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// MapOptions.Refresh needs frequent scans only to find the elements that packets have used. A use scan therefore reads the
-// whole kernel map, but translates and compares only the elements whose bytes have changed lately. Full scans still come as
-// often as the other options need them: they find missing keys and expire idle entries.
+// MapOptions.Refresh needs frequent scans only to find the elements that packets have used. A use
+// scan therefore reads the whole kernel map, but translates and compares only the elements whose
+// bytes have changed lately. Full scans still come as often as the other options need them: they
+// find missing keys and expire idle entries.
 
-// useRepeats is how many further use scans compare an element after its last change. The agent tells other members that a packet
-// has used an element only once the entry is older than MapOptions.Refresh. That is at most two scans after the change. The third
-// repeat allows for scans that come a little early.
+// useRepeats is how many further use scans compare an element after its last change. The agent
+// tells other members that a packet has used an element only once the entry is older than
+// MapOptions.Refresh. That is at most two scans after the change. The third repeat allows for scans
+// that come a little early.
 const useRepeats = 3
 
 // useScanSuffices reports whether the scan that is due at now can be a use scan.
@@ -32,8 +34,8 @@ func (sc *Scanner) useScanSuffices(m *Map, now int64) bool {
 	case m.Scans.Count < advisor.SampledScans:
 		return false // The advisor, which suggests missing options, samples the elements of the first full scans.
 	}
-	// Scans start at intervals of ScansEvery, so a full scan cannot run exactly when it is due. The scan that starts nearest to
-	// the due time becomes the full scan.
+	// Scans start at intervals of ScansEvery, so a full scan cannot run exactly when it is due. The
+	// scan that starts nearest to the due time becomes the full scan.
 	return time.Duration(now-m.fullFrom)+m.ScansEvery()/2 < min(m.Scans.Interval, m.ExpiryScanLimit())
 }
 

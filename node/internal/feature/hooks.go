@@ -22,32 +22,33 @@ type Func func(on *Hooks)
 // Subscribe calls f.
 func (f Func) Subscribe(on *Hooks) { f(on) }
 
-// Hooks are the points at which the event loop calls features. The functions of one hook run in the order in which they
-// were added. They run for every map, so a feature returns early from maps that do not use it.
+// Hooks are the points at which the event loop calls features. The functions of one hook run in the
+// order in which they were added. They run for every map, so a feature returns early from maps that
+// do not use it.
 type Hooks struct {
 	// These hooks follow the life of a map.
 	Added    Hook[func(m *Map)] // The map is new. It may have no kernel map yet.
 	Rebound  Hook[func(m *Map)] // The Node has opened another kernel map for m, or the same one again.
 	Imported Hook[func(m *Map)] // The first scan of the map's kernel map has ended.
-	// Redefined runs when a reload has changed where the kernel map is found (the target), or how the agent interprets its bytes
-	// (the meaning). option.Parsed.SameMap lists the options that count.
+	// Redefined runs when a reload has changed where the kernel map is found (the target), or how the
+	// agent interprets its bytes (the meaning). option.Parsed.SameMap lists the options that count.
 	Redefined Hook[func(m *Map)]
 	Removed   Hook[func(m *Map)]              // The Node has forgotten the map.
 	Reloaded  Hook[func(ctx context.Context)] // Another configuration is in force.
-	// TakenOver runs when this host changes from standby to active for a map. It runs again once the entries that were held back
-	// on standby are in the kernel map.
+	// TakenOver runs when this host changes from standby to active for a map. It runs again once
+	// the entries that were held back on standby are in the kernel map.
 	TakenOver Hook[func(m *Map)]
-	// Keys lets a feature subscribe to the KeyHooks of one map. It runs for a new map, after a map's options have changed, and
-	// whenever SelectKeys is called.
+	// Keys lets a feature subscribe to the KeyHooks of one map. It runs for a new map, after a
+	// map's options have changed, and whenever SelectKeys is called.
 	Keys Hook[func(m *Map, on *KeyHooks)]
 
-	// These hooks run in this order at the end of each iteration of the event loop, unless the iteration was a mere
-	// loop.Loop.Visit. After Host.Confine, they run only for some maps. All but Handled can also run earlier in the iteration, and
-	// more than once.
+	// These hooks run in this order at the end of each iteration of the event loop, unless the
+	// iteration was a mere loop.Loop.Visit. After Host.Confine, they run only for some maps. All
+	// but Handled can also run earlier in the iteration, and more than once.
 	//
-	// A reconcile.Ready lists what to save, send and write for one map. Saved, Writing and Executed run once for each Ready. A
-	// map whose counters are summed across hosts has a second store for the counts. Saved and Executed also run for that store,
-	// with a Map that Added never announces.
+	// A reconcile.Ready lists what to save, send and write for one map. Saved, Writing and Executed run
+	// once for each Ready. A map whose counters are summed across hosts has a second store for the
+	// counts. Saved and Executed also run for that store, with a Map that Added never announces.
 	Handled  Hook[func(m *Map)]                    // The iteration's event has been passed to the maps.
 	Saved    Hook[func(m *Map, r reconcile.Ready)] // The entries in r.Save are on disk. Nothing has been sent or written yet.
 	Writing  Hook[func(m *Map, r reconcile.Ready)] // r.Write is not empty, and goes to the kernel next.
@@ -55,63 +56,71 @@ type Hooks struct {
 	Flushed  Hook[func(m *Map)]                    // The map has nothing left to save, send or write.
 	Finished Hook[func() (again bool)]             // Flushed has run for those maps. A feature that changes a map here returns true.
 
-	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks are being attached anew.
+	// These hooks run once in each Tick, in this order. Checked is skipped while the kernel hooks
+	// are being attached anew.
 	Tick     Hook[func(now int64)]                              // The Node is about to check for new or replaced kernel maps.
 	Checked  Hook[func(m *Map)]                                 // The Node has checked whether m's kernel map was replaced.
 	Maintain Hook[func(ctx context.Context, m *Map, now int64)] // The Node has finished that check for all maps.
 
 	// Fault returns why a map is not served as configured, or nil. The status shows the first error.
 	Fault Hook[func(m *Map) error]
-	// NeedsBarrier reports whether a feature waits for the time up to which all records of the kernel hooks have arrived (the
-	// watermark). The Node then requests the records in each Tick (a barrier), so that this time advances even on an idle host.
+	// NeedsBarrier reports whether a feature waits for the time up to which all records of the
+	// kernel hooks have arrived (the watermark). The Node then requests the records in each Tick (a
+	// barrier), so that this time advances even on an idle host.
 	NeedsBarrier Hook[func(m *Map) bool]
 
-	// LookingUp runs just before the Node looks up some unsettled keys (keys whose value is uncertain) in the kernel map.
+	// LookingUp runs just before the Node looks up some unsettled keys (keys whose value is
+	// uncertain) in the kernel map.
 	LookingUp Hook[func(m *Map, keys []string)]
 	// Scanning runs when a full scan begins.
 	Scanning Hook[func(m *Map) ScanHooks]
-	// Scanned runs after each regular or requested scan that has succeeded. If it returns a function, that function then runs in
-	// the background.
+	// Scanned runs after each regular or requested scan that has succeeded. If it returns a
+	// function, that function then runs in the background.
 	Scanned Hook[func(m *Map) func(context.Context)]
-	// Flushing runs in the background when the Node needs the stores of the selected maps to be up to date. A feature that finds
-	// changes by itself must put all that programs have changed so far into those stores before it returns.
+	// Flushing runs in the background when the Node needs the stores of the selected maps to be up
+	// to date. A feature that finds changes by itself must put all that programs have changed so
+	// far into those stores before it returns.
 	Flushing Hook[func(ctx context.Context, selected func(*Map) bool) error]
-	// Polling asks whether a feature wants to see a map's elements each second. A feature that does returns a Poller; one that
-	// returns nil is asked again later. The hook runs only for Live maps that have a Translation. A Poller serves until the
-	// kernel map is replaced, is reopened or cannot be read, and then ctx ends. Neither the hook nor the Poller may change an
-	// entry.
+	// Polling asks whether a feature wants to see a map's elements each second. A feature that does
+	// returns a Poller; one that returns nil is asked again later. The hook runs only for Live maps
+	// that have a Translation. A Poller serves until the kernel map is replaced, is reopened or
+	// cannot be read, and then ctx ends. Neither the hook nor the Poller may change an entry.
 	Polling Hook[func(ctx context.Context, m Lease) Poller]
 }
 
 // KeyHooks run for single keys. Each map has its own, so a map without them pays nothing.
 type KeyHooks struct {
-	// Deleting runs before the store gets a delete that a kernel hook has recorded. The argument first is the boot time of the
-	// first record that this iteration handles.
+	// Deleting runs before the store gets a delete that a kernel hook has recorded. The argument
+	// first is the boot time of the first record that this iteration handles.
 	Deleting Hook[func(m *Map, key []byte, first, now int64)]
-	// Won runs when a local or remote change has won against the store's previous version of a key, and is now the entry in slot.
+	// Won runs when a local or remote change has won against the store's previous version of a key,
+	// and is now the entry in slot.
 	Won Hook[func(m *Map, slot crdt.Slot, by Origin)]
 }
 
-// Origin says where a change comes from. It is zero for a local change that no kernel hook has recorded.
+// Origin says where a change comes from. It is zero for a local change that no kernel hook has
+// recorded.
 type Origin struct {
 	From     string           // From is the member that sent the change, or empty for a local change.
 	Captured *mapwatch.Change // Captured is the kernel's record, or nil. It is valid only during the call.
 }
 
-// ScanHooks are the functions that a feature wants called during one full scan, which reads the kernel map in chunks. Each
-// function may be nil. The chunks are in shared form, as the store has keys and values.
+// ScanHooks are the functions that a feature wants called during one full scan, which reads the
+// kernel map in chunks. Each function may be nil. The chunks are in shared form, as the store has
+// keys and values.
 type ScanHooks struct {
 	Read     func(ctx context.Context, c scan.Chunk) // Read runs in the background, before Compared.
 	Compared func(c scan.Chunk)                      // Compared runs on the event loop, once c has been compared with the store.
 	Done     func()                                  // Done runs on the event loop, unless the scan has failed.
 }
 
-// Poller runs on the event loop before each poll, and returns the functions to call during that poll. A Map can stand for several
-// kernel maps, such as one per CPU; index selects one of hostmap.Map.Watched.
+// Poller runs on the event loop before each poll, and returns the functions to call during that
+// poll. A Map can stand for several kernel maps, such as one per CPU; index selects one of
+// hostmap.Map.Watched.
 type Poller func(index int) PollHooks
 
-// PollHooks are the functions that a feature wants called during one poll. They run in the background. The chunks are in host
-// form, as this host's programs see keys and values.
+// PollHooks are the functions that a feature wants called during one poll. They run in the
+// background. The chunks are in host form, as this host's programs see keys and values.
 type PollHooks struct {
 	Read func(c scan.Chunk) error // Read is nil if the feature does not need this poll.
 	Done func() error             // Done runs after the last chunk. It may be nil.
@@ -141,7 +150,8 @@ func (on *Hooks) FirstFault(m *Map) error {
 	return nil
 }
 
-// WantsBarrier reports whether any feature needs the kernel hooks' records requested in each Tick, see NeedsBarrier.
+// WantsBarrier reports whether any feature needs the kernel hooks' records requested in each Tick,
+// see NeedsBarrier.
 func (on *Hooks) WantsBarrier(m *Map) bool {
 	return slices.ContainsFunc(on.NeedsBarrier, func(needs func(*Map) bool) bool { return needs(m) })
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Map is one replicated map: its options, its store and its kernel map. Features call the methods of State and Kernel,
-// and only read the fields; package detect alone also sets Stage and Scans. The address of a Map identifies it from the hook
-// Added to the hook Removed.
+// Map is one replicated map: its options, its store and its kernel map. Features call the methods
+// of State and Kernel, and only read the fields; package detect alone also sets Stage and Scans.
+// The address of a Map identifies it from the hook Added to the hook Removed.
 type Map struct {
 	option.Parsed
 	State  *reconcile.Map // State has the store, and knows what the kernel map needs.
@@ -22,8 +22,8 @@ type Map struct {
 	Scans  Scans
 	Hooks  KeyHooks
 
-	// Replaced means that another kernel map has taken the place of Kernel, for example under the same pin, and the Node cannot
-	// switch to it yet. The Node ignores Kernel meanwhile.
+	// Replaced means that another kernel map has taken the place of Kernel, for example under the
+	// same pin, and the Node cannot switch to it yet. The Node ignores Kernel meanwhile.
 	Replaced bool
 
 	generation uint64 // A Lease is valid only while generation is unchanged.
@@ -59,26 +59,28 @@ const (
 
 // Scans is what features know about the regular scans of a Map.
 type Scans struct {
-	// Interval is the time between two scans that suits the way in which changes are captured (kernel hooks, or scans alone).
-	// Options can shorten it, see Map.ScansEvery.
+	// Interval is the time between two scans that suits the way in which changes are captured
+	// (kernel hooks, or scans alone). Options can shorten it, see Map.ScansEvery.
 	Interval time.Duration
 	ReadFrom int64 // The latest complete scan began at ReadFrom, which is 0 until the first one has ended.
-	// Early means that a feature has brought the latest scan forward. The advisor, which samples the first scans to suggest
-	// missing options, must not count it.
+	// Early means that a feature has brought the latest scan forward. The advisor, which samples
+	// the first scans to suggest missing options, must not count it.
 	Early bool
-	// Count is the number of scans of the kernel map, except its first scan and those that a feature has brought forward. Count
-	// only tells whether package advisor has sampled enough scans, so it stops at advisor.SampledScans+1.
+	// Count is the number of scans of the kernel map, except its first scan and those that a
+	// feature has brought forward. Count only tells whether package advisor has sampled enough
+	// scans, so it stops at advisor.SampledScans+1.
 	Count int
 }
 
-// ScansEvery returns the time between two regular scans. Some options need them more often than the capture mode does.
+// ScansEvery returns the time between two regular scans. Some options need them more often than the
+// capture mode does.
 func (m *Map) ScansEvery() time.Duration {
 	limit, _ := m.ScanLimit()
 	return min(m.Scans.Interval, limit)
 }
 
-// Translation returns how keys and values are translated between host form and shared form. It returns nil if the map
-// has no fields, or no kernel map.
+// Translation returns how keys and values are translated between host form and shared form. It
+// returns nil if the map has no fields, or no kernel map.
 func (m *Map) Translation() *hostmap.Translated {
 	if m.Kernel == nil {
 		return nil
@@ -86,7 +88,8 @@ func (m *Map) Translation() *hostmap.Translated {
 	return m.Kernel.Fields()
 }
 
-// HostShape returns the shape of the kernel map as programs see it. Without a kernel map, it returns Shape.
+// HostShape returns the shape of the kernel map as programs see it. Without a kernel map, it
+// returns Shape.
 func (m *Map) HostShape() mapwatch.Shape {
 	if m.Kernel == nil {
 		return m.Shape
@@ -97,9 +100,9 @@ func (m *Map) HostShape() mapwatch.Shape {
 	return shape
 }
 
-// DeclaredKey returns what the keys stand for, such as addresses, according to the option key or to a profile (the built-in
-// options for a known program). It ignores a declaration that does not fit the kernel map, because an unrelated map may have the
-// same name as a map of a profile.
+// DeclaredKey returns what the keys stand for, such as addresses, according to the option key or to
+// a profile (the built-in options for a known program). It ignores a declaration that does not fit
+// the kernel map, because an unrelated map may have the same name as a map of a profile.
 func (m *Map) DeclaredKey() keytext.Declaration {
 	d := keytext.Declare(m.Key, m.ProfileKey)
 	if d.Kind == "" || d.Fits(new(m.HostShape())) != nil {

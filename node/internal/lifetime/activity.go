@@ -13,16 +13,17 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// MapOptions.Expire deletes entries by age. That suits a blocklist, but would end a live connection whose packets leave no trace
-// that the agent can see. The configuration alone does not tell the two apart: a program may show activity by rewriting its
-// elements, or may never update a declared time field. So the agent accepts the configuration, observes the maps, and suspends
-// expiry where the elements seem to be such connections, see reconcile.Activity.
+// MapOptions.Expire deletes entries by age. That suits a blocklist, but would end a live connection
+// whose packets leave no trace that the agent can see. The configuration alone does not tell the
+// two apart: a program may show activity by rewriting its elements, or may never update a declared
+// time field. So the agent accepts the configuration, observes the maps, and suspends expiry where
+// the elements seem to be such connections, see reconcile.Activity.
 //
-// HAZARD: if packets change no table of a NAT, and neither types nor options suggest connections, its tables look like
-// blocklists. Expire then deletes live connections once they are old enough.
+// HAZARD: if packets change no table of a NAT, and neither types nor options suggest connections,
+// its tables look like blocklists. Expire then deletes live connections once they are old enough.
 
-// activity is the feature that tells each map whether elements change in related maps. For example, packets that change a NAT's
-// forward table suggest that its unchanging reverse table is in use, too.
+// activity is the feature that tells each map whether elements change in related maps. For example,
+// packets that change a NAT's forward table suggest that its unchanging reverse table is in use, too.
 type activity struct {
 	host         feature.Host
 	scanInterval time.Duration
@@ -54,7 +55,8 @@ func (a *activity) rules(c *option.Parsed) reconcile.Options {
 // hasTimer reports whether the values of the named map are known to have a bpf_timer.
 func (a *activity) hasTimer(name string) bool { return a.timed[name] }
 
-// findTimer notes whether the values of m's kernel map have a bpf_timer. The rules of other maps depend on that, too.
+// findTimer notes whether the values of m's kernel map have a bpf_timer. The rules of other maps
+// depend on that, too.
 func (a *activity) findTimer(m *feature.Map) {
 	if m.Kernel == nil {
 		return
@@ -69,23 +71,25 @@ func (a *activity) findTimer(m *feature.Map) {
 	}
 }
 
-// areBeside reports whether two maps may hold parts of the same connection, by the rule of option.Set.AreBeside. As an exception,
-// it returns false if the maps have no group and both are lists of rules (see isList).
+// areBeside reports whether two maps may hold parts of the same connection, by the rule of
+// option.Set.AreBeside. As an exception, it returns false if the maps have no group and both are
+// lists of rules (see isList).
 func (a *activity) areBeside(m, other *feature.Map) bool {
 	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
 }
 
-// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist. An LPM trie is such a list, and
-// so is a map whose keys a built-in profile declares as addresses or ports. Keys that the user declares so, or that only have the
-// size of an IP address, do not suffice, because a NAT's tables have such keys, too. The values must then also have one byte,
+// isList reports whether the map is a list of rules about addresses or ports, such as a blocklist.
+// An LPM trie is such a list, and so is a map whose keys a built-in profile declares as addresses
+// or ports. Keys that the user declares so, or that only have the size of an IP address, do not
+// suffice, because a NAT's tables have such keys, too. The values must then also have one byte,
 // which cannot hold a NAT's translation.
 func isList(m *feature.Map) bool {
 	s, declared := m.Shape, m.DeclaredKey().Kind != ""
 	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
 }
 
-// changedBeside returns, of the maps that may share connections with m, the one whose elements changed last. It returns nil if no
-// element has changed.
+// changedBeside returns, of the maps that may share connections with m, the one whose elements
+// changed last. It returns nil if no element has changed.
 func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	at := int64(0)
 	for _, other := range a.host.Maps() {
@@ -120,7 +124,8 @@ func (a *activity) expireProblem(m *feature.Map) string {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		declared := m.Parsed
-		// If the options "refresh" and "fields" have revealed no packets, the advice is worded as if they were not set.
+		// If the options "refresh" and "fields" have revealed no packets, the advice is worded as
+		// if they were not set.
 		if m.State.Conns.Activity.HidesUse() {
 			declared.Refresh, declared.FieldList = 0, nil
 		}

@@ -29,8 +29,8 @@ func wantFirstMapError(t *testing.T, want string, hosts ...*nodetest.NAT) {
 	}
 }
 
-// TestBlocklistExpires checks that elements expire on all hosts if nothing suggests that they are connections. The status never
-// has an error, whatever happens in an unrelated map.
+// TestBlocklistExpires checks that elements expire on all hosts if nothing suggests that they are
+// connections. The status never has an error, whatever happens in an unrelated map.
 func TestBlocklistExpires(t *testing.T) {
 	need.Long(t)
 	bans := node.MapOptions{Expire: time.Minute}
@@ -73,7 +73,8 @@ func TestBlocklistExpires(t *testing.T) {
 	}
 }
 
-// TestBlocklistExpiresWhileDown checks that an agent lifts a ban that expired while the agent was down, and does not renew it.
+// TestBlocklistExpiresWhileDown checks that an agent lifts a ban that expired while the agent was
+// down, and does not renew it.
 func TestBlocklistExpiresWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -93,8 +94,8 @@ func TestBlocklistExpiresWhileDown(t *testing.T) {
 	})
 }
 
-// TestConnectionsDoNotExpire checks that an element whose packets show no activity does not expire if anything suggests that it
-// is a connection. The status names that evidence.
+// TestConnectionsDoNotExpire checks that an element whose packets show no activity does not expire
+// if anything suggests that it is a connection. The status names that evidence.
 func TestConnectionsDoNotExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -136,8 +137,9 @@ func TestConnectionsDoNotExpire(t *testing.T) {
 	}
 }
 
-// TestOptionsThatShowNoPacket checks that neither table of a NAT expires if the options promise that activity is visible, but
-// packets change only a bpf_timer, and the program rewrites the element only now and then. The status says which option to add.
+// TestOptionsThatShowNoPacket checks that neither table of a NAT expires if the options promise
+// that activity is visible, but packets change only a bpf_timer, and the program rewrites the
+// element only now and then. The status says which option to add.
 func TestOptionsThatShowNoPacket(t *testing.T) {
 	for name, test := range map[string]struct {
 		fields   string
@@ -185,8 +187,9 @@ func TestOptionsThatShowNoPacket(t *testing.T) {
 	}
 }
 
-// TestSlowConnectionWithoutFields checks that one change in the first table of a NAT protects the second table from expiry. Both
-// tables have only the option expire, and the only connection has rare packets.
+// TestSlowConnectionWithoutFields checks that one change in the first table of a NAT protects the
+// second table from expiry. Both tables have only the option expire, and the only connection has
+// rare packets.
 func TestSlowConnectionWithoutFields(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -209,8 +212,9 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// TestNeighbourWithoutExpire checks that a NAT's reverse table loses no element to expiry while packets change the forward table.
-// Both tables are in one group, but only the reverse table has the option "expire".
+// TestNeighbourWithoutExpire checks that a NAT's reverse table loses no element to expiry while
+// packets change the forward table. Both tables are in one group, but only the reverse table has
+// the option "expire".
 func TestNeighbourWithoutExpire(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -247,8 +251,8 @@ func TestNeighbourWithoutExpire(t *testing.T) {
 	}
 }
 
-// TestSignInNeighbour checks that deletes=newest on a NAT's forward table also protects the reverse table from expiry, although
-// packets change only local fields of the forward table.
+// TestSignInNeighbour checks that deletes=newest on a NAT's forward table also protects the reverse
+// table from expiry, although packets change only local fields of the forward table.
 func TestSignInNeighbour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -263,8 +267,9 @@ func TestSignInNeighbour(t *testing.T) {
 	})
 }
 
-// TestRenewedBanInNeighbour renews a ban in one blocklist so often that the ban looks like a connection with rare packets. The
-// agent then suspends expiry in a second blocklist. The status of that list must name a remedy that works.
+// TestRenewedBanInNeighbour renews a ban in one blocklist so often that the ban looks like a
+// connection with rare packets. The agent then suspends expiry in a second blocklist. The status of
+// that list must name a remedy that works.
 func TestRenewedBanInNeighbour(t *testing.T) {
 	for group, problem := range map[string]string{"": "give it a group of its own", "own": ""} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -291,8 +296,9 @@ func TestRenewedBanInNeighbour(t *testing.T) {
 	}
 }
 
-// TestRestartDoesNotExtendBan checks that a restart shortly before a ban ends does not extend the ban, if neither of two
-// blocklists changes. If both lists are in a named group, the restart does delay the expiry, and the status reports the delay.
+// TestRestartDoesNotExtendBan checks that a restart shortly before a ban ends does not extend the
+// ban, if neither of two blocklists changes. If both lists are in a named group, the restart does
+// delay the expiry, and the status reports the delay.
 func TestRestartDoesNotExtendBan(t *testing.T) {
 	for group, problem := range map[string]string{"": "", "bans": "waits until the agent has run"} {
 		t.Run("group="+group, func(t *testing.T) {
@@ -318,8 +324,9 @@ func TestRestartDoesNotExtendBan(t *testing.T) {
 	}
 }
 
-// TestRestartSparesConnectionWithoutFields checks that a connection survives a restart between two packets, although its reverse
-// element is old enough to expire. Both tables have only the option "expire".
+// TestRestartSparesConnectionWithoutFields checks that a connection survives a restart between two
+// packets, although its reverse element is old enough to expire. Both tables have only the option
+// "expire".
 func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -338,8 +345,9 @@ func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 	})
 }
 
-// TestStandbyWithOldStateSparesConnection checks that a connection survives if a standby returns with the state of a quiet time,
-// syncs, and takes over between two packets. The lack of activity in the saved state says nothing about the present connections.
+// TestStandbyWithOldStateSparesConnection checks that a connection survives if a standby returns
+// with the state of a quiet time, syncs, and takes over between two packets. The lack of activity
+// in the saved state says nothing about the present connections.
 func TestStandbyWithOldStateSparesConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reverse := node.MapOptions{Expire: time.Minute}

@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFlowsLiveWhereTheyAreUsed checks that a flow stays on both hosts for ten minutes, although its packets pass only one and
-// both collectors delete what looks idle. After a failover the flow continues on the other host, and unused flows end everywhere.
+// TestFlowsLiveWhereTheyAreUsed checks that a flow stays on both hosts for ten minutes, although
+// its packets pass only one and both collectors delete what looks idle. After a failover the flow
+// continues on the other host, and unused flows end everywhere.
 func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -83,8 +84,8 @@ func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 	})
 }
 
-// TestExpiredWhileCutOff cuts a host off until the other host has expired its flows. A flow in use must survive, and return to the
-// other host after the partition. An unused flow must end.
+// TestExpiredWhileCutOff cuts a host off until the other host has expired its flows. A flow in use
+// must survive, and return to the other host after the partition. An unused flow must end.
 func TestExpiredWhileCutOff(t *testing.T) {
 	need.Long(t)
 	for _, untimed := range []bool{false, true} {
@@ -129,8 +130,8 @@ func TestExpiredWhileCutOff(t *testing.T) {
 	}
 }
 
-// TestRestartWithoutState checks that flows in use survive the return of an agent without a state directory, even if the other
-// members have only old times for these flows or have expired them.
+// TestRestartWithoutState checks that flows in use survive the return of an agent without a state
+// directory, even if the other members have only old times for these flows or have expired them.
 func TestRestartWithoutState(t *testing.T) {
 	need.Long(t)
 	for _, down := range []int{90, 300} {
@@ -177,8 +178,9 @@ func restartWithoutState(t *testing.T, down int) {
 	}
 }
 
-// TestExpireWithoutFields checks that entries expire on all members if no program rewrites them. They also expire on a member
-// without the option "expire", and if TombstoneMinAge is shorter than the time to expiry.
+// TestExpireWithoutFields checks that entries expire on all members if no program rewrites them.
+// They also expire on a member without the option "expire", and if TombstoneMinAge is shorter than
+// the time to expiry.
 func TestExpireWithoutFields(t *testing.T) {
 	need.Long(t)
 	for _, minAge := range []time.Duration{time.Hour, 5 * time.Second} {
@@ -210,8 +212,9 @@ func expireWithoutFields(t *testing.T, minAge time.Duration) {
 	}
 }
 
-// TestShorterTimes lets a program change a time field to an earlier time, as when it shortens a timeout. The other host's copy
-// still has the later time, which must not count as activity on that host.
+// TestShorterTimes lets a program change a time field to an earlier time, as when it shortens a
+// timeout. The other host's copy still has the later time, which must not count as activity on that
+// host.
 func TestShorterTimes(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 10 * time.Minute} {
 		t.Run(ahead.String(), func(t *testing.T) {

@@ -27,9 +27,10 @@ func addLastingNAT(r *nodetest.Rig, reverse, flows node.MapOptions) nodetest.Res
 	return n
 }
 
-// TestExpireWithoutKeeps checks that a NAT's reverse element survives while packets change only the forward table. Both tables
-// have the option "expire", but no link connects them, so the status must recommend one. A third member has its reverse table in a
-// separate group and expires the element. The other two hosts must keep it all the same.
+// TestExpireWithoutKeeps checks that a NAT's reverse element survives while packets change only the
+// forward table. Both tables have the option "expire", but no link connects them, so the status
+// must recommend one. A third member has its reverse table in a separate group and expires the
+// element. The other two hosts must keep it all the same.
 func TestExpireWithoutKeeps(t *testing.T) {
 	need.Long(t)
 	flows := node.MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
@@ -66,8 +67,9 @@ func TestExpireWithoutKeeps(t *testing.T) {
 	}
 }
 
-// TestExpireOfRewrittenElements checks that rewriting an element counts as activity even if no fields are declared. After a
-// restart, the agent must still know that the map shows activity, and let the idle element expire.
+// TestExpireOfRewrittenElements checks that rewriting an element counts as activity even if no
+// fields are declared. After a restart, the agent must still know that the map shows activity, and
+// let the idle element expire.
 func TestExpireOfRewrittenElements(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -93,8 +95,8 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 	})
 }
 
-// TestSignGoesWithItsOption checks that connections stop expiring when the option refresh, which made their activity visible, is
-// removed. The activity that the last run saw must not count.
+// TestSignGoesWithItsOption checks that connections stop expiring when the option refresh, which
+// made their activity visible, is removed. The activity that the last run saw must not count.
 func TestSignGoesWithItsOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -112,9 +114,9 @@ func TestSignGoesWithItsOption(t *testing.T) {
 	})
 }
 
-// TestFoundElementAgainstOldDelete starts an agent without state on an element that another host has deleted. The delete is older
-// than MapOptions.Expire. The element must survive if its time field shows a recent packet, but not if the field holds a future
-// time, such as the end of a ban.
+// TestFoundElementAgainstOldDelete starts an agent without state on an element that another host
+// has deleted. The delete is older than MapOptions.Expire. The element must survive if its time
+// field shows a recent packet, but not if the field holds a future time, such as the end of a ban.
 func TestFoundElementAgainstOldDelete(t *testing.T) {
 	for ahead, stays := range map[time.Duration]bool{-time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -145,9 +147,10 @@ func TestFoundElementAgainstOldDelete(t *testing.T) {
 	}
 }
 
-// TestExpireIsRefused checks the faults and warnings for configurations that could expire connections whose activity the agent
-// cannot see. A configuration that an earlier release accepted gets only a warning: the agent must still start with it, and the
-// program may show activity by rewriting its elements.
+// TestExpireIsRefused checks the faults and warnings for configurations that could expire
+// connections whose activity the agent cannot see. A configuration that an earlier release accepted
+// gets only a warning: the agent must still start with it, and the program may show activity by
+// rewriting its elements.
 func TestExpireIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		maps             []string
@@ -184,8 +187,8 @@ func TestExpireIsRefused(t *testing.T) {
 	}
 }
 
-// TestExpireWithWrongKeeps checks that no host loses a connection's dependent if the option "keeps" links to the wrong elements,
-// and that the status reports the mistake before a failover.
+// TestExpireWithWrongKeeps checks that no host loses a connection's dependent if the option "keeps"
+// links to the wrong elements, and that the status reports the mistake before a failover.
 func TestExpireWithWrongKeeps(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -211,8 +214,8 @@ func TestExpireWithWrongKeeps(t *testing.T) {
 	})
 }
 
-// TestWrongKeepsOfFound checks that no host loses the dependent of a pre-existing connection if the option "keeps" links to the
-// wrong elements, even after the connection has moved to another host.
+// TestWrongKeepsOfFound checks that no host loses the dependent of a pre-existing connection if the
+// option "keeps" links to the wrong elements, even after the connection has moved to another host.
 func TestWrongKeepsOfFound(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -236,8 +239,8 @@ func TestWrongKeepsOfFound(t *testing.T) {
 	})
 }
 
-// TestExpireLeavesTimersAlone checks that the option "expire" does not end a connection whose packets change only its timer. The
-// timer ends the connection once the packets stop.
+// TestExpireLeavesTimersAlone checks that the option "expire" does not end a connection whose
+// packets change only its timer. The timer ends the connection once the packets stop.
 func TestExpireLeavesTimersAlone(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -270,8 +273,9 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 	})
 }
 
-// TestKeptElementComesLate checks that a dependent expires if the agent learns of it after its parent, and no further packet
-// comes. The agent must not take the dependent for an element without a parent, which would not expire.
+// TestKeptElementComesLate checks that a dependent expires if the agent learns of it after its
+// parent, and no further packet comes. The agent must not take the dependent for an element without
+// a parent, which would not expire.
 func TestKeptElementComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -293,9 +297,9 @@ func TestKeptElementComesLate(t *testing.T) {
 	})
 }
 
-// TestShortConnection checks that a dependent that the program leaves behind expires, even if its parent begins and ends within
-// one iteration of the event loop. The agent must not take the dependent for an element without a parent, which would not
-// expire.
+// TestShortConnection checks that a dependent that the program leaves behind expires, even if its
+// parent begins and ends within one iteration of the event loop. The agent must not take the
+// dependent for an element without a parent, which would not expire.
 func TestShortConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -315,8 +319,9 @@ func TestShortConnection(t *testing.T) {
 	})
 }
 
-// TestNoSignOfUse rewrites a reverse element a few times while connections begin. The agent must not conclude that the reverse
-// table shows activity, because it would then expire the elements of live connections.
+// TestNoSignOfUse rewrites a reverse element a few times while connections begin. The agent must
+// not conclude that the reverse table shows activity, because it would then expire the elements of
+// live connections.
 func TestNoSignOfUse(t *testing.T) {
 	forward, other := nodetest.NATKeys(2)
 	for name, happen := range map[string]func(m *fake.Map) error{

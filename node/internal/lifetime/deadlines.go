@@ -14,10 +14,10 @@ const (
 	sweepPause = 9    // The next sweep waits this many times as long as the last one has occupied the event loop.
 )
 
-// deadlines is the feature that keeps the agent from restoring connections that have expired. Some programs store a deadline in
-// each connection, and run a collector that deletes the connection after it. A dependent has no deadline and does not name its
-// parents, so a sweep reads all parents to find out whether a live one needs it. The rules are in
-// node/reconcile/conn_deadlines.go.
+// deadlines is the feature that keeps the agent from restoring connections that have expired. Some
+// programs store a deadline in each connection, and run a collector that deletes the connection
+// after it. A dependent has no deadline and does not name its parents, so a sweep reads all parents
+// to find out whether a live one needs it. The rules are in node/reconcile/conn_deadlines.go.
 type deadlines struct {
 	host feature.Host
 
@@ -40,8 +40,9 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// lookUp reads a key from the kernel map that belongs to state, for the Restorer. The result may say that the key is absent.
-// lookUp returns false if the map cannot be read, or the key has several values, such as one for each CPU.
+// lookUp reads a key from the kernel map that belongs to state, for the Restorer. The result may
+// say that the key is absent. lookUp returns false if the map cannot be read, or the key has
+// several values, such as one for each CPU.
 func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content, bool) {
 	f.host.Loop.Step()
 	for _, m := range f.host.Maps() {
@@ -54,7 +55,8 @@ func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content,
 	return reconcile.Content{}, false
 }
 
-// restore lets the Restorer decide which removed elements to write back, and reports whether that has queued writes.
+// restore lets the Restorer decide which removed elements to write back, and reports whether that
+// has queued writes.
 func (f *deadlines) restore() bool {
 	if !f.restorer.Due() {
 		return false
@@ -69,9 +71,10 @@ func (f *deadlines) governed() []*feature.Map {
 	return slices.DeleteFunc(slices.Clone(f.host.Maps()), func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Applies() })
 }
 
-// sweepBeforeRefill keeps expired connections out of new kernel maps that the agent is about to fill from its stores, as after a
-// reboot. It does nothing unless all maps with deadlines, and those of their dependents, are new. Otherwise a dependent could
-// stay in an old map without its parent, and the program's collector finds dependents only through their parents.
+// sweepBeforeRefill keeps expired connections out of new kernel maps that the agent is about to
+// fill from its stores, as after a reboot. It does nothing unless all maps with deadlines, and
+// those of their dependents, are new. Otherwise a dependent could stay in an old map without its
+// parent, and the program's collector finds dependents only through their parents.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	maps, now := f.governed(), f.host.Now()
 	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Refills() }) {

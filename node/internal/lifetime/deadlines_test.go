@@ -16,9 +16,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// collectedNAT is a host with a NAT like Cilium's. The connection tracking map has an element with a deadline for each client.
-// The NAT map has two elements for each client: one with the client's port, and a reverse element that leads from the port to the
-// client.
+// collectedNAT is a host with a NAT like Cilium's. The connection tracking map has an element with
+// a deadline for each client. The NAT map has two elements for each client: one with the client's
+// port, and a reverse element that leads from the port to the client.
 type collectedNAT struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -29,7 +29,8 @@ func clientKey(client int) []byte { return []byte{1, byte(client >> 8), byte(cli
 
 func reverseKey(port int) []byte { return []byte{2, byte(port >> 8), byte(port), 7: 0} }
 
-// withCollectedNATs runs a test with and without hooks, on two hosts whose maps of ports have these sizes.
+// withCollectedNATs runs a test with and without hooks, on two hosts whose maps of ports have these
+// sizes.
 func withCollectedNATs(t *testing.T, sizes [2]int, test func(t *testing.T, a, b *collectedNAT)) {
 	t.Parallel()
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
@@ -77,8 +78,8 @@ func (h *collectedNAT) forward(t *testing.T, client, port int) {
 	}
 }
 
-// collect plays the program's collector. It deletes the expired connections and the reverse elements of their ports, without
-// checking whether another client has the port by now.
+// collect plays the program's collector. It deletes the expired connections and the reverse
+// elements of their ports, without checking whether another client has the port by now.
 func (h *collectedNAT) collect() {
 	for key, value := range h.tracks.Content() {
 		if time.Duration(binary.NativeEndian.Uint64([]byte(value))) < time.Since(h.booted) {
@@ -106,8 +107,8 @@ func (h *collectedNAT) wantElements(t *testing.T, tracks, flows int) {
 	}
 }
 
-// TestDeadlinePassed lets the program's collector delete an expired connection. The agent must neither restore the connection nor
-// report it missing, until the owner extends the deadline.
+// TestDeadlinePassed lets the program's collector delete an expired connection. The agent must
+// neither restore the connection nor report it missing, until the owner extends the deadline.
 func TestDeadlinePassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -145,8 +146,9 @@ func TestDeadlinePassed(t *testing.T) {
 	})
 }
 
-// TestDeadlineJustPassed lets the program's collector delete connections whose deadline passed less than MapOptions.Refresh ago.
-// The agent must restore each connection, unless a new connection has taken its port.
+// TestDeadlineJustPassed lets the program's collector delete connections whose deadline passed less
+// than MapOptions.Refresh ago. The agent must restore each connection, unless a new connection has
+// taken its port.
 func TestDeadlineJustPassed(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)
@@ -165,7 +167,8 @@ func TestDeadlineJustPassed(t *testing.T) {
 	})
 }
 
-// TestDeadlineOfAnotherKeeper checks that a dependent is restored if any of its parents is live, or if it has no parent.
+// TestDeadlineOfAnotherKeeper checks that a dependent is restored if any of its parents is live, or
+// if it has no parent.
 func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, time.Second)
@@ -182,8 +185,9 @@ func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	})
 }
 
-// TestDeadlineOrphans deletes connections after the owner's kernel has evicted their NAT elements. The standby must delete its
-// copies of those elements. It must keep shared elements, static elements, and elements that the owner still has.
+// TestDeadlineOrphans deletes connections after the owner's kernel has evicted their NAT elements.
+// The standby must delete its copies of those elements. It must keep shared elements, static
+// elements, and elements that the owner still has.
 func TestDeadlineOrphans(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 200}, func(t *testing.T, a, b *collectedNAT) {
 		for client, port := range []int{100, 101, 102} {
@@ -219,8 +223,8 @@ func TestDeadlineOrphans(t *testing.T) {
 	})
 }
 
-// TestDeadlineOfEvicted checks that a host that has evicted connections reports itself unfit to take over, until their deadline
-// passes.
+// TestDeadlineOfEvicted checks that a host that has evicted connections reports itself unfit to
+// take over, until their deadline passes.
 func TestDeadlineOfEvicted(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 10*time.Second)
@@ -235,8 +239,8 @@ func TestDeadlineOfEvicted(t *testing.T) {
 	})
 }
 
-// TestDeadlineEvictedReturns checks that an idle connection whose copy a burst has evicted is restored once the collectors have
-// made space.
+// TestDeadlineEvictedReturns checks that an idle connection whose copy a burst has evicted is
+// restored once the collectors have made space.
 func TestDeadlineEvictedReturns(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{200, 100}, func(t *testing.T, a, b *collectedNAT) {
@@ -258,8 +262,8 @@ func TestDeadlineEvictedReturns(t *testing.T) {
 	})
 }
 
-// TestDeadlineDeclaredWrongly checks that no connection counts as expired if the field that is declared as its deadline never
-// holds a future time.
+// TestDeadlineDeclaredWrongly checks that no connection counts as expired if the field that is
+// declared as its deadline never holds a future time.
 func TestDeadlineDeclaredWrongly(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 0)
@@ -273,8 +277,8 @@ func TestDeadlineDeclaredWrongly(t *testing.T) {
 	})
 }
 
-// TestDeadlineEvictedByOwner checks that a host whose kernel has evicted its own connection is fit to take over again once the
-// map has space.
+// TestDeadlineEvictedByOwner checks that a host whose kernel has evicted its own connection is fit
+// to take over again once the map has space.
 func TestDeadlineEvictedByOwner(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, _ *collectedNAT) {
 		a.connect(t, 1, 101, time.Hour)
@@ -294,8 +298,8 @@ func TestDeadlineEvictedByOwner(t *testing.T) {
 	})
 }
 
-// TestDeadlineReloaded checks that members may differ in whether they declare a time field as a deadline. An agent that declares
-// no deadline restores expired connections.
+// TestDeadlineReloaded checks that members may differ in whether they declare a time field as a
+// deadline. An agent that declares no deadline restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
 		a.connect(t, 1, 101, 3*time.Second)
@@ -315,8 +319,8 @@ func TestDeadlineReloaded(t *testing.T) {
 	})
 }
 
-// TestKeptCopiesOutlastOverflow checks that a standby with a slightly smaller map never loses a busy connection, and stays fit to
-// take over.
+// TestKeptCopiesOutlastOverflow checks that a standby with a slightly smaller map never loses a
+// busy connection, and stays fit to take over.
 func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{200, 196}, func(t *testing.T, a, b *collectedNAT) {
@@ -333,8 +337,9 @@ func TestKeptCopiesOutlastOverflow(t *testing.T) {
 	})
 }
 
-// TestDroppedCopyIsNotPrivate checks that a port can be reused while the standby still has its old reverse element, whose entry
-// was dropped from the store for its age. The standby must not mistake that copy for an unreplicated element of its own.
+// TestDroppedCopyIsNotPrivate checks that a port can be reused while the standby still has its old
+// reverse element, whose entry was dropped from the store for its age. The standby must not mistake
+// that copy for an unreplicated element of its own.
 func TestDroppedCopyIsNotPrivate(t *testing.T) {
 	need.Long(t)
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

@@ -8,12 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// markSlots is how many slots of a store a mark phase reads in one iteration, which takes about a millisecond.
+// markSlots is how many slots of a store a mark phase reads in one iteration, which takes about a
+// millisecond.
 const markSlots = 4096
 
-// impliedExpiry is the feature that follows links when the agent deletes a connection that no program will delete, for example
-// because its owner is absent. The option idle-timeout implies such deletes. Several connections can share a dependent, so a mark
-// phase, as in a garbage collector, first marks the dependents that other parents still need. The rules are in
+// impliedExpiry is the feature that follows links when the agent deletes a connection that no
+// program will delete, for example because its owner is absent. The option idle-timeout implies
+// such deletes. Several connections can share a dependent, so a mark phase, as in a garbage
+// collector, first marks the dependents that other parents still need. The rules are in
 // node/reconcile/conn_implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
@@ -49,7 +51,8 @@ func (f *impliedExpiry) mark(m *feature.Map, e crdt.Entry, began, wall, now int6
 	}
 }
 
-// startMarkPhase begins a mark phase if m needs one. A mark phase serves all maps, and only one runs at a time.
+// startMarkPhase begins a mark phase if m needs one. A mark phase serves all maps, and only one
+// runs at a time.
 func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now int64) {
 	if f.marking || !m.State.Conns.ImpliedExpiry.WantsMarkPhase() {
 		return

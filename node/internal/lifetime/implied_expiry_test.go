@@ -12,8 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestStrandedElementEnds restarts an agent without state, which then restores the reverse element of a connection that ended
-// during the downtime. That element must expire, unless a restored connection refers to it.
+// TestStrandedElementEnds restarts an agent without state, which then restores the reverse element
+// of a connection that ended during the downtime. That element must expire, unless a restored
+// connection refers to it.
 func TestStrandedElementEnds(t *testing.T) {
 	need.Long(t)
 	for _, referred := range []bool{true, false} {
@@ -41,8 +42,8 @@ func TestStrandedElementEnds(t *testing.T) {
 	}
 }
 
-// TestWrongKeepsStrandsNothing checks that the restored reverse element of a connection in use does not expire, even if the option
-// "keeps" links to the wrong key.
+// TestWrongKeepsStrandsNothing checks that the restored reverse element of a connection in use does
+// not expire, even if the option "keeps" links to the wrong key.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -65,8 +66,9 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 	})
 }
 
-// TestPortForwardReplacesStrandedElement lets an agent restore a reverse element, which another host then overwrites with a port
-// forward. The port forward must stay, even after a connection has used it and ended.
+// TestPortForwardReplacesStrandedElement lets an agent restore a reverse element, which another
+// host then overwrites with a port forward. The port forward must stay, even after a connection has
+// used it and ended.
 func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -94,8 +96,9 @@ func TestPortForwardReplacesStrandedElement(t *testing.T) {
 	})
 }
 
-// TestBindingOutlivesMovedConnection checks that a binding (a dependent that a NAT's connections share) stays if the program
-// deletes only the connection, after the connection has moved to that program's host.
+// TestBindingOutlivesMovedConnection checks that a binding (a dependent that a NAT's connections
+// share) stays if the program deletes only the connection, after the connection has moved to that
+// program's host.
 func TestBindingOutlivesMovedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -114,8 +117,8 @@ func TestBindingOutlivesMovedConnection(t *testing.T) {
 	})
 }
 
-// TestRestoredPortForwardStays checks that an element that the agent restores into a new kernel map stays, although no connection
-// refers to it.
+// TestRestoredPortForwardStays checks that an element that the agent restores into a new kernel map
+// stays, although no connection refers to it.
 func TestRestoredPortForwardStays(t *testing.T) {
 	need.Long(t)
 	for _, state := range []bool{true, false} {

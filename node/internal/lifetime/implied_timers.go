@@ -11,16 +11,17 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// With MapOptions.IdleTimeout, the agent manages the bpf_timer in each element as if MapOptions.Timer were set (see timers.go),
-// but only if that timer deletes its element. A timer could also sweep a table or reset a counter. Managing it would break that,
-// because the agent replaces the timer's callback with its own. So the agent reads the code of the programs, and leaves the
-// timers alone unless the code shows the delete.
+// With MapOptions.IdleTimeout, the agent manages the bpf_timer in each element as if
+// MapOptions.Timer were set (see timers.go), but only if that timer deletes its element. A timer
+// could also sweep a table or reset a counter. Managing it would break that, because the agent
+// replaces the timer's callback with its own. So the agent reads the code of the programs, and
+// leaves the timers alone unless the code shows the delete.
 //
-// After its start, the agent drops the capabilities that it needs to read programs. So when a loader replaces the kernel map, the
-// agent keeps what it has learned about the old one.
+// After its start, the agent drops the capabilities that it needs to read programs. So when a
+// loader replaces the kernel map, the agent keeps what it has learned about the old one.
 //
-// HAZARD: a loader may replace the map with one of the same sizes, whose timers do not delete. The agent then still manages those
-// timers until it restarts.
+// HAZARD: a loader may replace the map with one of the same sizes, whose timers do not delete. The
+// agent then still manages those timers until it restarts.
 
 // maxProgramRetry is the longest time between two attempts to find the programs that use a map.
 const maxProgramRetry = time.Minute
@@ -33,8 +34,8 @@ type impliedTimers struct {
 	maps   map[*feature.Map]*timerEvidence
 }
 
-// timerEvidence is what the programs' code has shown about a map's timers. It holds for any kernel map that appears at the same
-// target, such as a pin.
+// timerEvidence is what the programs' code has shown about a map's timers. It holds for any kernel
+// map that appears at the same target, such as a pin.
 type timerEvidence struct {
 	target  string
 	deletes bool          // The programs' code shows that a timer deletes its element.
@@ -55,7 +56,8 @@ func (f *impliedTimers) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }
 
-// update decides whether the agent manages the timers of m, and sets how long an element may be idle before its timer deletes it.
+// update decides whether the agent manages the timers of m, and sets how long an element may be
+// idle before its timer deletes it.
 func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	fields := m.Translation()
 	if !fields.MayImplyTimers() {
@@ -82,8 +84,8 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	f.apply(m)
 }
 
-// readPrograms finds out whether the timers of m delete their elements. It can block for a second for each program that it has
-// not read before.
+// readPrograms finds out whether the timers of m delete their elements. It can block for a second
+// for each program that it has not read before.
 func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *timerEvidence, now int64) {
 	id := m.Kernel.IDs()[0]
 	uses, err := f.kernel.Uses(ctx, []uint32{id})

@@ -14,8 +14,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestImpliedTimers checks that with idle-timeout alone, a connection whose packets change only its timer moves to another host,
-// and ends there. The agent leaves alone every timer that is not known to delete its element.
+// TestImpliedTimers checks that with idle-timeout alone, a connection whose packets change only its
+// timer moves to another host, and ends there. The agent leaves alone every timer that is not known
+// to delete its element.
 func TestImpliedTimers(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

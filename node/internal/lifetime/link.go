@@ -14,7 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// Link is an option.Link, compiled for one kernel map. It computes the key of a dependent from the parent's key and value.
+// Link is an option.Link, compiled for one kernel map. It computes the key of a dependent from the
+// parent's key and value.
 type Link struct {
 	Text   string // Text is the line of the option keeps.
 	To     string // To is the name of the dependent's map.
@@ -23,8 +24,9 @@ type Link struct {
 	misses int // misses counts how often the link was followed and led to no element. It is -1 once the link has led to one.
 }
 
-// MaxMisses is how often a link that has never led to an element may be followed before the status reports it. Without that
-// report, a mistake in the option keeps would show only when live connections lose their dependents.
+// MaxMisses is how often a link that has never led to an element may be followed before the status
+// reports it. Without that report, a mistake in the option keeps would show only when live
+// connections lose their dependents.
 const MaxMisses = 100
 
 // Compile compiles the links of c for a kernel map.
@@ -51,7 +53,8 @@ func Compile(c option.Parsed, m hostmap.Map) (links []Link, err error) {
 // Resolved reports whether the link has ever led to an element.
 func (l *Link) Resolved() bool { return l.misses < 0 }
 
-// Misfit returns an error if the key that the link computes has another size than the keys of to, the dependent's map.
+// Misfit returns an error if the key that the link computes has another size than the keys of to,
+// the dependent's map.
 func (l *Link) Misfit(to hostmap.Map) error {
 	want := to.Watched()[0].Shape().KeyBytes
 	if l.Key.Bytes() == want {
@@ -68,8 +71,8 @@ func (l *Link) Misfit(to hostmap.Map) error {
 	return fmt.Errorf("keeps %s: these parts have %d bytes, and a key of %s has %d: %s", l.Text, l.Key.Bytes(), l.To, want, parts)
 }
 
-// compiled returns the links of a map, and compiles them again if the kernel map or the configuration has changed. A map with
-// links must have a kernel map.
+// compiled returns the links of a map, and compiles them again if the kernel map or the
+// configuration has changed. A map with links must have a kernel map.
 func (linked *linkedMap) compiled() []Link {
 	if m, s := linked.view, &linked.source; s.kernel != m.Kernel || s.types != m.Types || !slices.Equal(s.links, m.Links) {
 		s.links, s.types, s.kernel = m.Links, m.Types, m.Kernel
@@ -104,8 +107,9 @@ func (k *linkFollower) check(maps option.Set) error {
 	return errors.Join(faults...)
 }
 
-// noteResult records whether following a link has led to an existing dependent. After MaxMisses failures without any success, the
-// status of the parent's map reports the link as wrong, until the link leads to an element.
+// noteResult records whether following a link has led to an existing dependent. After MaxMisses
+// failures without any success, the status of the parent's map reports the link as wrong, until the
+// link leads to an element.
 func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *feature.Map) {
 	entries, _ := to.State.Store.Len()
 	switch {
@@ -117,8 +121,8 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 			linked.err = nil
 		}
 		l.misses = -1
-	// Another link with the same key works, so the dependent may be in that link's map. For example, a program may have one map
-	// for TCP and one for UDP.
+	// Another link with the same key works, so the dependent may be in that link's map. For
+	// example, a program may have one map for TCP and one for UDP.
 	case to.IsPartial() && slices.ContainsFunc(linked.links, func(o Link) bool { return o.misses < 0 && o.Parts == l.Parts }):
 		l.misses = 0
 	case to == linked.view && k.worksInTwin(linked, l):
@@ -133,9 +137,10 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 	}
 }
 
-// worksInTwin reports whether l, a link from a map to itself, has led to an element in the map's twin. The twin is the same table
-// for the other version of IP. A link that works in the twin is configured correctly, even if it finds nothing in this map. For
-// example, a program may store both directions of an IPv4 connection, but only one direction of an IPv6 connection.
+// worksInTwin reports whether l, a link from a map to itself, has led to an element in the map's
+// twin. The twin is the same table for the other version of IP. A link that works in the twin is
+// configured correctly, even if it finds nothing in this map. For example, a program may store both
+// directions of an IPv4 connection, but only one direction of an IPv6 connection.
 func (k *linkFollower) worksInTwin(linked *linkedMap, l *Link) bool {
 	for name, twin := range k.byName {
 		if slices.ContainsFunc(twin.links, func(o Link) bool { return o.misses < 0 && o.To == name && o.Parts == l.Parts }) && advisor.AreTwins(name, linked.view.Name) {

@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKeepsInCircles checks that circular links are harmless: elements refer to each other and to themselves, on a host with many
-// maps.
+// TestKeepsInCircles checks that circular links are harmless: elements refer to each other and to
+// themselves, on a host with many maps.
 func TestKeepsInCircles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -56,7 +56,8 @@ func TestKeepsReload(t *testing.T) {
 	})
 }
 
-// TestKeepsNothing checks that the status reports a link whose key parts are in the wrong order, long before anything expires.
+// TestKeepsNothing checks that the status reports a link whose key parts are in the wrong order,
+// long before anything expires.
 func TestKeepsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for keeps, want := range map[string]string{nodetest.NATReverses: "", "reverse=value[8:12]+0xc0000201": "lead to none there"} {
@@ -76,8 +77,9 @@ func TestKeepsNothing(t *testing.T) {
 	})
 }
 
-// TestKeepsOfATwin checks that the status reports no error for a link that finds nothing in an IPv6 map, if the same link works in
-// the IPv4 map. A program may store both directions of IPv4 connections, but only one direction of IPv6 connections.
+// TestKeepsOfATwin checks that the status reports no error for a link that finds nothing in an IPv6
+// map, if the same link works in the IPv4 map. A program may store both directions of IPv4
+// connections, but only one direction of IPv6 connections.
 func TestKeepsOfATwin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -115,7 +117,8 @@ func TestKeepsOfATwin(t *testing.T) {
 	})
 }
 
-// TestKeepsFaults checks that an invalid value of the option "keeps" is refused with an error that names the remedy.
+// TestKeepsFaults checks that an invalid value of the option "keeps" is refused with an error that
+// names the remedy.
 func TestKeepsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})

@@ -13,11 +13,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// A NAT has two or three tables, and the packets of a connection change at most one of them. With MapOptions.Keeps, a parent that
-// a program writes or uses on any host keeps its dependents alive, see reconcile.Conns.Keep.
+// A NAT has two or three tables, and the packets of a connection change at most one of them. With
+// MapOptions.Keeps, a parent that a program writes or uses on any host keeps its dependents alive,
+// see reconcile.Conns.Keep.
 
-// linkFollower is the feature that follows links between maps. It notes each parent that got a new version, and follows the
-// parent's links at the end of the iteration. So maps without links cost nothing.
+// linkFollower is the feature that follows links between maps. It notes each parent that got a new
+// version, and follows the parent's links at the end of the iteration. So maps without links cost
+// nothing.
 type linkFollower struct {
 	host     feature.Host
 	activity *activity
@@ -42,8 +44,8 @@ type linkedMap struct {
 	}
 }
 
-// pendingDependent is a dependent that had no entry yet when a parent on this host led to it. That happens because a program
-// writes the elements of a connection one after the other.
+// pendingDependent is a dependent that had no entry yet when a parent on this host led to it. That
+// happens because a program writes the elements of a connection one after the other.
 type pendingDependent struct {
 	key []byte
 	by  crdt.Version
@@ -59,8 +61,9 @@ type linkedElement struct {
 	slot crdt.Slot
 }
 
-// use says that a parent element is in use, so its dependents must stay alive. A write or a packet has given an entry a new
-// version, which use.by holds. That entry is the element's own, or that of a parent further up the chain of links.
+// use says that a parent element is in use, so its dependents must stay alive. A write or a packet
+// has given an entry a new version, which use.by holds. That entry is the element's own, or that of
+// a parent further up the chain of links.
 type use struct {
 	linkedElement
 	by crdt.Version
@@ -88,8 +91,8 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	on.Reloaded.Add(func(context.Context) {
 		for _, linked := range k.maps {
 			if len(linked.view.Links) == 0 {
-				// The reload may have removed the map's links. Compiling discards them and their error, and nothing else would
-				// compile a map without links.
+				// The reload may have removed the map's links. Compiling discards them and their
+				// error, and nothing else would compile a map without links.
 				linked.compiled()
 			}
 		}
@@ -153,7 +156,8 @@ func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	for _, slot := range r.Spread {
 		if e, known := m.State.Store.At(slot); known && !e.Deleted && !m.State.Standby.IsRelease(e, r.From) {
 			k.used = append(k.used, use{linkedElement{linked, slot}, e.Version})
-			// The next scan would note this use, too. But if the agent has stalled, the new entry can expire before that scan.
+			// The next scan would note this use, too. But if the agent has stalled, the new entry
+			// can expire before that scan.
 			if m.Expire > 0 && m.AdoptsTimers() && e.Version.Member == k.host.Self {
 				k.noteUntilTimer(linked, e.Key, k.host.Wall(k.host.Now()))
 			}
@@ -161,8 +165,8 @@ func (k *linkFollower) noteUsed(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// noteTimerUses keeps the dependents of the scanned parents alive in a map where packets may change nothing but timers. Such a
-// parent counts as in use for as long as its timer has not deleted it.
+// noteTimerUses keeps the dependents of the scanned parents alive in a map where packets may change
+// nothing but timers. Such a parent counts as in use for as long as its timer has not deleted it.
 func (k *linkFollower) noteTimerUses(m *feature.Map, c scan.Chunk) {
 	linked := k.asParent(m)
 	if linked == nil {
@@ -180,9 +184,10 @@ func (k *linkFollower) noteUntilTimer(linked *linkedMap, key []byte, wall int64)
 	}
 }
 
-// followShortLived follows the links of a parent that a program has written and deleted within one iteration of the event loop.
-// noteUsed never sees such a parent. Its dependents would then seem to belong to no connection, and would not expire. The
-// argument after is the boot time of the first kernel record in this iteration.
+// followShortLived follows the links of a parent that a program has written and deleted within one
+// iteration of the event loop. noteUsed never sees such a parent. Its dependents would then seem to
+// belong to no connection, and would not expire. The argument after is the boot time of the first
+// kernel record in this iteration.
 func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, now int64) {
 	slot, known := linked.view.State.Store.Find(key)
 	if e, _ := linked.view.State.Store.At(slot); known && e.Version.Member == k.host.Self && e.Version.Time.Wall >= k.host.Wall(after) {
@@ -190,9 +195,10 @@ func (k *linkFollower) followShortLived(linked *linkedMap, key []byte, after, no
 	}
 }
 
-// followUses follows the links of the parents in k.used, and then those of their dependents. Links may form a cycle, so it visits
-// an element again only for a later version. It reports whether there was any parent. The event loop then saves and sends the
-// renewed dependents and calls followUses again, since these may be parents, too. The repetition ends, because an entry that has
+// followUses follows the links of the parents in k.used, and then those of their dependents. Links
+// may form a cycle, so it visits an element again only for a later version. It reports whether
+// there was any parent. The event loop then saves and sends the renewed dependents and calls
+// followUses again, since these may be parents, too. The repetition ends, because an entry that has
 // just been renewed is not renewed again.
 func (k *linkFollower) followUses() bool {
 	if len(k.used) == 0 {
@@ -239,8 +245,8 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			if !there && to.view.Expire > 0 {
 				to.pending = append(to.pending, pendingDependent{key, u.by, now, linked, l})
 			}
-			// The dependent may be in the kernel map already. Search looks it up now; otherwise it, and whatever it links to,
-			// would stay unknown until the next scan of its map.
+			// The dependent may be in the kernel map already. Search looks it up now; otherwise it,
+			// and whatever it links to, would stay unknown until the next scan of its map.
 			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
 			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
 				to.view.State.Search(key, now)
@@ -249,7 +255,8 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 	}
 }
 
-// keepDependent keeps one dependent alive, and notes it if it is a parent itself. It returns false if the key has no entry.
+// keepDependent keeps one dependent alive, and notes it if it is a parent itself. It returns false
+// if the key has no entry.
 func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
 	slot, there := linked.view.State.Conns.Keep(key, by, wall, now)
 	if there && len(linked.view.Links) > 0 {
@@ -258,8 +265,9 @@ func (k *linkFollower) keepDependent(linked *linkedMap, key []byte, by crdt.Vers
 	return there
 }
 
-// keepPending retries the pending dependents in m, which had no entry yet when a link led to them. It tries once more to keep each
-// one alive, after a scan of m that began at least a Tick after the first attempt.
+// keepPending retries the pending dependents in m, which had no entry yet when a link led to them.
+// It tries once more to keep each one alive, after a scan of m that began at least a Tick after the
+// first attempt.
 func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64) {
 	for linked := k.byName[m.Name]; len(linked.pending) > 0 && linked.pending[0].at+int64(feature.Tick) < m.Scans.ReadFrom; linked.pending = linked.pending[1:] {
 		if a := linked.pending[0]; k.keepDependent(linked, a.key, a.by, k.host.Wall(now), now) {
@@ -268,9 +276,10 @@ func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64)
 	}
 }
 
-// advanceWatermark tells the maps up to what time the agent knows of every use of an element, so that nothing expires merely
-// because its use is not known yet. Only a scan finds a use that changes an element in place, and the entry then shows that use
-// up to one MapOptions.Refresh late. All maps get the time of the map that lags most, because a parent can keep a dependent alive
+// advanceWatermark tells the maps up to what time the agent knows of every use of an element, so
+// that nothing expires merely because its use is not known yet. Only a scan finds a use that
+// changes an element in place, and the entry then shows that use up to one MapOptions.Refresh late.
+// All maps get the time of the map that lags most, because a parent can keep a dependent alive
 // through a third map.
 func (k *linkFollower) advanceWatermark(now int64) {
 	at, scanned := now, now
@@ -297,8 +306,9 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	}
 }
 
-// hasSilentParent reports whether a map depends, directly or indirectly, on a map of connections whose packets the agent cannot
-// detect. The dependents may then be in use however old they are, so they must not expire.
+// hasSilentParent reports whether a map depends, directly or indirectly, on a map of connections
+// whose packets the agent cannot detect. The dependents may then be in use however old they are, so
+// they must not expire.
 func (k *linkFollower) hasSilentParent(linked *linkedMap) bool {
 	reached := []*linkedMap{linked}
 	for i := 0; i < len(reached); i++ {

@@ -15,8 +15,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestKeeps checks that no host loses a parent or its dependent while packets change the parent, whatever other hosts' cleanups
-// do. That also holds after planned moves in both directions. When the packets stop, both elements are deleted everywhere.
+// TestKeeps checks that no host loses a parent or its dependent while packets change the parent,
+// whatever other hosts' cleanups do. That also holds after planned moves in both directions. When
+// the packets stop, both elements are deleted everywhere.
 func TestKeeps(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -59,9 +60,9 @@ func TestKeeps(t *testing.T) {
 	})
 }
 
-// TestKeepsAfterCut moves a connection during a partition, and lets the old host's cleanup delete it there. The new host must
-// keep both elements, and the old host must get them back. The test covers two active hosts, and a pair whose hosts have both
-// become active.
+// TestKeepsAfterCut moves a connection during a partition, and lets the old host's cleanup delete
+// it there. The new host must keep both elements, and the old host must get them back. The test
+// covers two active hosts, and a pair whose hosts have both become active.
 func TestKeepsAfterCut(t *testing.T) {
 	need.Long(t)
 	for _, apply := range []node.Apply{node.ApplyNow, node.ApplyTakeover} {
@@ -112,8 +113,9 @@ func keepsAfterCut(t *testing.T, apply node.Apply) {
 	}
 }
 
-// TestKeepsForOthers moves a connection to a member that lacks the option "keeps", as members of earlier versions do. The other
-// members have the option, and must keep the whole connection. Neither expiry nor their programs' cleanup may remove a part.
+// TestKeepsForOthers moves a connection to a member that lacks the option "keeps", as members of
+// earlier versions do. The other members have the option, and must keep the whole connection.
+// Neither expiry nor their programs' cleanup may remove a part.
 func TestKeepsForOthers(t *testing.T) {
 	need.Long(t)
 	for name, plain := range map[string]node.MapOptions{
@@ -155,7 +157,8 @@ func TestKeepsForOthers(t *testing.T) {
 	}
 }
 
-// TestKeepsOneOfMany checks that a dependent that connections on two hosts share lives as long as the last of them.
+// TestKeepsOneOfMany checks that a dependent that connections on two hosts share lives as long as
+// the last of them.
 func TestKeepsOneOfMany(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -198,8 +201,8 @@ func TestKeepsOneOfMany(t *testing.T) {
 	})
 }
 
-// TestKeepsInFullMap checks that one host's connections do not expire because a second host's reverse map is full. The second host
-// must get the connections once its map has space.
+// TestKeepsInFullMap checks that one host's connections do not expire because a second host's
+// reverse map is full. The second host must get the connections once its map has space.
 func TestKeepsInFullMap(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -233,8 +236,8 @@ func TestKeepsInFullMap(t *testing.T) {
 	})
 }
 
-// TestKeepsOnStandby checks that a takeover writes whole connections, however old they are, and that the new host keeps them.
-// When their packets stop, both hosts delete them.
+// TestKeepsOnStandby checks that a takeover writes whole connections, however old they are, and
+// that the new host keeps them. When their packets stop, both hosts delete them.
 func TestKeepsOnStandby(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -275,8 +278,8 @@ func TestKeepsOnStandby(t *testing.T) {
 	})
 }
 
-// TestKeptEndsAfterKill kills an agent after a dependent's entry was deleted, and before its element was. The next run must
-// delete the element, unless the connection is in use on its host.
+// TestKeptEndsAfterKill kills an agent after a dependent's entry was deleted, and before its
+// element was. The next run must delete the element, unless the connection is in use on its host.
 func TestKeptEndsAfterKill(t *testing.T) {
 	need.Long(t)
 	for name, inUse := range map[string]bool{"idle": false, "in use": true} {
@@ -328,8 +331,8 @@ func TestKeptEndsAfterKill(t *testing.T) {
 	}
 }
 
-// TestKeepsAfterRestart checks that a connection stays whole if its owner's agent is down for so long that the other members
-// expire it, and that they get it again.
+// TestKeepsAfterRestart checks that a connection stays whole if its owner's agent is down for so
+// long that the other members expire it, and that they get it again.
 func TestKeepsAfterRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// owners is the feature that tells each map which owners of its connections are absent (not alive at present) or gone (no longer
-// expected back). That decides when other hosts may delete those connections, see node/reconcile/conn_owners.go.
+// owners is the feature that tells each map which owners of its connections are absent (not alive
+// at present) or gone (no longer expected back). That decides when other hosts may delete those
+// connections, see node/reconcile/conn_owners.go.
 type owners struct {
 	host        feature.Host
 	cluster     func() *gossip.Cluster
@@ -23,9 +24,10 @@ func (o owners) Subscribe(on *feature.Hooks) {
 	on.Maintain.Add(func(_ context.Context, m *feature.Map, now int64) { o.update(m, now) })
 }
 
-// update tells a map which members are present, absent or gone. It runs each second. The time at which a member was last seen
-// comes from the store's crdt.Progress, which is saved and exchanged among members. So it also covers members that this run never
-// met, and those that only other members can reach.
+// update tells a map which members are present, absent or gone. It runs each second. The time at
+// which a member was last seen comes from the store's crdt.Progress, which is saved and exchanged
+// among members. So it also covers members that this run never met, and those that only other
+// members can reach.
 func (o owners) update(m *feature.Map, now int64) {
 	var alive map[string]int64
 	m.State.Conns.Owners.Update(func(member string) reconcile.Presence {
@@ -39,8 +41,8 @@ func (o owners) update(m *feature.Map, now int64) {
 		if _, is := alive[member]; is || cluster.ExpectsEarlier(member) {
 			return reconcile.Presence{}
 		}
-		// Just after a restart, this agent's own information makes every member look long absent. So it waits for what the other
-		// members know.
+		// Just after a restart, this agent's own information makes every member look long absent.
+		// So it waits for what the other members know.
 		ready, _ := cluster.Ready()
 		dismissed := cluster.Dismissed(member)
 		if !ready && !dismissed && now-o.startedAt < int64(gossip.RestartTime) {
@@ -49,8 +51,8 @@ func (o owners) update(m *feature.Map, now int64) {
 		progress, wall := m.State.Store.Progress(), o.host.Wall(now)
 		silence := max(wall-progress.Seen(member), 0)
 		return reconcile.Presence{
-			// The absence counts from this agent's start at the earliest, because packets may have used the connection on this
-			// host before then, unobserved.
+			// The absence counts from this agent's start at the earliest, because packets may have
+			// used the connection on this host before then, unobserved.
 			AbsentSince: max(now-silence, o.startedAt, 1),
 			Gone:        dismissed || !progress.WaitsFor(member, wall, o.forgetAfter),
 		}

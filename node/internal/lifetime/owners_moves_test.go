@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestUsedJustBeforeTheDelete checks that a connection survives if its owner deletes it before a scan on the other host has seen
-// a packet there.
+// TestUsedJustBeforeTheDelete checks that a connection survives if its owner deletes it before a
+// scan on the other host has seen a packet there.
 func TestUsedJustBeforeTheDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t)
@@ -27,8 +27,9 @@ func TestUsedJustBeforeTheDelete(t *testing.T) {
 	})
 }
 
-// TestUnusedConnectionEnds checks that when the owner deletes a connection, the other host deletes the parent at once and delays
-// only the dependent. An agent that stops meanwhile must not leave that dependent behind.
+// TestUnusedConnectionEnds checks that when the owner deletes a connection, the other host deletes
+// the parent at once and delays only the dependent. An agent that stops meanwhile must not leave
+// that dependent behind.
 func TestUnusedConnectionEnds(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -47,8 +48,9 @@ func TestUnusedConnectionEnds(t *testing.T) {
 	}
 }
 
-// TestKeptElementEndsAlone deletes a dependent, but not its parent. The other host must delete its copy only after a scan. If that
-// host goes on standby meanwhile, its status must not count the delete as pending or held.
+// TestKeptElementEndsAlone deletes a dependent, but not its parent. The other host must delete its
+// copy only after a scan. If that host goes on standby meanwhile, its status must not count the
+// delete as pending or held.
 func TestKeptElementEndsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(c *node.Config, _ *nodetest.NAT) {
@@ -72,8 +74,8 @@ func TestKeptElementEndsAlone(t *testing.T) {
 	})
 }
 
-// TestChurnInFullKeptMap checks that dependents whose delete is delayed do not keep new connections out of a full map, and that
-// the status does not count them as pending writes.
+// TestChurnInFullKeptMap checks that dependents whose delete is delayed do not keep new connections
+// out of a full map, and that the status does not count them as pending writes.
 func TestChurnInFullKeptMap(t *testing.T) {
 	need.Long(t)
 	const live = 50
@@ -101,8 +103,8 @@ func TestChurnInFullKeptMap(t *testing.T) {
 	}
 }
 
-// TestKeeperTravelsWithKept checks that a scan of only the parent's map leaves whole connections on the other host, both after an
-// insert on the owner and after a cleanup on the other host.
+// TestKeeperTravelsWithKept checks that a scan of only the parent's map leaves whole connections on
+// the other host, both after an insert on the owner and after a cleanup on the other host.
 func TestKeeperTravelsWithKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(_ *node.Config, h *nodetest.NAT) { h.Kernel.LimitCapture(mapwatch.ModeScan, "test") })
@@ -122,8 +124,8 @@ func TestKeeperTravelsWithKept(t *testing.T) {
 	})
 }
 
-// TestOthersCountsReviveNothing ends a connection just after the other host's agent has added the owner's latest packet count to
-// its copy. That change of the copy must not revive the connection.
+// TestOthersCountsReviveNothing ends a connection just after the other host's agent has added the
+// owner's latest packet count to its copy. That change of the copy must not revive the connection.
 func TestOthersCountsReviveNothing(t *testing.T) {
 	need.Long(t)
 	for delay := time.Duration(0); delay < 4*time.Second; delay += 500 * time.Millisecond {

@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestCleanupWithoutOwner checks that the cleanup of another host counts once the owner is gone, and not before. The owner keeps
-// the idle connection when it returns, publishes it, and can end it.
+// TestCleanupWithoutOwner checks that the cleanup of another host counts once the owner is gone, and
+// not before. The owner keeps the idle connection when it returns, publishes it, and can end it.
 func TestCleanupWithoutOwner(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"left", "removed", "forgotten", "cut off"} {
@@ -81,8 +81,8 @@ func cleanupWithoutOwner(t *testing.T, how string, state bool, away time.Duratio
 	nodetest.WantHalves(t, "after the owner's cleanup", false, false, a.NAT, b.NAT)
 }
 
-// TestCleanupForUnknownOwner checks that an agent knows that an owner has left, even if the agent never met that owner or has
-// restarted since.
+// TestCleanupForUnknownOwner checks that an agent knows that an owner has left, even if the agent
+// never met that owner or has restarted since.
 func TestCleanupForUnknownOwner(t *testing.T) {
 	for _, restart := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -108,8 +108,8 @@ func TestCleanupForUnknownOwner(t *testing.T) {
 	}
 }
 
-// TestImpliedExpiry removes a host with two connections, of which one moves. The other connection must expire within twice the
-// timeout, but never on its owner's host.
+// TestImpliedExpiry removes a host with two connections, of which one moves. The other connection
+// must expire within twice the timeout, but never on its owner's host.
 func TestImpliedExpiry(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -151,7 +151,8 @@ func TestImpliedExpiry(t *testing.T) {
 	}
 }
 
-// TestOwnerReturnsChanged checks that a returning owner keeps an idle connection that another host has deleted in its absence.
+// TestOwnerReturnsChanged checks that a returning owner keeps an idle connection that another host
+// has deleted in its absence.
 func TestOwnerReturnsChanged(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"renamed", "killed and renamed", "before its pin", "without the option"} {
@@ -186,8 +187,8 @@ func TestOwnerReturnsChanged(t *testing.T) {
 	}
 }
 
-// addSharingNAT adds a NAT whose connections all share one element, the binding. The binding is a dependent of their reverse
-// elements.
+// addSharingNAT adds a NAT whose connections all share one element, the binding. The binding is a
+// dependent of their reverse elements.
 func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.RestartableNAT, hasBinding func() bool, bind func()) {
 	const pin, client = "/sys/fs/bpf/clients", "host"
 	h = r.AddOwnedNAT(flows, func(c *node.Config, h *nodetest.NAT) {
@@ -200,8 +201,8 @@ func addSharingNAT(r *nodetest.Rig, flows node.MapOptions) (h nodetest.Restartab
 	return h, hasBinding, bind
 }
 
-// TestImpliedExpirySparesSharedBinding checks that a shared dependent whose owner has died stays as long as a living host has an
-// idle connection that uses it.
+// TestImpliedExpirySparesSharedBinding checks that a shared dependent whose owner has died stays as
+// long as a living host has an idle connection that uses it.
 func TestImpliedExpirySparesSharedBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -225,8 +226,8 @@ func TestImpliedExpirySparesSharedBinding(t *testing.T) {
 	})
 }
 
-// TestAgentTimerEndsLinkedElements checks that the other elements of a moved connection are deleted after the agent's timer has
-// deleted one of them.
+// TestAgentTimerEndsLinkedElements checks that the other elements of a moved connection are deleted
+// after the agent's timer has deleted one of them.
 func TestAgentTimerEndsLinkedElements(t *testing.T) {
 	need.Long(t)
 	for _, story := range []string{"the owner lives", "the owner dies", "a restart", "a takeover"} {
@@ -270,8 +271,8 @@ func TestAgentTimerEndsLinkedElements(t *testing.T) {
 	}
 }
 
-// TestProgramsTimerLeavesBinding checks that a shared dependent stays if the program's own timer callback deletes a connection on
-// the owner's host and leaves that dependent.
+// TestProgramsTimerLeavesBinding checks that a shared dependent stays if the program's own timer
+// callback deletes a connection on the owner's host and leaves that dependent.
 func TestProgramsTimerLeavesBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -288,8 +289,8 @@ func TestProgramsTimerLeavesBinding(t *testing.T) {
 	})
 }
 
-// TestUndoneDeletesAreReported checks that the status reports a cleanup that keeps deleting the same connection of another host,
-// and that the host stays healthy.
+// TestUndoneDeletesAreReported checks that the status reports a cleanup that keeps deleting the
+// same connection of another host, and that the host stays healthy.
 func TestUndoneDeletesAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -324,8 +325,9 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 	})
 }
 
-// TestPortsWithoutOwner ends two connections of a host that has left: a program's cleanup deletes one, and the agent deletes the
-// other after the idle timeout. Each port must be freed once, and stay free until the owner returns with both connections.
+// TestPortsWithoutOwner ends two connections of a host that has left: a program's cleanup deletes
+// one, and the agent deletes the other after the idle timeout. Each port must be freed once, and
+// stay free until the owner returns with both connections.
 func TestPortsWithoutOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -355,9 +357,9 @@ func TestPortsWithoutOwner(t *testing.T) {
 	})
 }
 
-// TestTimedOutElementAgainstOldDelete starts an agent without state on a connection that has timed out, and whose port another
-// host has given to another client. The agent must not spread the connection, although the connection is newer than the last
-// delete of its key.
+// TestTimedOutElementAgainstOldDelete starts an agent without state on a connection that has timed
+// out, and whose port another host has given to another client. The agent must not spread the
+// connection, although the connection is newer than the last delete of its key.
 func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -379,8 +381,8 @@ func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	})
 }
 
-// TestFoundEntryAgainstUnseenInsert checks that a standby's pre-existing element does not replace the element that the active
-// host has inserted for the same port since its last scan.
+// TestFoundEntryAgainstUnseenInsert checks that a standby's pre-existing element does not replace
+// the element that the active host has inserted for the same port since its last scan.
 func TestFoundEntryAgainstUnseenInsert(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(c *node.Config) { c.Capture = mapwatch.ModeScan })

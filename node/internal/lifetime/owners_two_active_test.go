@@ -11,10 +11,11 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// In a failover, a host that is cut off or whose agent is down cannot be put on standby. So both hosts of a pair are active when
-// they meet again.
+// In a failover, a host that is cut off or whose agent is down cannot be put on standby. So both
+// hosts of a pair are active when they meet again.
 
-// timedPair is an active/standby pair of NATs whose packets change only timers. Host a is active, and has begun connection 1.
+// timedPair is an active/standby pair of NATs whose packets change only timers. Host a is active,
+// and has begun connection 1.
 type timedPair struct {
 	*nodetest.Rig
 	a, b nodetest.RestartableNAT
@@ -25,7 +26,8 @@ func patient(c *node.Config, _ *nodetest.NAT) {
 	c.ForgetAfter, c.TombstoneMinAge = node.DefaultForgetAfter, node.DefaultTombstoneMinAge
 }
 
-// eachTimedPair runs a test on a timedPair twice: with the option "expire", and with the option "idle-timeout".
+// eachTimedPair runs a test on a timedPair twice: with the option "expire", and with the option
+// "idle-timeout".
 func eachTimedPair(t *testing.T, test func(*testing.T, timedPair)) {
 	for name, o := range map[string]node.MapOptions{"expire": {Expire: 4 * nodetest.NATTimeout}, "idle-timeout": {IdleTimeout: nodetest.NATTimeout}} {
 		t.Run(name, func(t *testing.T) {
@@ -58,8 +60,8 @@ func carryTimed(t *testing.T, h *nodetest.NAT, when string, d time.Duration) {
 	}
 }
 
-// TestFormerActiveHostReturns checks that a connection survives on the new host when the former active host returns, although
-// that host's program has deleted the connection.
+// TestFormerActiveHostReturns checks that a connection survives on the new host when the former
+// active host returns, although that host's program has deleted the connection.
 func TestFormerActiveHostReturns(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"cut off", "killed", "stopped"} {
@@ -91,8 +93,8 @@ func TestFormerActiveHostReturns(t *testing.T) {
 	}
 }
 
-// TestIsolatedStandbyReturns checks that a standby that took over in isolation, and got no packet, neither deletes nor restores a
-// connection of the other host when it returns.
+// TestIsolatedStandbyReturns checks that a standby that took over in isolation, and got no packet,
+// neither deletes nor restores a connection of the other host when it returns.
 func TestIsolatedStandbyReturns(t *testing.T) {
 	need.Long(t)
 	t.Run("live", func(t *testing.T) {

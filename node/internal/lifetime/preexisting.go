@@ -10,15 +10,17 @@ import (
 )
 
 const (
-	// An override is a change by the agent to what a loader or a program had put into a map. Overrides are summed up in the log,
-	// once none has occurred for overrideQuiet. While they continue, they are logged once in each overrideEvery.
+	// An override is a change by the agent to what a loader or a program had put into a map.
+	// Overrides are summed up in the log, once none has occurred for overrideQuiet. While they
+	// continue, they are logged once in each overrideEvery.
 	overrideQuiet = int64(feature.Tick / 2)
 	overrideEvery = int64(time.Minute)
 )
 
-// preexisting is the feature for elements that were in the kernel maps before the agents ran. If hosts have different ones for a
-// key, it scans the map to see which host has traffic, and lets reconcile.Preexisting pick the winner. It also logs overrides:
-// the agent's changes to what loaders and programs had written.
+// preexisting is the feature for elements that were in the kernel maps before the agents ran. If
+// hosts have different ones for a key, it scans the map to see which host has traffic, and lets
+// reconcile.Preexisting pick the winner. It also logs overrides: the agent's changes to what
+// loaders and programs had written.
 type preexisting struct {
 	host       feature.Host
 	scan       func(context.Context, *feature.Map)
@@ -37,8 +39,8 @@ type preexistingMap struct {
 	counted       reconcile.Overrides // These overrides are not logged yet.
 	began, latest int64               // The first and the latest unlogged override were counted at these times.
 	sharedAt      int64               // sharedAt is when the count in the field "shared" was last logged, or 0 for never.
-	// shared counts the elements, not logged yet, that a program deleted here and the agent added again because they pre-existed
-	// on another host, too.
+	// shared counts the elements, not logged yet, that a program deleted here and the agent added
+	// again because they pre-existed on another host, too.
 	shared int
 }
 
@@ -62,8 +64,8 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// resolve picks the winners among conflicting pre-existing elements. It also decides which stale connections stay out of the
-// kernel map. It acts once after each scan.
+// resolve picks the winners among conflicting pre-existing elements. It also decides which stale
+// connections stay out of the kernel map. It acts once after each scan.
 func (f *preexisting) resolve(m *feature.Map) {
 	state := f.maps[m]
 	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
@@ -98,9 +100,10 @@ func (f *preexisting) resolve(m *feature.Map) {
 	})
 }
 
-// sharedByAll reports whether all living members that replicate the first map also replicate the second. Only then may writes to
-// the second map count as evidence of which host has traffic. Members with different evidence could each pick their own element
-// as the winner, and overwrite each other indefinitely.
+// sharedByAll reports whether all living members that replicate the first map also replicate the
+// second. Only then may writes to the second map count as evidence of which host has traffic.
+// Members with different evidence could each pick their own element as the winner, and overwrite
+// each other indefinitely.
 func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	have := f.living(other.Name)
 	for member := range f.living(m.Name) {
@@ -111,8 +114,9 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 	return true
 }
 
-// report logs the agent's overrides in a map: how many elements it has overwritten, deleted or added, compared with what loaders
-// and programs had written. It waits until the overrides have paused, see overrideQuiet.
+// report logs the agent's overrides in a map: how many elements it has overwritten, deleted or
+// added, compared with what loaders and programs had written. It waits until the overrides have
+// paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
 	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
 	if state == nil {
@@ -131,7 +135,8 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
-	// Each round of a program's cleanup makes the agent add a few elements again, so log them at most once per overrideEvery.
+	// Each round of a program's cleanup makes the agent add a few elements again, so log them at
+	// most once per overrideEvery.
 	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) {
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", m.Name, "added", state.shared)
@@ -158,8 +163,8 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 		"deleted", o.Preexisting.Deleted, "added", o.Preexisting.Added)
 }
 
-// logReplaced warns that the agent has changed the contents of a map that a loader has replaced. Filling a map after a reboot
-// causes no warning.
+// logReplaced warns that the agent has changed the contents of a map that a loader has replaced.
+// Filling a map after a reboot causes no warning.
 func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override) {
 	undone := o.Overwritten+o.Deleted > 0 || o.Added > 0 && !f.refills(m)
 	if undone && !f.wasStandby(m) {

@@ -15,8 +15,8 @@ import (
 
 const otherFields = "value[0:8]: time"
 
-// changeFields sets the option "fields" of the map "flows" to a new value, and then lets time pass. It reloads the agent if
-// whileDown is nil, and otherwise restarts the agent.
+// changeFields sets the option "fields" of the map "flows" to a new value, and then lets time pass.
+// It reloads the agent if whileDown is nil, and otherwise restarts the agent.
 func changeFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown func()) {
 	t.Helper()
 	setFields(t, h, fields, whileDown)
@@ -38,8 +38,9 @@ func setFields(t *testing.T, h nodetest.RestartableNAT, fields string, whileDown
 	}
 }
 
-// TestChangedFields changes the option "fields" on one host after the other. While the option differs, the hosts exchange nothing.
-// The second host's old copies must neither revive a connection that has ended meanwhile, nor replace one that has changed.
+// TestChangedFields changes the option "fields" on one host after the other. While the option
+// differs, the hosts exchange nothing. The second host's old copies must neither revive a
+// connection that has ended meanwhile, nor replace one that has changed.
 func TestChangedFields(t *testing.T) {
 	need.Long(t)
 	for how, whileDown := range map[string]func(){"reload": nil, "restart": func() {}} {
@@ -78,8 +79,8 @@ func TestChangedFields(t *testing.T) {
 	}
 }
 
-// TestChangedFieldsSpareNewElement restarts an agent to change the option "fields". An element that the program inserts during the
-// restart must survive, although the other host had deleted that key.
+// TestChangedFieldsSpareNewElement restarts an agent to change the option "fields". An element that the
+// program inserts during the restart must survive, although the other host had deleted that key.
 func TestChangedFieldsSpareNewElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -95,8 +96,9 @@ func TestChangedFieldsSpareNewElement(t *testing.T) {
 	})
 }
 
-// TestChangedFieldsAfterFailover checks that changing the option "fields" does not revive a connection that has ended on the
-// active host. The standby began the connection before a handover, and still has its elements.
+// TestChangedFieldsAfterFailover checks that changing the option "fields" does not revive a
+// connection that has ended on the active host. The standby began the connection before a handover,
+// and still has its elements.
 func TestChangedFieldsAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.NATPair(t, func(c *node.Config) { patient(c, nil) })
@@ -114,8 +116,9 @@ func TestChangedFieldsAfterFailover(t *testing.T) {
 	})
 }
 
-// TestChangedFieldsOnBusyHost restarts an agent to change the option "fields". During the restart, the program overwrites an
-// element of the other host. The new value must win, because only the restarted host has traffic.
+// TestChangedFieldsOnBusyHost restarts an agent to change the option "fields". During the restart,
+// the program overwrites an element of the other host. The new value must win, because only the
+// restarted host has traffic.
 func TestChangedFieldsOnBusyHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)

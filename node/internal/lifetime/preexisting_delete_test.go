@@ -20,8 +20,8 @@ func addBusyNAT(t *testing.T, r *nodetest.Rig, expire time.Duration) *nodetest.N
 	return h
 }
 
-// TestEndOfFound checks that a pre-existing idle connection ends on all hosts when its program deletes it. No part comes back,
-// and the cluster stays in sync.
+// TestEndOfFound checks that a pre-existing idle connection ends on all hosts when its program
+// deletes it. No part comes back, and the cluster stays in sync.
 func TestEndOfFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -42,8 +42,9 @@ func TestEndOfFound(t *testing.T) {
 	})
 }
 
-// TestEndOfFoundByAll starts agents without state on hosts that all have one idle connection. Any host may be the owner, so each
-// keeps the connection whatever the other hosts' cleanups do. After its next packet, all hosts have it again.
+// TestEndOfFoundByAll starts agents without state on hosts that all have one idle connection. Any
+// host may be the owner, so each keeps the connection whatever the other hosts' cleanups do. After
+// its next packet, all hosts have it again.
 func TestEndOfFoundByAll(t *testing.T) {
 	need.Long(t)
 	for owner := range 3 {

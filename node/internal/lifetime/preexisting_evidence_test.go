@@ -13,8 +13,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFoundBesideUnsharedMap checks that writes to a map that the other host lacks do not decide between two pre-existing values.
-// Only one host knows of these writes, so each member would consider itself the winner.
+// TestFoundBesideUnsharedMap checks that writes to a map that the other host lacks do not decide
+// between two pre-existing values. Only one host knows of these writes, so each member would
+// consider itself the winner.
 func TestFoundBesideUnsharedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -35,8 +36,8 @@ func TestFoundBesideUnsharedMap(t *testing.T) {
 	})
 }
 
-// TestQuietHostKeepsItsConnections checks that an element that changed while the agent was down wins over the last run's entry,
-// even if the next agent has no state and sees no packet.
+// TestQuietHostKeepsItsConnections checks that an element that changed while the agent was down
+// wins over the last run's entry, even if the next agent has no state and sees no packet.
 func TestQuietHostKeepsItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

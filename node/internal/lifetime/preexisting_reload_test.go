@@ -17,7 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// userPair starts two agents with state directories on a table of logins. Host a has written the keys 0 to 4.
+// userPair starts two agents with state directories on a table of logins. Host a has written the
+// keys 0 to 4.
 func userPair(t *testing.T, options node.MapOptions, capture mapwatch.Mode) (a, b *loadedHost, agent *nodetest.Host) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	hosts := loadedHosts(r, 2, userShape, options)
@@ -36,7 +37,8 @@ func userPair(t *testing.T, options node.MapOptions, capture mapwatch.Mode) (a, 
 	return a, b, agent
 }
 
-// changeUnseen changes the element at key in place, which no kernel hook sees. It also deletes the element at key+1.
+// changeUnseen changes the element at key in place, which no kernel hook sees. It also deletes the
+// element at key+1.
 func (h *loadedHost) changeUnseen(t *testing.T, key int) {
 	t.Helper()
 	value, _ := h.Map.Get(userKey(key))
@@ -47,8 +49,8 @@ func (h *loadedHost) changeUnseen(t *testing.T, key int) {
 	}
 }
 
-// TestOtherOptionsRollNothingBack checks that a program's changes just before and just after a change of options are not rolled
-// back.
+// TestOtherOptionsRollNothingBack checks that a program's changes just before and just after a
+// change of options are not rolled back.
 func TestOtherOptionsRollNothingBack(t *testing.T) {
 	need.Long(t)
 	for name, change := range map[string]func(*node.MapConfig){
@@ -93,8 +95,8 @@ func TestOtherOptionsRollNothingBack(t *testing.T) {
 	}
 }
 
-// TestChangesBeforeReloadCount lets a program change elements just before a reload, so that no scan has seen the changes yet. The
-// agent must replicate those changes by the old options, not by the new ones.
+// TestChangesBeforeReloadCount lets a program change elements just before a reload, so that no scan has
+// seen the changes yet. The agent must replicate those changes by the old options, not by the new ones.
 func TestChangesBeforeReloadCount(t *testing.T) {
 	need.Long(t)
 	for _, options := range []node.MapOptions{{Direction: node.DirectionReceive}, {Events: node.EventsUpdate}, {Fields: userFields}} {
@@ -114,8 +116,9 @@ func TestChangesBeforeReloadCount(t *testing.T) {
 	}
 }
 
-// TestReloadSpreadsNoOldElement checks that an element that is older than its entry is not published as a change. That also holds
-// after a reload has set the option "refresh", which affects which bytes of a value the agent compares.
+// TestReloadSpreadsNoOldElement checks that an element that is older than its entry is not
+// published as a change. That also holds after a reload has set the option "refresh", which affects
+// which bytes of a value the agent compares.
 func TestReloadSpreadsNoOldElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := userPair(t, node.MapOptions{Fields: userFields}, mapwatch.ModeScan)
@@ -135,8 +138,8 @@ func TestReloadSpreadsNoOldElement(t *testing.T) {
 	})
 }
 
-// TestStandbyKeepsItsMap checks that after a restart or a reload, a standby reports no replaced map, and still holds the
-// connections.
+// TestStandbyKeepsItsMap checks that after a restart or a reload, a standby reports no replaced
+// map, and still holds the connections.
 func TestStandbyKeepsItsMap(t *testing.T) {
 	for _, whileDown := range []func(){nil, func() {}} {
 		synctest.Test(t, func(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestRestartedHostTakesPortForward checks that a busy host that began empty gets the port forward of a host that joins, also
-// after a restart.
+// TestRestartedHostTakesPortForward checks that a busy host that began empty gets the port forward
+// of a host that joins, also after a restart.
 func TestRestartedHostTakesPortForward(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -43,8 +43,8 @@ func TestRestartedHostTakesPortForward(t *testing.T) {
 	})
 }
 
-// TestLeftovers starts agents on hosts that each have a pre-existing connection. A busy host must not take the connection of a
-// host without traffic. In all other cases, both hosts get both connections.
+// TestLeftovers starts agents on hosts that each have a pre-existing connection. A busy host must not
+// take the connection of a host without traffic. In all other cases, both hosts get both connections.
 func TestLeftovers(t *testing.T) {
 	for name, c := range map[string]struct{ busyA, busyB, withheld bool }{
 		"no traffic":      {},
@@ -87,8 +87,8 @@ func TestLeftovers(t *testing.T) {
 	}
 }
 
-// TestOnePortOnTwoQuietHosts starts agents on two idle hosts that have given one port to different clients. Each host must keep
-// its own connection, until a packet decides.
+// TestOnePortOnTwoQuietHosts starts agents on two idle hosts that have given one port to different
+// clients. Each host must keep its own connection, until a packet decides.
 func TestOnePortOnTwoQuietHosts(t *testing.T) {
 	need.Long(t)
 	for winner := range 2 {
@@ -127,8 +127,9 @@ func TestOnePortOnTwoQuietHosts(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileAgentHadNoState removes a connection while the agent is down, and restarts the agent without state. The missing
-// connection counts as deleted only if the host has traffic, and the kernel map is the same as in the last run.
+// TestRemovedWhileAgentHadNoState removes a connection while the agent is down, and restarts the
+// agent without state. The missing connection counts as deleted only if the host has traffic, and
+// the kernel map is the same as in the last run.
 func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct{ busy, reloaded, restored bool }{
@@ -161,8 +162,9 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	}
 }
 
-// TestFlushAfterLongDowntime flushes a connection from the kernel map at the end of a long downtime of the agent. The restarted
-// agent must restore the connection. With the option "expire", an entry may be old only because its agent was down.
+// TestFlushAfterLongDowntime flushes a connection from the kernel map at the end of a long downtime
+// of the agent. The restarted agent must restore the connection. With the option "expire", an entry
+// may be old only because its agent was down.
 func TestFlushAfterLongDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := nodetest.IdleTimeout
@@ -193,8 +195,8 @@ func TestFlushAfterLongDowntime(t *testing.T) {
 	})
 }
 
-// TestRemovedDuringAnUndoneHandover lets a host hand over, remove a connection, and then become active again. Its agent must
-// restore the connection, unless the traffic has evidently never left that host.
+// TestRemovedDuringAnUndoneHandover lets a host hand over, remove a connection, and then become active
+// again. Its agent must restore the connection, unless the traffic has evidently never left that host.
 func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct {
@@ -230,8 +232,9 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	}
 }
 
-// TestUndoWithoutTheIncomingHost undoes a handover while the agent of the incoming host is down, and cannot report whether packets
-// arrive there. Only uninterrupted traffic on the outgoing host then shows that the traffic never moved.
+// TestUndoWithoutTheIncomingHost undoes a handover while the agent of the incoming host is down,
+// and cannot report whether packets arrive there. Only uninterrupted traffic on the outgoing host
+// then shows that the traffic never moved.
 func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	for name, pauses := range map[string]bool{"steady traffic": false, "a pause": true} {
 		t.Run(name, func(t *testing.T) {
@@ -257,8 +260,9 @@ func TestUndoWithoutTheIncomingHost(t *testing.T) {
 	}
 }
 
-// TestUndoBesideATimerMap checks that undoing a handover restores a NAT's removed connection, even if the hosts also have an empty
-// map with the option "timer". The empty map is no evidence of where the NAT's traffic is.
+// TestUndoBesideATimerMap checks that undoing a handover restores a NAT's removed connection, even
+// if the hosts also have an empty map with the option "timer". The empty map is no evidence of
+// where the NAT's traffic is.
 func TestUndoBesideATimerMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -284,8 +288,8 @@ func TestUndoBesideATimerMap(t *testing.T) {
 	})
 }
 
-// TestUndoAfterDraining checks that connections that end one by one while packets flow do not count as a flush, although no
-// packet changes the reverse map.
+// TestUndoAfterDraining checks that connections that end one by one while packets flow do not count
+// as a flush, although no packet changes the reverse map.
 func TestUndoAfterDraining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, true)

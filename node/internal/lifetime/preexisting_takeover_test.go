@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFirstTakeover starts two agents on standby. One host's program then removes a pre-existing connection. When that host takes
-// over, its agent must restore the connection, unless the traffic has evidently never left that host.
+// TestFirstTakeover starts two agents on standby. One host's program then removes a pre-existing
+// connection. When that host takes over, its agent must restore the connection, unless the traffic
+// has evidently never left that host.
 func TestFirstTakeover(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -20,8 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestDisputeIsNotInSync checks that neither member reports "in sync" while one host watches its map to decide between two
-// pre-existing values. The maps differ, although the exchanges are complete.
+// TestDisputeIsNotInSync checks that neither member reports "in sync" while one host watches its map to
+// decide between two pre-existing values. The maps differ, although the exchanges are complete.
 func TestDisputeIsNotInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -130,8 +130,9 @@ func (h *loadedHost) packet(t *testing.T, key int) {
 	}
 }
 
-// TestStartOrder gives hosts conflicting pre-existing elements, and starts their agents in different orders. The element with
-// evidence of use must win on all hosts. The host that had the winning element must never hold the losing value.
+// TestStartOrder gives hosts conflicting pre-existing elements, and starts their agents in
+// different orders. The element with evidence of use must win on all hosts. The host that had the
+// winning element must never hold the losing value.
 func TestStartOrder(t *testing.T) {
 	need.Long(t)
 	const blank, loggedIn = 0x11, 0x02
@@ -198,8 +199,9 @@ func TestStartOrder(t *testing.T) {
 	}
 }
 
-// TestStartWithoutEvidence gives two hosts conflicting pre-existing elements, with no evidence of use on either. The same host
-// must win whichever agent starts first. The losing host must log one line, with a remedy that works.
+// TestStartWithoutEvidence gives two hosts conflicting pre-existing elements, with no evidence of
+// use on either. The same host must win whichever agent starts first. The losing host must log one
+// line, with a remedy that works.
 func TestStartWithoutEvidence(t *testing.T) {
 	for first := range 2 {
 		synctest.Test(t, func(t *testing.T) {
@@ -226,8 +228,8 @@ func TestStartWithoutEvidence(t *testing.T) {
 	}
 }
 
-// TestDeleteOfFound checks that a pre-existing element ends only when all hosts that had it have deleted it. Agents restart
-// between the deletes.
+// TestDeleteOfFound checks that a pre-existing element ends only when all hosts that had it have
+// deleted it. Agents restart between the deletes.
 func TestDeleteOfFound(t *testing.T) {
 	need.Long(t)
 	for _, finders := range [][]int{{0}, {0, 1}, {2, 0, 1}} { // These hosts have the element, and delete it in this order.
@@ -295,8 +297,8 @@ func (h *loadedHost) restart(t *testing.T, r *nodetest.Rig, meanwhile func()) {
 	nodetest.Pass(time.Second)
 }
 
-// TestRestartOfActiveHost restarts the active host's agent without state. The program's writes during the downtime must win over
-// the entries and tombstones of the last run.
+// TestRestartOfActiveHost restarts the active host's agent without state. The program's writes
+// during the downtime must win over the entries and tombstones of the last run.
 func TestRestartOfActiveHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -328,8 +330,8 @@ func TestRestartOfActiveHost(t *testing.T) {
 	})
 }
 
-// TestReplacedBlocklist lets a loader replace a list by a shorter one. The agent must log what it restores, with a remedy that
-// works.
+// TestReplacedBlocklist lets a loader replace a list by a shorter one. The agent must log what it
+// restores, with a remedy that works.
 func TestReplacedBlocklist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -361,8 +363,9 @@ func TestReplacedBlocklist(t *testing.T) {
 	})
 }
 
-// TestRebootIsNoReplacement checks that the agent fills the empty map of a rebooted host without a warning, whether the program
-// is loaded before or after the agent starts. A loader that replaces the map later still gets the warning.
+// TestRebootIsNoReplacement checks that the agent fills the empty map of a rebooted host without a
+// warning, whether the program is loaded before or after the agent starts. A loader that replaces
+// the map later still gets the warning.
 func TestRebootIsNoReplacement(t *testing.T) {
 	for _, test := range []struct{ loadedLate, wasStandby bool }{{}, {loadedLate: true}, {loadedLate: true, wasStandby: true}} {
 		synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestFailoverOfAConnectionThatBothFound checks that the old timer on the host without packets does not delete its copy of a
-// connection that is pre-existing on both hosts.
+// TestFailoverOfAConnectionThatBothFound checks that the old timer on the host without packets does
+// not delete its copy of a connection that is pre-existing on both hosts.
 func TestFailoverOfAConnectionThatBothFound(t *testing.T) {
 	for name, o := range map[string]node.MapOptions{"expire": {Expire: 2 * time.Minute}, "idle-timeout": {IdleTimeout: nodetest.NATTimeout}} {
 		t.Run(name, func(t *testing.T) {
@@ -40,8 +40,8 @@ func TestFailoverOfAConnectionThatBothFound(t *testing.T) {
 	}
 }
 
-// TestFoundCopyWithAStoppedTimerEnds checks that a copy still ends if an earlier run stopped its timer, and both agents restart
-// without state.
+// TestFoundCopyWithAStoppedTimerEnds checks that a copy still ends if an earlier run stopped its
+// timer, and both agents restart without state.
 func TestFoundCopyWithAStoppedTimerEnds(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -62,8 +62,8 @@ func TestFoundCopyWithAStoppedTimerEnds(t *testing.T) {
 	})
 }
 
-// TestStoppedCopyLosesToARunningTimer checks that a host keeps its program's timer if both agents restart without state, and the
-// host with the stopped copy starts first.
+// TestStoppedCopyLosesToARunningTimer checks that a host keeps its program's timer if both agents
+// restart without state, and the host with the stopped copy starts first.
 func TestStoppedCopyLosesToARunningTimer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
@@ -88,8 +88,9 @@ func TestStoppedCopyLosesToARunningTimer(t *testing.T) {
 	})
 }
 
-// TestRewrittenCopyIsDefended checks that a host becomes the owner when its program rewrites a pre-existing copy with a stopped
-// timer. That host keeps the connection and its timer, although the other host deletes it during a partition.
+// TestRewrittenCopyIsDefended checks that a host becomes the owner when its program rewrites a
+// pre-existing copy with a stopped timer. That host keeps the connection and its timer, although
+// the other host deletes it during a partition.
 func TestRewrittenCopyIsDefended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly

@@ -14,16 +14,16 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// The agent deletes elements that look like stale connections, or withholds them: it keeps their entries out of the kernel map.
-// These tests have live connections that look the same.
+// The agent deletes elements that look like stale connections, or withholds them: it keeps their
+// entries out of the kernel map. These tests have live connections that look the same.
 
 // withConnection gives a NAT a connection before its agent starts.
 func withConnection(t *testing.T, id uint32) func(*node.Config, *nodetest.NAT) {
 	return func(_ *node.Config, h *nodetest.NAT) { h.Packet(t, id) }
 }
 
-// TestPacketBeforeTakeover checks that a takeover writes the dead host's pre-existing connections, even if the standby began with
-// empty maps and gets a packet just before it is made active.
+// TestPacketBeforeTakeover checks that a takeover writes the dead host's pre-existing connections,
+// even if the standby began with empty maps and gets a packet just before it is made active.
 func TestPacketBeforeTakeover(t *testing.T) {
 	for _, how := range []string{"idle", "busy"} {
 		t.Run(how, func(t *testing.T) {
@@ -46,8 +46,8 @@ func TestPacketBeforeTakeover(t *testing.T) {
 	}
 }
 
-// TestHostThatBeganEmptyTakesAll checks that a busy host that began with empty maps takes the port forward of an idle host that
-// joins.
+// TestHostThatBeganEmptyTakesAll checks that a busy host that began with empty maps takes the port
+// forward of an idle host that joins.
 func TestHostThatBeganEmptyTakesAll(t *testing.T) {
 	need.Long(t)
 	for name, apply := range map[string]node.MapOptions{"both active": {}, "pair": {Apply: node.ApplyTakeover}} {
@@ -77,8 +77,8 @@ func withPortForward(_ *node.Config, h *nodetest.NAT) {
 	_ = h.Reverse.Write(reverse, []byte("host"), 0)
 }
 
-// TestPortForwardOfAStandbyStays checks that a standby keeps its port forward. The active host's agent keeps that element out of
-// its own map as possibly stale, which must not count as a delete.
+// TestPortForwardOfAStandbyStays checks that a standby keeps its port forward. The active host's
+// agent keeps that element out of its own map as possibly stale, which must not count as a delete.
 func TestPortForwardOfAStandbyStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), nodetest.IdleTimeout
@@ -93,8 +93,8 @@ func TestPortForwardOfAStandbyStays(t *testing.T) {
 	})
 }
 
-// TestQuietHostTakesTimedConnections checks that a host with a static element and no traffic gets copies of another host's
-// connections, even if their packets change only timers.
+// TestQuietHostTakesTimedConnections checks that a host with a static element and no traffic gets
+// copies of another host's connections, even if their packets change only timers.
 func TestQuietHostTakesTimedConnections(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -116,8 +116,8 @@ func TestQuietHostTakesTimedConnections(t *testing.T) {
 	})
 }
 
-// TestRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the old host's program removed before
-// its agent restarted without state.
+// TestRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the old
+// host's program removed before its agent restarted without state.
 func TestRestartAfterTheTrafficHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -131,8 +131,8 @@ func TestRestartAfterTheTrafficHasMoved(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverRestoresPortForward checks that undoing a handover restores an element that the outgoing host's program has
-// removed, and to which no connection refers.
+// TestUndoneHandoverRestoresPortForward checks that undoing a handover restores an element that the
+// outgoing host's program has removed, and to which no connection refers.
 func TestUndoneHandoverRestoresPortForward(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, true)
@@ -168,9 +168,9 @@ func startNATs(t *testing.T, pair bool) (a, b nodetest.RestartableNAT) {
 	return a, b
 }
 
-// TestPacketsAfterAnUndoneCleanup kills the owner of a connection that has no time fields. Another host's cleanup deletes its
-// copy, the agent restores the copy, and packets then reach that host. The connection must survive, although the dead owner's
-// entry expires before the next scan.
+// TestPacketsAfterAnUndoneCleanup kills the owner of a connection that has no time fields. Another
+// host's cleanup deletes its copy, the agent restores the copy, and packets then reach that host.
+// The connection must survive, although the dead owner's entry expires before the next scan.
 func TestPacketsAfterAnUndoneCleanup(t *testing.T) {
 	need.Long(t)
 	for _, seconds := range []time.Duration{36, 37, 38} {
@@ -211,8 +211,8 @@ func pairOfNATs() node.MapOptions {
 	return o
 }
 
-// TestUndoAfterFlushBetweenScans checks that undoing a handover restores flushed connections, even if a late packet before the
-// next scan makes one element seem to have stayed.
+// TestUndoAfterFlushBetweenScans checks that undoing a handover restores flushed connections, even
+// if a late packet before the next scan makes one element seem to have stayed.
 func TestUndoAfterFlushBetweenScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -235,8 +235,8 @@ func TestUndoAfterFlushBetweenScans(t *testing.T) {
 	})
 }
 
-// TestUndoAfterPartition checks that a failback restores a connection that the incoming host has used during a partition, unknown
-// to the outgoing host.
+// TestUndoAfterPartition checks that a failback restores a connection that the incoming host has
+// used during a partition, unknown to the outgoing host.
 func TestUndoAfterPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -263,8 +263,8 @@ func TestUndoAfterPartition(t *testing.T) {
 	})
 }
 
-// TestRestartRestoresNoHalves checks that no host is left with half a connection if all connections end while the agent is down,
-// and only the reverse map still has an element.
+// TestRestartRestoresNoHalves checks that no host is left with half a connection if all connections
+// end while the agent is down, and only the reverse map still has an element.
 func TestRestartRestoresNoHalves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -287,8 +287,8 @@ func TestRestartRestoresNoHalves(t *testing.T) {
 	})
 }
 
-// TestBusyRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the old host has removed, even if
-// the old host begins a connection after its restart.
+// TestBusyRestartAfterTheTrafficHasMoved checks that the new host keeps an idle connection that the
+// old host has removed, even if the old host begins a connection after its restart.
 func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
@@ -308,8 +308,8 @@ func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
 	})
 }
 
-// TestReloadAfterFailover moves a pre-existing connection to the standby by a failover. When that host's loader then replaces the
-// kernel maps, the agent must restore the connection.
+// TestReloadAfterFailover moves a pre-existing connection to the standby by a failover. When that
+// host's loader then replaces the kernel maps, the agent must restore the connection.
 func TestReloadAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -330,8 +330,8 @@ func TestReloadAfterFailover(t *testing.T) {
 	})
 }
 
-// TestTakeoverOfSharedBinding checks that a takeover writes the active host's connection if both hosts have the same pre-existing
-// dependent, and the standby has a connection of its own.
+// TestTakeoverOfSharedBinding checks that a takeover writes the active host's connection if both
+// hosts have the same pre-existing dependent, and the standby has a connection of its own.
 func TestTakeoverOfSharedBinding(t *testing.T) {
 	need.Long(t)
 	for _, how := range []string{"idle", "busy"} {
@@ -372,8 +372,8 @@ func TestTakeoverOfSharedBinding(t *testing.T) {
 	}
 }
 
-// TestTimedFailoverInFirstTimeout checks that a connection whose packets change only timers survives if its owner dies before any
-// host has shown traffic.
+// TestTimedFailoverInFirstTimeout checks that a connection whose packets change only timers
+// survives if its owner dies before any host has shown traffic.
 func TestTimedFailoverInFirstTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
@@ -391,8 +391,8 @@ func TestTimedFailoverInFirstTimeout(t *testing.T) {
 	})
 }
 
-// TestRuleIsNoTraffic checks that an operator's ban does not count as traffic: a host that has never had a packet still takes
-// another host's pre-existing connection.
+// TestRuleIsNoTraffic checks that an operator's ban does not count as traffic: a host that has
+// never had a packet still takes another host's pre-existing connection.
 func TestRuleIsNoTraffic(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -415,8 +415,8 @@ func TestRuleIsNoTraffic(t *testing.T) {
 	})
 }
 
-// TestFailbackOfFoundConnection checks that a failback restores a pre-existing connection that the host flushed on standby, while
-// the active host was cut off.
+// TestFailbackOfFoundConnection checks that a failback restores a pre-existing connection that the
+// host flushed on standby, while the active host was cut off.
 func TestFailbackOfFoundConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -438,8 +438,8 @@ func TestFailbackOfFoundConnection(t *testing.T) {
 	})
 }
 
-// TestActiveHostWinsThePort checks that the active host wins if both hosts of a pair have a different pre-existing client on one
-// port, and neither has traffic.
+// TestActiveHostWinsThePort checks that the active host wins if both hosts of a pair have a
+// different pre-existing client on one port, and neither has traffic.
 func TestActiveHostWinsThePort(t *testing.T) {
 	for active := range uint32(2) {
 		synctest.Test(t, func(t *testing.T) {

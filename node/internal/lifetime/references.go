@@ -15,22 +15,25 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs store in a dependent how many connections use it, and free the dependent when that count reaches zero. The count
-// cannot be replicated. For example, a standby's program deletes a connection that looks idle and decrements the count, and the
-// agent undoes only the delete. A timer that the agent has started deletes a connection without decrementing the count. So each
-// host has its own count (schema.Field.References), and the agent keeps it equal to the number of the dependent's parents.
+// Some programs store in a dependent how many connections use it, and free the dependent when that
+// count reaches zero. The count cannot be replicated. For example, a standby's program deletes a
+// connection that looks idle and decrements the count, and the agent undoes only the delete. A
+// timer that the agent has started deletes a connection without decrementing the count. So each
+// host has its own count (schema.Field.References), and the agent keeps it equal to the number of
+// the dependent's parents.
 //
-// A count that is too low ends live connections, while one that is too high only keeps a port until Expire. So the agent raises a
-// count at once. It lowers a count only after a connection has ended, and once a scan has shown that programs have begun no other
-// connection.
+// A count that is too low ends live connections, while one that is too high only keeps a port until
+// Expire. So the agent raises a count at once. It lowers a count only after a connection has ended,
+// and once a scan has shown that programs have begun no other connection.
 //
-// The agent changes the count only in a dependent that it has adopted. It adopts a dependent when it writes the dependent or one
-// of its parents, or when another host uses such a parent. Programs maintain all other counts themselves, so a wrongly declared
-// field cannot harm a host that has carried all traffic. In timers.go, "adopted" means something else: that this host has become
-// the owner of another host's element.
+// The agent changes the count only in a dependent that it has adopted. It adopts a dependent when
+// it writes the dependent or one of its parents, or when another host uses such a parent. Programs
+// maintain all other counts themselves, so a wrongly declared field cannot harm a host that has
+// carried all traffic. In timers.go, "adopted" means something else: that this host has become the
+// owner of another host's element.
 
-// referencesLimit bounds one round of maintenance in a map. The round checks at most this many reference counts that may be too
-// low, and at most this many that may be too high.
+// referencesLimit bounds one round of maintenance in a map. The round checks at most this many
+// reference counts that may be too low, and at most this many that may be too high.
 const referencesLimit = 4096
 
 // referenceCounter is the feature that corrects the reference counts in dependents.
@@ -47,12 +50,13 @@ func (c *referenceCounter) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(m *feature.Map) { delete(c.maps, m) })
 }
 
-// references tracks what the reference counts in one kernel map should be, and which of them may need a correction.
+// references tracks what the reference counts in one kernel map should be, and which of them may
+// need a correction.
 type references struct {
 	field *hostmap.References
 	self  string // self is this member's node ID.
-	// adopted has the keys of the dependents whose counts the agent may correct. All keys in this struct are in shared form, as
-	// the store has them.
+	// adopted has the keys of the dependents whose counts the agent may correct. All keys in this
+	// struct are in shared form, as the store has them.
 	adopted map[string]bool
 
 	from   []parentMap          // from has the maps of the parents, from which the fields below are derived.
@@ -63,10 +67,12 @@ type references struct {
 	err    error
 }
 
-// excess says by how much a count was too high, and at which boot time. It is zero until the count has been read.
+// excess says by how much a count was too high, and at which boot time. It is zero until the count
+// has been read.
 type excess struct{ by, since int64 }
 
-// parentMap identifies a map of parents and the state of its links, so that a change of the links causes a recount.
+// parentMap identifies a map of parents and the state of its links, so that a change of the links
+// causes a recount.
 type parentMap struct {
 	of         *linkedMap
 	generation int // generation is the value of linkedMap.generation when the references were counted.
@@ -78,8 +84,8 @@ type reference struct {
 	link int
 }
 
-// of returns the state for m's reference counts, or nil if m has no such field or no kernel map. Each new kernel map starts with
-// an empty state.
+// of returns the state for m's reference counts, or nil if m has no such field or no kernel map.
+// Each new kernel map starts with an empty state.
 func (c *referenceCounter) of(m *feature.Map) *references {
 	field := m.Translation().References()
 	if field == nil {
@@ -99,8 +105,8 @@ func (c *referenceCounter) fault(m *feature.Map) error {
 	return nil
 }
 
-// follow corrects reference counts after the agent has saved the entries in r.Save and written the elements in r.Write. The map m
-// may hold parents, dependents or both.
+// follow corrects reference counts after the agent has saved the entries in r.Save and written the
+// elements in r.Write. The map m may hold parents, dependents or both.
 func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	if own := c.of(m); own != nil {
 		own.followDependents(m, r)
@@ -143,8 +149,8 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// followDependents marks the dependents that the agent has written as adopted: the agent corrects their reference counts from now
-// on. A deleted dependent loses that mark if it has no parent left.
+// followDependents marks the dependents that the agent has written as adopted: the agent corrects
+// their reference counts from now on. A deleted dependent loses that mark if it has no parent left.
 func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	for _, slot := range ready.Save {
 		if e, known := m.State.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
@@ -160,8 +166,8 @@ func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	r.raise(m, len(r.due)-before)
 }
 
-// note records to which dependent ref leads after the parent's entry has changed, and updates how many parents the old and the new
-// dependent have.
+// note records to which dependent ref leads after the parent's entry has changed, and updates how
+// many parents the old and the new dependent have.
 func (r *references) note(to *feature.Map, ref reference) {
 	is := ""
 	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
@@ -187,8 +193,8 @@ func (r *references) note(to *feature.Map, ref reference) {
 	}
 }
 
-// maintain runs each second, and corrects the reference counts in m that may be too low or too high. If the parents' maps or their
-// links have changed, it first counts all references again.
+// maintain runs each second, and corrects the reference counts in m that may be too low or too
+// high. If the parents' maps or their links have changed, it first counts all references again.
 func (c *referenceCounter) maintain(_ context.Context, m *feature.Map, _ int64) {
 	r := c.of(m)
 	if r == nil {
@@ -221,8 +227,8 @@ func (r *references) recount(m *feature.Map, from []parentMap) {
 	}
 }
 
-// surplus returns by how much the count in a dependent is too high, and the dependent's key in host form. It returns 0 and nil if
-// the element is missing or not adopted.
+// surplus returns by how much the count in a dependent is too high, and the dependent's key in host
+// form. It returns 0 and nil if the element is missing or not adopted.
 func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) {
 	if !r.adopted[key] {
 		return 0, nil
@@ -241,8 +247,8 @@ func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) 
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// raise takes at most the given number of keys from the end of r.due. It raises the reference count of each of these dependents if
-// the count is too low.
+// raise takes at most the given number of keys from the end of r.due. It raises the reference count
+// of each of these dependents if the count is too low.
 func (r *references) raise(m *feature.Map, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
@@ -262,8 +268,9 @@ func (r *references) raise(m *feature.Map, keys int) {
 	r.add(ops)
 }
 
-// lowerCounts lowers the counts that are too high. A count also looks too high if a program has begun a connection that the agent
-// has not seen yet. So a count is lowered only if it is still too high after a later scan of all its parents' maps.
+// lowerCounts lowers the counts that are too high. A count also looks too high if a program has
+// begun a connection that the agent has not seen yet. So a count is lowered only if it is still too
+// high after a later scan of all its parents' maps.
 func (c *referenceCounter) lowerCounts(m *feature.Map) {
 	r := c.of(m)
 	now := c.host.Now()
@@ -291,7 +298,8 @@ func (c *referenceCounter) lowerCounts(m *feature.Map) {
 		if by, own := r.surplus(m, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
-			// Remove only the excess that was there before the scans. Any more may belong to connections that have begun since.
+			// Remove only the excess that was there before the scans. Any more may belong to
+			// connections that have begun since.
 			ops = append(ops, addOp(own, -min(by, was.by)))
 		} else if own == nil && r.counts[key] == 0 {
 			delete(r.adopted, key)

@@ -19,8 +19,8 @@ import (
 
 const bindingsPin = "/sys/fs/bpf/bindings"
 
-// bindingNAT is a NAT whose connections all depend on one element, the binding, which holds their count. The timer of the last
-// connection frees the binding.
+// bindingNAT is a NAT whose connections all depend on one element, the binding, which holds their
+// count. The timer of the last connection frees the binding.
 type bindingNAT struct {
 	*nodetest.Member
 	bindings *fake.Map
@@ -63,7 +63,8 @@ func (h *bindingNAT) count(t *testing.T, by int) {
 	}
 }
 
-// flow passes packets of these connections for a while. It begins the connections that the host does not know.
+// flow passes packets of these connections for a while. It begins the connections that the host
+// does not know.
 func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	for began := time.Now(); time.Since(began) < d; nodetest.Pass(time.Second) {
 		for _, id := range ids {
@@ -83,8 +84,9 @@ func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	}
 }
 
-// TestReferences checks that each host's reference count matches its connections. The program's timers decrement the count even
-// on a host without packets, and the agent's timer deletes a connection without decrementing it. The test also covers a takeover.
+// TestReferences checks that each host's reference count matches its connections. The program's
+// timers decrement the count even on a host without packets, and the agent's timer deletes a
+// connection without decrementing it. The test also covers a takeover.
 func TestReferences(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -132,8 +134,8 @@ func TestReferencesNeedKeeps(t *testing.T) {
 	}
 }
 
-// TestReferencesOfOneHostStay checks that the agent leaves a count alone while only connections of this host use the binding, so
-// a wrong field cannot harm the host that carries the traffic.
+// TestReferencesOfOneHostStay checks that the agent leaves a count alone while only connections of
+// this host use the binding, so a wrong field cannot harm the host that carries the traffic.
 func TestReferencesOfOneHostStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

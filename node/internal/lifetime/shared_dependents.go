@@ -8,10 +8,12 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sharedDependents is the feature that protects a dependent that a new connection begins to share just as its last known parent
-// ends. The agent may delete the dependent before it has seen the new parent, and must then restore the dependent. So after such a
-// delete, this feature brings the next scan of the parents' maps forward. A map remembers the deleted dependent until the agent
-// has seen all parents that were inserted before the delete. The rules are in node/reconcile/conn_deleted_dependents.go.
+// sharedDependents is the feature that protects a dependent that a new connection begins to share
+// just as its last known parent ends. The agent may delete the dependent before it has seen the new
+// parent, and must then restore the dependent. So after such a delete, this feature brings the next
+// scan of the parents' maps forward. A map remembers the deleted dependent until the agent has seen
+// all parents that were inserted before the delete. The rules are in
+// node/reconcile/conn_deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // watermark returns the boot time before which the agent has seen all inserts into a map.
@@ -31,8 +33,9 @@ func (f *sharedDependents) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// followDeletes brings the next scan of the parents' maps forward if a scan has found deleted dependents in m. The program has
-// deleted their parents, too. Until the agent sees those deletes, other hosts have half of each connection.
+// followDeletes brings the next scan of the parents' maps forward if a scan has found deleted
+// dependents in m. The program has deleted their parents, too. Until the agent sees those deletes,
+// other hosts have half of each connection.
 func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	deleted := func(slot crdt.Slot) bool { e, _ := m.State.Store.At(slot); return e.Deleted }
 	if m.IdleTimeout == 0 || !slices.ContainsFunc(r.Unrecorded, deleted) {
@@ -45,8 +48,8 @@ func (f *sharedDependents) followDeletes(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// eachParent calls do with each map that links to m and has a kernel map. It does nothing unless the agent has just deleted a
-// dependent from m that it may have to restore.
+// eachParent calls do with each map that links to m and has a kernel map. It does nothing unless
+// the agent has just deleted a dependent from m that it may have to restore.
 func (f *sharedDependents) eachParent(m *feature.Map, do func(*feature.Map)) {
 	if m.State.Conns.DeletedDependents.Len() == 0 {
 		return

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// sharingHosts returns two NATs. The first has connection 1, and the second has a copy. The parameter second is the direction of
-// the second NAT's reverse map.
+// sharingHosts returns two NATs. The first has connection 1, and the second has a copy. The
+// parameter second is the direction of the second NAT's reverse map.
 func sharingHosts(t *testing.T, mode mapwatch.Mode, second node.Direction) (r *nodetest.Rig, owner, other *nodetest.NAT) {
 	r = nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	add := func(direction node.Direction) *nodetest.NAT {
@@ -35,7 +35,8 @@ func sharingHosts(t *testing.T, mode mapwatch.Mode, second node.Direction) (r *n
 	return r, owner, other
 }
 
-// shareBinding begins connection 2, which refers to the reverse element of connection 1 and does not write it.
+// shareBinding begins connection 2, which refers to the reverse element of connection 1 and does
+// not write it.
 func shareBinding(t *testing.T, h *nodetest.NAT) {
 	t.Helper()
 	forward, _ := nodetest.NATKeys(2)
@@ -57,8 +58,9 @@ func awaitRemoval(t *testing.T, h *nodetest.NAT) {
 	t.Fatal("the reverse element stays")
 }
 
-// TestSharedAsItEnds checks that the agent restores a dependent that a new local connection has begun to share. The agent had
-// deleted it before seeing that connection, because its last other parent had ended on another host.
+// TestSharedAsItEnds checks that the agent restores a dependent that a new local connection has
+// begun to share. The agent had deleted it before seeing that connection, because its last other
+// parent had ended on another host.
 func TestSharedAsItEnds(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -87,8 +89,8 @@ func TestSharedAsItEnds(t *testing.T) {
 	}
 }
 
-// TestRemovedElementStaysAway checks that the agent restores no dependent that the program has rewritten, or that was deleted
-// long before the new connection began.
+// TestRemovedElementStaysAway checks that the agent restores no dependent that the program has
+// rewritten, or that was deleted long before the new connection began.
 func TestRemovedElementStaysAway(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -118,8 +120,8 @@ func TestRemovedElementStaysAway(t *testing.T) {
 	}
 }
 
-// TestRestoreLosesToNewConnection checks that a restored dependent loses to the owner's write that gives the key to another
-// client, even if that write is still in flight.
+// TestRestoreLosesToNewConnection checks that a restored dependent loses to the owner's write that
+// gives the key to another client, even if that write is still in flight.
 func TestRestoreLosesToNewConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -143,7 +145,8 @@ func TestRestoreLosesToNewConnection(t *testing.T) {
 	})
 }
 
-// TestReceiverRestoresNothing checks that a map that only receives brings no element back to the host that has deleted it.
+// TestReceiverRestoresNothing checks that a map that only receives brings no element back to the
+// host that has deleted it.
 func TestReceiverRestoresNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,9 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// subsets is the feature for MapOptions.Only, which replicates only the elements that match a condition. The others are private
-// to their host. But a dependent must be replicated with its parent, even if it does not match. So subsets runs holders, which
-// exempt such elements from the condition: one for each map with Only, and one for each link to such a map.
+// subsets is the feature for MapOptions.Only, which replicates only the elements that match a
+// condition. The others are private to their host. But a dependent must be replicated with its
+// parent, even if it does not match. So subsets runs holders, which exempt such elements from the
+// condition: one for each map with Only, and one for each link to such a map.
 type subsets struct {
 	host    feature.Host
 	links   *linkFollower
@@ -18,9 +19,10 @@ type subsets struct {
 	current bool // current is false if the holders must be rebuilt, as after a change of maps or links.
 }
 
-// holder exempts elements of the map "to" from the condition of MapOptions.Only, for as long as an entry of the map "from" needs
-// them. A holder for a link exempts the dependents of this member's parents. In a holder without a link, "from" and "to" are the
-// same map. That holder exempts the agent's copies of dependents that other members have replicated.
+// holder exempts elements of the map "to" from the condition of MapOptions.Only, for as long as an
+// entry of the map "from" needs them. A holder for a link exempts the dependents of this member's
+// parents. In a holder without a link, "from" and "to" are the same map. That holder exempts the
+// agent's copies of dependents that other members have replicated.
 type holder struct {
 	*hostmap.Holder
 	from, to *feature.Map
@@ -63,8 +65,8 @@ func (f *subsets) update() []holder {
 		return f.holders
 	}
 	for _, h := range f.holders {
-		// Keep the old exemptions until the new holders exist. Otherwise a running scan could mistake a replicated dependent for
-		// an unreplicated element.
+		// Keep the old exemptions until the new holders exist. Otherwise a running scan could
+		// mistake a replicated dependent for an unreplicated element.
 		defer h.End()
 	}
 	f.holders, f.current = nil, true

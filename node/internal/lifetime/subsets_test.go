@@ -21,9 +21,10 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address: either the address that the
-// hosts share, or the host's own. Only flows of the shared address are replicated; the others are private. Each flow has a
-// dependent with the same key, its track, which is replicated only together with the flow.
+// egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address:
+// either the address that the hosts share, or the host's own. Only flows of the shared address are
+// replicated; the others are private. Each flow has a dependent with the same key, its track, which
+// is replicated only together with the flow.
 type egress struct {
 	*nodetest.Host
 	tracks *fake.Map
@@ -58,7 +59,8 @@ func (h *egress) end(key int) {
 	}
 }
 
-// want checks the values that the tables "flows" and "tracks" have at key. Nil means that the element must be absent.
+// want checks the values that the tables "flows" and "tracks" have at key. Nil means that the
+// element must be absent.
 func (h *egress) want(key int, flow, track []byte) {
 	h.Rig.T.Helper()
 	gotFlow, _ := h.Map.Get(nodetest.Number(key))
@@ -86,8 +88,9 @@ func startEgresses(hosts ...*egress) {
 	nodetest.Pass(5 * time.Second)
 }
 
-// TestOnlyAtRandom checks that each host has the shared connections of all hosts and its own private ones, and nothing else.
-// Hosts use the same keys for private connections, and keys change between the two kinds.
+// TestOnlyAtRandom checks that each host has the shared connections of all hosts and its own
+// private ones, and nothing else. Hosts use the same keys for private connections, and keys change
+// between the two kinds.
 func TestOnlyAtRandom(t *testing.T) {
 	need.Long(t)
 	for seed := range uint64(3) {
@@ -133,8 +136,8 @@ func TestOnlyAtRandom(t *testing.T) {
 	}
 }
 
-// TestOnlyOneKey checks that an entry stays out of the kernel map while a private (unreplicated) element has its key, and that
-// neither host's delete affects the other's element.
+// TestOnlyOneKey checks that an entry stays out of the kernel map while a private (unreplicated)
+// element has its key, and that neither host's delete affects the other's element.
 func TestOnlyOneKey(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -164,8 +167,8 @@ func TestOnlyOneKey(t *testing.T) {
 	})
 }
 
-// TestOnlyFound checks that the dependent of a pre-existing element is shared, and that an old copy does not win over it after a
-// start without state.
+// TestOnlyFound checks that the dependent of a pre-existing element is shared, and that an old copy
+// does not win over it after a start without state.
 func TestOnlyFound(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		first, later := flowOf(nodetest.SharedAddress, 1), flowOf(nodetest.SharedAddress, 2)
@@ -188,8 +191,8 @@ func TestOnlyFound(t *testing.T) {
 	})
 }
 
-// TestOnlyEvicted checks that a replicated element does not count as deleted if unreplicated elements have evicted it from an LRU
-// map.
+// TestOnlyEvicted checks that a replicated element does not count as deleted if unreplicated
+// elements have evicted it from an LRU map.
 func TestOnlyEvicted(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 90}, func(t *testing.T, a, b *egress) {
 		startEgresses(a, b)
@@ -205,7 +208,8 @@ func TestOnlyEvicted(t *testing.T) {
 	})
 }
 
-// TestOnlyReload checks that changing the option "only" deletes nothing, even while just one member has the new condition.
+// TestOnlyReload checks that changing the option "only" deletes nothing, even while just one member
+// has the new condition.
 func TestOnlyReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -230,8 +234,9 @@ func TestOnlyReload(t *testing.T) {
 	})
 }
 
-// TestOnlyRehearsal checks that a rehearsal (a dry run of a failover) counts the keys and the capacity that unreplicated elements
-// have taken. A standby writes no entries, so no refused write reveals these conflicts.
+// TestOnlyRehearsal checks that a rehearsal (a dry run of a failover) counts the keys and the
+// capacity that unreplicated elements have taken. A standby writes no entries, so no refused write
+// reveals these conflicts.
 func TestOnlyRehearsal(t *testing.T) {
 	for firstPrivate, want := range map[int]string{
 		4:   "4 of 6 connections after a takeover; 2 refused flows",
@@ -279,8 +284,8 @@ func TestOnlyRefused(t *testing.T) {
 	}
 }
 
-// TestOnlyCircle checks that a link from a dependent back to its parent's map does not share an element that the condition
-// excludes.
+// TestOnlyCircle checks that a link from a dependent back to its parent's map does not share an
+// element that the condition excludes.
 func TestOnlyCircle(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -300,8 +305,9 @@ func TestOnlyCircle(t *testing.T) {
 	})
 }
 
-// TestOnlyWrongLink checks that the status reports a wrong link, although the dependents' map then has no entry at all. If two
-// links compute the same key for different maps, the status reports nothing as long as one of them works.
+// TestOnlyWrongLink checks that the status reports a wrong link, although the dependents' map then
+// has no entry at all. If two links compute the same key for different maps, the status reports
+// nothing as long as one of them works.
 func TestOnlyWrongLink(t *testing.T) {
 	for keeps, wrong := range map[string]bool{"tracks=value[0:8]": true, "tracks=key[0:8]\nudp=key[0:8]": false} {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, _ *egress) {
@@ -323,8 +329,8 @@ func TestOnlyWrongLink(t *testing.T) {
 	}
 }
 
-// TestOnlyKeptKeyTaken checks that a dependent's entry stays out of the kernel map while an unreplicated element has its key, even
-// after a restart.
+// TestOnlyKeptKeyTaken checks that a dependent's entry stays out of the kernel map while an
+// unreplicated element has its key, even after a restart.
 func TestOnlyKeptKeyTaken(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -353,8 +359,9 @@ func TestOnlyKeptKeyTaken(t *testing.T) {
 	})
 }
 
-// TestOnlyPartnerWrittenAnew lets a standby's program write a dependent just before the takeover. That element must win over the
-// other host's entry for the same key, which the standby has received but not yet written.
+// TestOnlyPartnerWrittenAnew lets a standby's program write a dependent just before the takeover.
+// That element must win over the other host's entry for the same key, which the standby has
+// received but not yet written.
 func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -375,8 +382,8 @@ func TestOnlyPartnerWrittenAnew(t *testing.T) {
 	})
 }
 
-// TestOnlyRefusedAtReload checks that the agent does not mistake its outdated copy of an entry for an unreplicated element of
-// this host, after the kernel has refused to update that copy.
+// TestOnlyRefusedAtReload checks that the agent does not mistake its outdated copy of an entry for
+// an unreplicated element of this host, after the kernel has refused to update that copy.
 func TestOnlyRefusedAtReload(t *testing.T) {
 	need.Long(t)
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
@@ -396,8 +403,8 @@ func TestOnlyRefusedAtReload(t *testing.T) {
 	})
 }
 
-// TestOnlyReloadOnStandby checks that a reload on standby does not share a private element just because an entry with its key
-// waits for the takeover.
+// TestOnlyReloadOnStandby checks that a reload on standby does not share a private element just
+// because an entry with its key waits for the takeover.
 func TestOnlyReloadOnStandby(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
@@ -419,8 +426,8 @@ func TestOnlyReloadOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyTakenOnStandby checks that a standby is unfit to take over while an unreplicated element has the key of an entry. A
-// standby writes no entries, so no refused write reveals the conflict.
+// TestOnlyTakenOnStandby checks that a standby is unfit to take over while an unreplicated element
+// has the key of an entry. A standby writes no entries, so no refused write reveals the conflict.
 func TestOnlyTakenOnStandby(t *testing.T) {
 	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 		b.Config.Maps[0].Apply, b.Config.Maps[1].Apply = node.ApplyTakeover, node.ApplyTakeover
@@ -436,9 +443,10 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 	})
 }
 
-// TestOnlyDeleteWaitsAtRestart restarts or reloads an agent while it delays the delete of a dependent's copy. Afterwards the agent
-// must not mistake the copy for an unreplicated element of this host. If an unreplicated element has replaced the copy meanwhile,
-// the agent must not replicate that element.
+// TestOnlyDeleteWaitsAtRestart restarts or reloads an agent while it delays the delete of a
+// dependent's copy. Afterwards the agent must not mistake the copy for an unreplicated element of
+// this host. If an unreplicated element has replaced the copy meanwhile, the agent must not
+// replicate that element.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

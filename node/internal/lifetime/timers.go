@@ -11,15 +11,17 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs start a bpf_timer when they insert an element, and the timer deletes the element. A host without the packets of a
-// connection must not delete it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. The timer
-// runs again when the packets reach this host:
+// Some programs start a bpf_timer when they insert an element, and the timer deletes the element. A
+// host without the packets of a connection must not delete it. So with MapOptions.Timer, the agent
+// stops the timer of each element that it writes. The timer runs again when the packets reach this
+// host:
 //
 //   - when a program of this host starts the timer, which timers.poll sees during a scan,
 //   - when a program of this host changes the element in place,
 //   - with ApplyTakeover, when this host carries all traffic.
 //
-// The kernel knows which timers run, so nothing has to be remembered. What a timer does is in mapwatch.Timers.
+// The kernel knows which timers run, so nothing has to be remembered. What a timer does is in
+// mapwatch.Timers.
 
 // timers is the feature that runs each bpf_timer only on the host that has the packets.
 type timers struct {
@@ -31,16 +33,17 @@ type timers struct {
 func (f *timers) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(f.follow)
 	on.LookingUp.Add(func(m *feature.Map, keys []string) {
-		// Checking whether a timer runs marks its element in an LRU map as used, which delays eviction. That does no harm here:
-		// of these keys, poll checks only those whose delete is pending, and they are deleted unless they are in use.
+		// Checking whether a timer runs marks its element in an LRU map as used, which delays
+		// eviction. That does no harm here: of these keys, poll checks only those whose delete is
+		// pending, and they are deleted unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
 	on.Scanning.Add(f.scanning)
 	on.Fault.Add(f.fault)
 }
 
-// scanning returns the hooks that check, during a scan, which stopped timers a program has started again. Such a timer shows that
-// the connection's packets reach this host.
+// scanning returns the hooks that check, during a scan, which stopped timers a program has started
+// again. Such a timer shows that the connection's packets reach this host.
 func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 	t := m.Translation().ManagedTimers()
 	if t == nil {
@@ -76,8 +79,9 @@ func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 	return hooks
 }
 
-// follow stops or starts the timers of the elements that the agent has just written, and starts those of the elements that
-// packets use on this host. If the kernel has no memory for a timer, a later call tries again.
+// follow stops or starts the timers of the elements that the agent has just written, and starts
+// those of the elements that packets use on this host. If the kernel has no memory for a timer, a
+// later call tries again.
 func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	t := m.Translation().ManagedTimers()
 	if t == nil {
@@ -108,10 +112,12 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	for _, own := range fields.HostKeysOf(m.State.Store, r.Used) {
 		t.Due[string(own)] = true
 	}
-	// An element is adopted if it belonged to another host and is now in use here, so its timer may be stopped. This is unrelated
-	// to the adopted dependents of references.go, whose reference counts the agent corrects.
+	// An element is adopted if it belonged to another host and is now in use here, so its timer may
+	// be stopped. This is unrelated to the adopted dependents of references.go, whose reference
+	// counts the agent corrects.
 	if adopted := fields.HostKeysOf(m.State.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
-		// Restart can fail only for elements that had no timer. Queue the elements, so that Start tries again below.
+		// Restart can fail only for elements that had no timer. Queue the elements, so that Start
+		// tries again below.
 		for _, own := range adopted {
 			t.Due[string(own)] = true
 		}
@@ -138,9 +144,10 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	}
 }
 
-// poll finds out which of the given elements have a running timer, and reports those to the map as in use on this host. It
-// checks only the elements that Conns.AsksTimer selects, such as copies of other hosts' elements. The function armed is a
-// further filter: it gets a key in host form, as programs see it, and returns false if the element need not be checked.
+// poll finds out which of the given elements have a running timer, and reports those to the map as
+// in use on this host. It checks only the elements that Conns.AsksTimer selects, such as copies of
+// other hosts' elements. The function armed is a further filter: it gets a key in host form, as
+// programs see it, and returns false if the element need not be checked.
 func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
 	fields := m.Translation()
 	t := fields.ManagedTimers()

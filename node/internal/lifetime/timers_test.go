@@ -16,8 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestAdoptedTimers checks that flows from another host time out on the host that now gets their packets, and then end
-// everywhere. No host ends a flow whose packets reach another host.
+// TestAdoptedTimers checks that flows from another host time out on the host that now gets their
+// packets, and then end everywhere. No host ends a flow whose packets reach another host.
 func TestAdoptedTimers(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -59,9 +59,9 @@ func TestAdoptedTimers(t *testing.T) {
 	})
 }
 
-// TestOnlyTimersShowUse uses a connection whose packets change only its timer, and whose timer callback deletes both halves. The
-// connection must survive a failover and moves between hosts, also to a host whose agent is down or cut off. It must end after
-// its last packet.
+// TestOnlyTimersShowUse uses a connection whose packets change only its timer, and whose timer
+// callback deletes both halves. The connection must survive a failover and moves between hosts,
+// also to a host whose agent is down or cut off. It must end after its last packet.
 func TestOnlyTimersShowUse(t *testing.T) {
 	need.Long(t)
 	for name, flows := range map[string]node.MapOptions{
@@ -132,8 +132,9 @@ func beginTimed(t *testing.T, h *nodetest.NAT) {
 	}
 }
 
-// TestLateNewsOfAMove sends one packet of a connection to another host, and a later packet to the owner. The owner learns of the
-// first packet only after the second. The connection must live at least one timeout after the last packet, and at most two.
+// TestLateNewsOfAMove sends one packet of a connection to another host, and a later packet to the
+// owner. The owner learns of the first packet only after the second. The connection must live at
+// least one timeout after the last packet, and at most two.
 func TestLateNewsOfAMove(t *testing.T) {
 	need.Long(t)
 	for _, cut := range []bool{true, false} {
@@ -169,8 +170,8 @@ func TestLateNewsOfAMove(t *testing.T) {
 	}
 }
 
-// TestFirstStartLeavesTimers checks that a connection that is older than the agent keeps its program's callback, and does not
-// expire while that timer runs.
+// TestFirstStartLeavesTimers checks that a connection that is older than the agent keeps its
+// program's callback, and does not expire while that timer runs.
 func TestFirstStartLeavesTimers(t *testing.T) {
 	for _, seconds := range []int{0, 200} {
 		synctest.Test(t, func(t *testing.T) {
@@ -194,8 +195,8 @@ func TestFirstStartLeavesTimers(t *testing.T) {
 	}
 }
 
-// TestTakeoverStartsTimers checks that a takeover starts the timers of all flows. The new host has all traffic, so a flow without
-// a packet there is idle.
+// TestTakeoverStartsTimers checks that a takeover starts the timers of all flows. The new host has
+// all traffic, so a flow without a packet there is idle.
 func TestTakeoverStartsTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -258,8 +259,8 @@ func TestTimerRefused(t *testing.T) {
 	}
 }
 
-// TestTimerOfKept checks that the option timer is refused on a dependent map. Packets do not change a dependent, so its timer
-// would delete it while in use.
+// TestTimerOfKept checks that the option timer is refused on a dependent map. Packets do not change
+// a dependent, so its timer would delete it while in use.
 func TestTimerOfKept(t *testing.T) {
 	c := node.DefaultConfig()
 	c.Node = "n"

@@ -13,7 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestEvictedAreBoundedForUpdates checks that the store stays bounded even on a member that sends no deletes (events=update).
+// TestEvictedAreBoundedForUpdates checks that the store stays bounded even on a member that sends
+// no deletes (events=update).
 func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 12, simnet.Link{Delay: time.Millisecond})
@@ -35,8 +36,9 @@ func TestEvictedAreBoundedForUpdates(t *testing.T) {
 	})
 }
 
-// TestEvictDeleteThatDoesNotGoOut checks that evict=delete is refused for a map whose deletes are not sent. In a map that only
-// receives, the agent would keep rewriting the elements that the kernel keeps evicting.
+// TestEvictDeleteThatDoesNotGoOut checks that evict=delete is refused for a map whose deletes are
+// not sent. In a map that only receives, the agent would keep rewriting the elements that the
+// kernel keeps evicting.
 func TestEvictDeleteThatDoesNotGoOut(t *testing.T) {
 	for _, o := range []node.MapOptions{{Direction: node.DirectionReceive, Evict: node.EvictDelete}, {Events: node.EventsUpdate, Evict: node.EvictDelete}} {
 		c := node.DefaultConfig()
@@ -47,8 +49,8 @@ func TestEvictDeleteThatDoesNotGoOut(t *testing.T) {
 	}
 }
 
-// TestEvictLocal checks that an element that one member evicts stays on the others. The agent does not restore it until a program
-// writes it again.
+// TestEvictLocal checks that an element that one member evicts stays on the others. The agent does
+// not restore it until a program writes it again.
 func TestEvictLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -108,8 +110,8 @@ func TestEvictDelete(t *testing.T) {
 	})
 }
 
-// TestEvictedAreBounded checks that the store stays bounded under endless inserts, and that the entry evicted first is deleted
-// first.
+// TestEvictedAreBounded checks that the store stays bounded under endless inserts, and that the
+// entry evicted first is deleted first.
 func TestEvictedAreBounded(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -137,8 +139,9 @@ func TestEvictedAreBounded(t *testing.T) {
 	})
 }
 
-// TestDrainedLRU checks that the keys of a BPF_MAP_LOOKUP_AND_DELETE_BATCH, which the kernel hook reports without naming them,
-// count as deleted and not as evicted. Elements evicted earlier stay on other hosts.
+// TestDrainedLRU checks that the keys of a BPF_MAP_LOOKUP_AND_DELETE_BATCH, which the kernel hook
+// reports without naming them, count as deleted and not as evicted. Elements evicted earlier stay
+// on other hosts.
 func TestDrainedLRU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 4, simnet.Link{Delay: time.Millisecond})
@@ -188,7 +191,8 @@ func TestLostEvictions(t *testing.T) {
 	})
 }
 
-// TestEvictedSurviveRestart checks that evicted entries are neither deleted nor rewritten after a restart.
+// TestEvictedSurviveRestart checks that evicted entries are neither deleted nor rewritten after a
+// restart.
 func TestEvictedSurviveRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 6, simnet.Link{Delay: time.Millisecond})
@@ -216,8 +220,9 @@ func TestEvictedSurviveRestart(t *testing.T) {
 	})
 }
 
-// TestUnseenDeleteOfLRU checks that a key that vanishes without a record counts as deleted if the LRU map has never been full
-// enough to evict, and as evicted otherwise. The test covers capture by scan, and restarts.
+// TestUnseenDeleteOfLRU checks that a key that vanishes without a record counts as deleted if the
+// LRU map has never been full enough to evict, and as evicted otherwise. The test covers capture by
+// scan, and restarts.
 func TestUnseenDeleteOfLRU(t *testing.T) {
 	const evictsFrom = 80
 	for _, c := range []struct {
@@ -298,8 +303,9 @@ func TestUnseenDeleteOfLRU(t *testing.T) {
 	}
 }
 
-// TestEvictedThenEmptied restarts a member whose map has evicted a few elements, and is almost empty because programs have
-// deleted most others. The state directory does not say which entries were evicted, so the restart must delete no entry.
+// TestEvictedThenEmptied restarts a member whose map has evicted a few elements, and is almost
+// empty because programs have deleted most others. The state directory does not say which entries
+// were evicted, so the restart must delete no entry.
 func TestEvictedThenEmptied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 9, simnet.Link{Delay: time.Millisecond})

@@ -23,8 +23,8 @@ func (c *caches) wantValue(key, value int, hosts ...*nodetest.Host) {
 	}
 }
 
-// TestRestartWithKeptElement restarts an agent whose kernel map still has an element whose entry was dropped from the store. The
-// agent must not mistake that element for a change during the downtime.
+// TestRestartWithKeptElement restarts an agent whose kernel map still has an element whose entry was
+// dropped from the store. The agent must not mistake that element for a change during the downtime.
 func TestRestartWithKeptElement(t *testing.T) {
 	need.Long(t)
 	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
@@ -65,8 +65,8 @@ func TestRestartWithKeptElement(t *testing.T) {
 	}
 }
 
-// TestNoRenewalOverUnseenWrite lets one host only look elements up during a partition, while the other host writes or deletes
-// them. The lookups must not undo those changes when the partition heals.
+// TestNoRenewalOverUnseenWrite lets one host only look elements up during a partition, while the other
+// host writes or deletes them. The lookups must not undo those changes when the partition heals.
 func TestNoRenewalOverUnseenWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -94,8 +94,8 @@ func TestNoRenewalOverUnseenWrite(t *testing.T) {
 	})
 }
 
-// TestUnrecordedDeleteStays checks that the agent does not restore a deleted element just because other flows have come and gone.
-// Without hooks, a delete in a full map looks like an eviction.
+// TestUnrecordedDeleteStays checks that the agent does not restore a deleted element just because
+// other flows have come and gone. Without hooks, a delete in a full map looks like an eviction.
 func TestUnrecordedDeleteStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -124,8 +124,9 @@ func TestUnrecordedDeleteStays(t *testing.T) {
 	})
 }
 
-// TestReturnToNewHost stops a host's agent, and lets another member drop the entries of that host's flows. When the agent
-// returns, its only peer is a new member, which joined after the drops and whose map is not full. The host must keep its flows.
+// TestReturnToNewHost stops a host's agent, and lets another member drop the entries of that host's
+// flows. When the agent returns, its only peer is a new member, which joined after the drops and
+// whose map is not full. The host must keep its flows.
 func TestReturnToNewHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -157,8 +158,8 @@ func TestReturnToNewHost(t *testing.T) {
 	})
 }
 
-// TestSmallCacheBesideNewLargeOne checks that a member with a small map drops no entries while it does not know the map size of a
-// new member.
+// TestSmallCacheBesideNewLargeOne checks that a member with a small map drops no entries while it
+// does not know the map size of a new member.
 func TestSmallCacheBesideNewLargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -175,7 +176,8 @@ func TestSmallCacheBesideNewLargeOne(t *testing.T) {
 	})
 }
 
-// TestDropOfEntriesOfOneScan checks that the entries of one scan are not all dropped together, although they have one wall time.
+// TestDropOfEntriesOfOneScan checks that the entries of one scan are not all dropped together,
+// although they have one wall time.
 func TestDropOfEntriesOfOneScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -196,7 +198,8 @@ func TestDropOfEntriesOfOneScan(t *testing.T) {
 	})
 }
 
-// hashFallback starts one more host whose program looks for the flows of others in a map that cannot evict.
+// hashFallback starts one more host whose program looks for the flows of others in a map that
+// cannot evict.
 func (c *caches) hashFallback() (*nodetest.Host, *fake.Map) {
 	l := c.host(nodetest.LRUEntries)
 	shape := mapwatch.Shape{Target: nodetest.OthersPin, Type: mapwatch.TypeHash, KeyBytes: len(nodetest.Number(0)), ValueBytes: len(nodetest.Number(0)), MaxEntries: nodetest.LRUEntries}
@@ -207,8 +210,8 @@ func (c *caches) hashFallback() (*nodetest.Host, *fake.Map) {
 	return l, fallback
 }
 
-// TestHashFallbackAfterFailover checks that a dead host's flows stay in a fallback map of type hash. The agent cannot tell which
-// elements of such a map programs still look up.
+// TestHashFallbackAfterFailover checks that a dead host's flows stay in a fallback map of type
+// hash. The agent cannot tell which elements of such a map programs still look up.
 func TestHashFallbackAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -225,8 +228,8 @@ func TestHashFallbackAfterFailover(t *testing.T) {
 	})
 }
 
-// TestHashFallbackGetsRoom checks that the agent deletes a flow from a hash fallback map if the flow's original host evicted it
-// long ago. An element that a program has changed must stay.
+// TestHashFallbackGetsRoom checks that the agent deletes a flow from a hash fallback map if the
+// flow's original host evicted it long ago. An element that a program has changed must stay.
 func TestHashFallbackGetsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -245,8 +248,8 @@ func TestHashFallbackGetsRoom(t *testing.T) {
 	})
 }
 
-// TestPortsOfLongLivedFlows checks that the standby never frees the port of a connection that is still in the active host's
-// kernel map, even if long-lived connections fill most of that map.
+// TestPortsOfLongLivedFlows checks that the standby never frees the port of a connection that is
+// still in the active host's kernel map, even if long-lived connections fill most of that map.
 func TestPortsOfLongLivedFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -286,8 +289,8 @@ func TestPortsOfLongLivedFlows(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlowsBesideDeadMember checks that flows in use reach the living members while the cluster still waits for a dead
-// member.
+// TestLongLivedFlowsBesideDeadMember checks that flows in use reach the living members while the
+// cluster still waits for a dead member.
 func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -328,8 +331,8 @@ func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 	})
 }
 
-// TestWriteOfDroppedKeyWhileDown checks that a key is replicated if a program inserts it again after its entry was dropped, while
-// no agent runs.
+// TestWriteOfDroppedKeyWhileDown checks that a key is replicated if a program inserts it again
+// after its entry was dropped, while no agent runs.
 func TestWriteOfDroppedKeyWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestTakeoverIntoSmallCache checks that a takeover reports the elements that the LRU map has kept. Evictions are an error only
-// if the map is smaller than that of another member.
+// TestTakeoverIntoSmallCache checks that a takeover reports the elements that the LRU map has kept.
+// Evictions are an error only if the map is smaller than that of another member.
 func TestTakeoverIntoSmallCache(t *testing.T) {
 	for name, c := range map[string]struct {
 		activeSize int
@@ -38,9 +38,9 @@ func TestTakeoverIntoSmallCache(t *testing.T) {
 	}
 }
 
-// TestTakeoverKeepsLatest lets a takeover write more entries than the LRU map holds, so the kernel evicts the oldest. The agent
-// must not conclude that a program deleted them while the host was on standby. It would then write them again, and so evict
-// connections that the other host had.
+// TestTakeoverKeepsLatest lets a takeover write more entries than the LRU map holds, so the kernel
+// evicts the oldest. The agent must not conclude that a program deleted them while the host was on
+// standby. It would then write them again, and so evict connections that the other host had.
 func TestTakeoverKeepsLatest(t *testing.T) {
 	for _, capture := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(capture), func(t *testing.T) {
@@ -57,8 +57,8 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 				nodetest.Pass(time.Minute)
 				r.wantLatest(standby, nodetest.LRUEntries)
 
-				// The elements of the first takeover keep their LRU position in a second takeover. So the test expects only four
-				// fifths of the map to hold the latest flows.
+				// The elements of the first takeover keep their LRU position in a second takeover.
+				// So the test expects only four fifths of the map to hold the latest flows.
 				if _, err := standby.SetRole(t.Context(), node.RoleStandby); err != nil {
 					t.Fatal(err)
 				}
@@ -72,8 +72,8 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 	}
 }
 
-// TestTakeoverAfterCleanupOfFullCache empties the full LRU map of a standby, and lets that host take over before any scan has
-// noticed. The takeover must restore even the oldest elements.
+// TestTakeoverAfterCleanupOfFullCache empties the full LRU map of a standby, and lets that host
+// take over before any scan has noticed. The takeover must restore even the oldest elements.
 func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newCaches(t)
@@ -100,8 +100,9 @@ func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
 	})
 }
 
-// TestHandoverOfLongLivedFlow hands over a flow that programs look up but never rewrite. The flow must stay in the new host's LRU
-// map, although new flows fill that map several times before the traffic moves.
+// TestHandoverOfLongLivedFlow hands over a flow that programs look up but never rewrite. The flow
+// must stay in the new host's LRU map, although new flows fill that map several times before the
+// traffic moves.
 func TestHandoverOfLongLivedFlow(t *testing.T) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		c := newCaches(t)

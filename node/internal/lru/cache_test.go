@@ -43,7 +43,8 @@ func (c *caches) join(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// see writes new flows into a host's kernel map. After every ten flows, it calls each of the given functions.
+// see writes new flows into a host's kernel map. After every ten flows, it calls each of the given
+// functions.
 func (c *caches) see(l *nodetest.Host, flows int, meanwhile ...func()) {
 	for range flows / 10 {
 		for range 10 {
@@ -68,7 +69,8 @@ func (c *caches) wantLatest(l *nodetest.Host, flows int) {
 	}
 }
 
-// wantAtRest fails unless all stores are equal and within the bound, and nothing is sent or written any more.
+// wantAtRest fails unless all stores are equal and within the bound, and nothing is sent or written
+// any more.
 func (c *caches) wantAtRest(maxEntries int) {
 	c.T.Helper()
 	nodetest.Pass(15 * time.Second)
@@ -86,7 +88,8 @@ func (c *caches) wantAtRest(maxEntries int) {
 	}
 	for _, n := range c.Members {
 		s := n.MapStatus(c.T)
-		// kept counts the elements that are still in the kernel map although their entries were dropped. Each needs a tombstone.
+		// kept counts the elements that are still in the kernel map although their entries were
+		// dropped. Each needs a tombstone.
 		kept := max(0, n.Map.Len()-(s.Entries-s.Evicted))
 		if s.Entries+s.Tombstones-kept > 2*maxEntries || s.Digest != c.Members[0].MapStatus(c.T).Digest {
 			c.T.Errorf("%s has %d entries and %d tombstones, digest %s", n.Name, s.Entries, s.Tombstones, s.Digest)
@@ -94,8 +97,8 @@ func (c *caches) wantAtRest(maxEntries int) {
 	}
 }
 
-// TestCachesOfPastHosts lets hosts join, see flows, and leave or crash. The stores must stay within their bound, and a new host
-// must get the latest flows.
+// TestCachesOfPastHosts lets hosts join, see flows, and leave or crash. The stores must stay within
+// their bound, and a new host must get the latest flows.
 func TestCachesOfPastHosts(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -123,8 +126,8 @@ func TestCachesOfPastHosts(t *testing.T) {
 	}
 }
 
-// TestFullCacheStaysInSync checks that no host ever reports missing entries while flows arrive, and that its agent writes each
-// entry once.
+// TestFullCacheStaysInSync checks that no host ever reports missing entries while flows arrive, and
+// that its agent writes each entry once.
 func TestFullCacheStaysInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -140,8 +143,8 @@ func TestFullCacheStaysInSync(t *testing.T) {
 	})
 }
 
-// TestRehearseFullCache checks that a rehearsal (a dry run of a failover) does not count entries that are too old for any map as
-// lost connections.
+// TestRehearseFullCache checks that a rehearsal (a dry run of a failover) does not count entries
+// that are too old for any map as lost connections.
 func TestRehearseFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -160,8 +163,8 @@ func TestRehearseFullCache(t *testing.T) {
 	})
 }
 
-// TestRecentEvictionIsMissed checks that a host is not in sync after its full map has evicted a recent entry. The host is in sync
-// again once enough newer flows have arrived.
+// TestRecentEvictionIsMissed checks that a host is not in sync after its full map has evicted a
+// recent entry. The host is in sync again once enough newer flows have arrived.
 func TestRecentEvictionIsMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -176,8 +179,8 @@ func TestRecentEvictionIsMissed(t *testing.T) {
 	})
 }
 
-// TestLongLivedFlow checks that a flow stays in all kernel maps as long as one host looks it up, even if another host wrote it.
-// Once the flow is idle, it is evicted like any other.
+// TestLongLivedFlow checks that a flow stays in all kernel maps as long as one host looks it up,
+// even if another host wrote it. Once the flow is idle, it is evicted like any other.
 func TestLongLivedFlow(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -210,8 +213,8 @@ func TestLongLivedFlow(t *testing.T) {
 	}
 }
 
-// TestDropDeletesNoElement checks that a send-only host keeps its elements when the other members drop their entries, and that
-// its scans do not publish them again.
+// TestDropDeletesNoElement checks that a send-only host keeps its elements when the other members
+// drop their entries, and that its scans do not publish them again.
 func TestDropDeletesNoElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCaches(t)
@@ -235,8 +238,9 @@ func TestDropDeletesNoElement(t *testing.T) {
 	})
 }
 
-// TestReturnAfterDrops stops a host's agent, while the other members drop the entries of its flows and free the tombstones. After
-// the agent returns, the host must keep its flows, and a flow that is in use must reach the other members again.
+// TestReturnAfterDrops stops a host's agent, while the other members drop the entries of its flows
+// and free the tombstones. After the agent returns, the host must keep its flows, and a flow that
+// is in use must reach the other members again.
 func TestReturnAfterDrops(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -269,8 +273,9 @@ func TestReturnAfterDrops(t *testing.T) {
 	})
 }
 
-// TestCachesOfTwoSizes checks that the stores keep as many entries as the larger of two maps holds. Once those entries do not fit
-// into the smaller map, its host is not in sync, whether or not that host is on standby.
+// TestCachesOfTwoSizes checks that the stores keep as many entries as the larger of two maps holds.
+// Once those entries do not fit into the smaller map, its host is not in sync, whether or not that
+// host is on standby.
 func TestCachesOfTwoSizes(t *testing.T) {
 	need.Long(t)
 	for apply, reason := range map[node.Apply]string{"": "evicted 200 of the entries", node.ApplyTakeover: "lacks 200 of the entries"} {
@@ -293,8 +298,8 @@ func TestCachesOfTwoSizes(t *testing.T) {
 	}
 }
 
-// TestFullCachesAtFirstStart checks that hosts that start with full maps of different flows converge, although no member knows
-// which flows are recent.
+// TestFullCachesAtFirstStart checks that hosts that start with full maps of different flows
+// converge, although no member knows which flows are recent.
 func TestFullCachesAtFirstStart(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -317,8 +322,9 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 	})
 }
 
-// TestCacheLaws applies random faults to hosts whose programs only insert and look up. Kernel maps may lose elements only by
-// eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit to take over.
+// TestCacheLaws applies random faults to hosts whose programs only insert and look up. Kernel maps
+// may lose elements only by eviction. In the end the stores are equal and within their bound, and a
+// host with the largest map is fit to take over.
 func TestCacheLaws(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -389,9 +395,9 @@ func cacheStory(t *testing.T, random *rand.Rand) {
 	}
 }
 
-// TestCachesOfChangingHosts lets hosts with full maps join, restart, stop and crash, while one host keeps a few connections in
-// use. Kernel maps may lose elements only by eviction, and the stores stay within their bound. Each new host gets the latest
-// flows and those in use.
+// TestCachesOfChangingHosts lets hosts with full maps join, restart, stop and crash, while one host
+// keeps a few connections in use. Kernel maps may lose elements only by eviction, and the stores
+// stay within their bound. Each new host gets the latest flows and those in use.
 func TestCachesOfChangingHosts(t *testing.T) {
 	need.Long(t)
 	stories := uint64(1)

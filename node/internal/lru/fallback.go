@@ -12,10 +12,11 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sweeper is the feature that cleans up the fallback maps, into which the agent writes other hosts' entries (option "into"). It
-// runs once, after the initial sync, and removes what the agent left there before its restart. It deletes each element whose
-// entry is deleted. An element whose entry is unknown or dropped is deleted only if the map cannot evict. In an LRU map such an
-// element stays: the kernel evicts it anyway, and it may be the last copy if the agent has lost its state.
+// sweeper is the feature that cleans up the fallback maps, into which the agent writes other hosts'
+// entries (option "into"). It runs once, after the initial sync, and removes what the agent left
+// there before its restart. It deletes each element whose entry is deleted. An element whose entry
+// is unknown or dropped is deleted only if the map cannot evict. In an LRU map such an element
+// stays: the kernel evicts it anyway, and it may be the last copy if the agent has lost its state.
 type sweeper struct {
 	host  feature.Host
 	swept map[*feature.Map]*hostmap.Copies

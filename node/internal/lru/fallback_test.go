@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// lruFallback starts one more host, whose fallback map for other hosts' flows is an LRU map with room for maxEntries elements.
+// lruFallback starts one more host, whose fallback map for other hosts' flows is an LRU map with
+// room for maxEntries elements.
 func (c *caches) lruFallback(maxEntries int) *nodetest.Host {
 	l := c.host(nodetest.LRUEntries)
 	l.Kernel.AddMap(mapwatch.Shape{Target: nodetest.OthersPin, Type: mapwatch.TypeLRUHash, KeyBytes: len(nodetest.Number(0)), ValueBytes: len(nodetest.Number(0)), MaxEntries: maxEntries})
@@ -26,8 +27,8 @@ func (c *caches) lruFallback(maxEntries int) *nodetest.Host {
 	return l
 }
 
-// TestFallbackCapacity checks that a host is fit to take over as long as its fallback map can hold all elements of the other
-// host's own map.
+// TestFallbackCapacity checks that a host is fit to take over as long as its fallback map can hold
+// all elements of the other host's own map.
 func TestFallbackCapacity(t *testing.T) {
 	need.Long(t)
 	for name, test := range map[string]struct{ fallback, flows, missing int }{
@@ -68,8 +69,8 @@ func TestFallbackCapacity(t *testing.T) {
 	}
 }
 
-// finds waits until a lookup of each key in want returns the wanted value, on every CPU of every Balancer. It fails the test
-// after a minute.
+// finds waits until a lookup of each key in want returns the wanted value, on every CPU of every
+// Balancer. It fails the test after a minute.
 func finds(t *testing.T, all []*nodetest.Balancer, want map[int]int) {
 	t.Helper()
 	wrong := ""
@@ -92,8 +93,8 @@ func finds(t *testing.T, all []*nodetest.Balancer, want map[int]int) {
 	t.Fatalf("not within a minute:\n%s", wrong)
 }
 
-// TestCopies checks that programs with one map for each CPU find the latest value on every CPU of every host. An older value must
-// not reappear after a scan, a restart or a replacement of the maps.
+// TestCopies checks that programs with one map for each CPU find the latest value on every CPU of every
+// host. An older value must not reappear after a scan, a restart or a replacement of the maps.
 func TestCopies(t *testing.T) {
 	need.Long(t)
 	for _, into := range []bool{false, true} {
@@ -152,8 +153,8 @@ func TestCopies(t *testing.T) {
 	}
 }
 
-// TestIntoReplaced checks that a loader can replace a single map that has a fallback map (option "into"), and that the agent
-// captures the changes of the new map.
+// TestIntoReplaced checks that a loader can replace a single map that has a fallback map (option
+// "into"), and that the agent captures the changes of the new map.
 func TestIntoReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -185,8 +186,8 @@ func TestIntoReplaced(t *testing.T) {
 	})
 }
 
-// TestCopiesRandom checks that the last write wins everywhere, whichever CPU and host made it. Agents restart and maps evict
-// elements at random meanwhile.
+// TestCopiesRandom checks that the last write wins everywhere, whichever CPU and host made it.
+// Agents restart and maps evict elements at random meanwhile.
 func TestCopiesRandom(t *testing.T) {
 	need.Long(t)
 	for seed := range nodetest.Seeds(24) {
@@ -249,8 +250,8 @@ func TestCopiesRandom(t *testing.T) {
 	}
 }
 
-// TestCopiesRefused checks that the agent refuses a set of kernel maps that it cannot replicate as a single map. The error must
-// give the reason and a remedy.
+// TestCopiesRefused checks that the agent refuses a set of kernel maps that it cannot replicate as
+// a single map. The error must give the reason and a remedy.
 func TestCopiesRefused(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*nodetest.Balancer)
@@ -290,7 +291,8 @@ func TestCopiesRefused(t *testing.T) {
 	}
 }
 
-// TestCopiesShown checks that Node.Entry reports an element as present in the kernel even if only the fallback map has it.
+// TestCopiesShown checks that Node.Entry reports an element as present in the kernel even if only
+// the fallback map has it.
 func TestCopiesShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -312,8 +314,8 @@ func TestCopiesShown(t *testing.T) {
 	})
 }
 
-// TestRecordedCopyIsOverwritten checks that the agent overwrites an outdated element in one CPU's map, even if only a kernel
-// hook's record, and no scan, has shown that this map has the key.
+// TestRecordedCopyIsOverwritten checks that the agent overwrites an outdated element in one CPU's
+// map, even if only a kernel hook's record, and no scan, has shown that this map has the key.
 func TestRecordedCopyIsOverwritten(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -28,8 +28,8 @@ func (m *Mount) ReadMark() string {
 	return m.disk.mark
 }
 
-// SetMark stands in for the BPF file system, where an agent notes that its saved state is outdated. No fault of the Disk affects
-// it.
+// SetMark stands in for the BPF file system, where an agent notes that its saved state is outdated.
+// No fault of the Disk affects it.
 func (m *Mount) SetMark(text string) error {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()

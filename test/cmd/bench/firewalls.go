@@ -64,7 +64,8 @@ func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
 	return replicator{active.command.Process, status.Maps[0].Capture}, nil
 }
 
-// attachFirewall attaches the programs in the current namespace, and returns their map as an agent's target.
+// attachFirewall attaches the programs in the current namespace, and returns their map as an
+// agent's target.
 func attachFirewall(t *topology) (target string, err error) {
 	var objects firewallObjects
 	if err := loadFirewallObjects(&objects, nil); err != nil {

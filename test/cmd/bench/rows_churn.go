@@ -27,8 +27,8 @@ type churn struct {
 
 func (c churn) live() uint64 { return c.rate * uint64(c.life/time.Second) }
 
-// run calls open at the rate, with the numbers of the next connections. Each second it calls arrived with the
-// last connection that began churnLag ago, or was to.
+// run calls open at the rate, with the numbers of the next connections. Each second it calls
+// arrived with the last connection that began churnLag ago, or was to.
 func (c churn) run(open func(first, end uint64) error, arrived func(connection uint64) (bool, error)) error {
 	due := func(after time.Duration) uint64 { return uint64(after.Seconds() * float64(c.rate)) }
 	began, opened, checked := now(), uint64(0), churnLag

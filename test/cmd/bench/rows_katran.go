@@ -24,7 +24,8 @@ type (
 	katranValue struct{ Server, Time uint64 }
 )
 
-// katranRow measures new connections of a load balancer that has a map and a fallback map for each core.
+// katranRow measures new connections of a load balancer that has a map and a fallback map for each
+// core.
 func katranRow(b *bench) (lines []line, err error) {
 	connections, rounds := b.entries/katranShare, flowRounds
 	if b.entries < fullEntries {
@@ -53,7 +54,8 @@ func katranRow(b *bench) (lines []line, err error) {
 	return lines, nil
 }
 
-// katranCarrier opens connections on the first host, and returns the CPU that it takes to bring them into all fallback maps.
+// katranCarrier opens connections on the first host, and returns the CPU that it takes to bring
+// them into all fallback maps.
 type katranCarrier func(hosts *[2]katranHost, connections int) (time.Duration, error)
 
 // carryKatran runs a carrier between two new hosts, and checks its result.
@@ -77,7 +79,8 @@ func carryKatran(cores, connections int, carry katranCarrier) (cpu time.Duration
 	return cpu, nil
 }
 
-// bareKatran reads the cores' maps of the first host once, and writes all fallback maps in batches. It looks no key up.
+// bareKatran reads the cores' maps of the first host once, and writes all fallback maps in batches.
+// It looks no key up.
 func bareKatran(hosts *[2]katranHost, connections int) (time.Duration, error) {
 	if err := hosts[0].connect(connections); err != nil {
 		return 0, err

@@ -23,7 +23,8 @@ const (
 	latencyChanges = 1000                  // about one in a hundred is late, so the p99 of fewer is chance
 	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
 
-	// The kernel takes as long for the bare pipe as for conntrackd. So the agents' own work comes on top.
+	// The kernel takes as long for the bare pipe as for conntrackd. So the agents' own work comes
+	// on top.
 	latencyGoal = 1.25
 	busyGoal    = 3 * time.Millisecond
 )
@@ -142,7 +143,8 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	return all, nil
 }
 
-// installedAgents starts two agents as they are installed: with state directories in folder, and a keyring.
+// installedAgents starts two agents as they are installed: with state directories in folder, and a
+// keyring.
 func installedAgents(folder string) (*flow, error) {
 	f, err := newFlow(latencyChanges)
 	if err != nil {
@@ -166,8 +168,8 @@ func installedAgents(folder string) (*flow, error) {
 // latencies are the results of rows latency and busy.
 type latencies struct{ agents, installed, pipe, conntrackd carried }
 
-// latencies measures single changes while so many other processes compute. If there are any, the installed
-// agents have real-time priority.
+// latencies measures single changes while so many other processes compute. If there are any, the
+// installed agents have real-time priority.
 func (b *bench) latencies(computing int) (l latencies, err error) {
 	p, a, err := b.flows()
 	if err != nil {

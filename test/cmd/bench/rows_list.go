@@ -28,8 +28,8 @@ func (a *Agent) Serve(_ None, address *string) error {
 	return nil
 }
 
-// listRow sends a list of IPv6 addresses to one agent, as 'mapgossip load' does, and waits until the other host's
-// kernel map has them. The yardstick writes the same keys to one map.
+// listRow sends a list of IPv6 addresses to one agent, as 'mapgossip load' does, and waits until
+// the other host's kernel map has them. The yardstick writes the same keys to one map.
 func listRow(b *bench) (_ []line, err error) {
 	f, err := newFlow(b.entries)
 	if err != nil {

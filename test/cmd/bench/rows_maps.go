@@ -24,7 +24,8 @@ type scansCost struct {
 	delay float64       // The slowest map takes this many seconds to notice a change of a value.
 }
 
-// mapsRow measures an agent that scans many maps each second, while a program changes one value of each map as often.
+// mapsRow measures an agent that scans many maps each second, while a program changes one value of
+// each map as often.
 func mapsRow(*bench) ([]line, error) {
 	few, err := scanMaps(20)
 	if err != nil {
@@ -84,7 +85,8 @@ func scanMaps(count int) (cost scansCost, err error) {
 		time.Sleep(time.Second)
 		return nil
 	}
-	// The advisor samples the first scans of each map, and then audits all maps once. That work ends, so it is not measured.
+	// The advisor samples the first scans of each map, and then audits all maps once. That work
+	// ends, so it is not measured.
 	sampled := func(m node.MapStatus) bool { return m.Counters.Scans <= advisor.SampledScans+2 }
 	for len(s.Maps) == 0 || slices.ContainsFunc(s.Maps, sampled) {
 		if err := errors.Join(write(), agent.call("Agent.Status", None{}, &s)); err != nil {

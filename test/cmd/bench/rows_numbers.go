@@ -14,8 +14,9 @@ import (
 
 const tableRows = 1 << 16
 
-// numbersRow compares new entries that have two numbers with those that have a time. Each number selects a row of its own
-// table, and the two hosts number the rows differently. The CPU includes the reads of the tables.
+// numbersRow compares new entries that have two numbers with those that have a time. Each number
+// selects a row of its own table, and the two hosts number the rows differently. The CPU includes
+// the reads of the tables.
 func numbersRow(b *bench) (_ []line, err error) {
 	var numbers [2]string // the fields of the writer and of the reader
 	for i := range 4 {
@@ -45,7 +46,8 @@ func numbersRow(b *bench) (_ []line, err error) {
 	}}, nil
 }
 
-// newTable returns a hash map of servers by number. step, which is odd, says in which order they have their numbers.
+// newTable returns a hash map of servers by number. step, which is odd, says in which order they
+// have their numbers.
 func newTable(step uint32) (*ebpf.Map, ebpf.MapID, error) {
 	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: "table", Type: ebpf.Hash, KeySize: 4, ValueSize: 12, MaxEntries: tableRows})
 	if err != nil {

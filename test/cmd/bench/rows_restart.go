@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// restartRow compares the peak memory of an agent that restores its state with that of the run which saved the state.
+// restartRow compares the peak memory of an agent that restores its state with that of the run
+// which saved the state.
 func restartRow(b *bench) (lines []line, err error) {
 	for _, c := range []struct {
 		what   string
@@ -39,7 +40,8 @@ type runCost struct {
 	cpu       time.Duration
 }
 
-// restart runs an agent twice on one full map and one state directory. The first run ends with that many writes.
+// restart runs an agent twice on one full map and one state directory. The first run ends with that
+// many writes.
 func restart(entries, writes uint64) (before, after runCost, err error) {
 	m, err := newKernelMap(entries)
 	if err != nil {
@@ -61,7 +63,8 @@ func restart(entries, writes uint64) (before, after runCost, err error) {
 	return before, after, err
 }
 
-// runWithState runs an agent in a new process until it has scanned its map and saved a snapshot, and then makes the writes.
+// runWithState runs an agent in a new process until it has scanned its map and saved a snapshot,
+// and then makes the writes.
 func runWithState(args AgentArgs, writes Writes) (cost runCost, err error) {
 	p, err := startProcess()
 	if err != nil {

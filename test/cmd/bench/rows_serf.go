@@ -20,7 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/lab"
 )
 
-// A rollout starts rolloutBatch members, pauses for a second, and goes on until rolloutSize members run.
+// A rollout starts rolloutBatch members, pauses for a second, and goes on until rolloutSize members
+// run.
 const rolloutSize, rolloutBatch = 150, 10
 
 // rolloutCost is what all members of a rollout cost.
@@ -30,7 +31,8 @@ type rolloutCost struct {
 	idle   float64       // idle is the later load of one member, in percent of a core.
 }
 
-// serfRow compares a rollout of agents with one of serf, which has the same membership protocol and no data.
+// serfRow compares a rollout of agents with one of serf, which has the same membership protocol and
+// no data.
 func serfRow(*bench) ([]line, error) {
 	serf, err := rollOutSerf()
 	if err != nil {

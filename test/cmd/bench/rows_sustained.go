@@ -18,8 +18,8 @@ const (
 	sustainedFrom  = 20_000 // connections a second
 )
 
-// sustainedRow finds the highest rate of connections that two agents carry for minutes, and likewise two conntrackd.
-// The load takes its CPU from the same cores.
+// sustainedRow finds the highest rate of connections that two agents carry for minutes, and
+// likewise two conntrackd. The load takes its CPU from the same cores.
 func sustainedRow(b *bench) ([]line, error) {
 	agents, err := highestRate(func(rate uint64, length time.Duration) error {
 		cost, err := b.carry(churn{rate, churnLife, length}, &AgentArgs{Driven: true, ScanInterval: usualScans})
@@ -41,7 +41,8 @@ func sustainedRow(b *bench) ([]line, error) {
 	}}, nil
 }
 
-// highestRate doubles the rate while short trials succeed. It then takes three quarters of the rate until a long run does.
+// highestRate doubles the rate while short trials succeed. It then takes three quarters of the rate
+// until a long run does.
 func highestRate(try func(rate uint64, length time.Duration) error) (uint64, error) {
 	for rate, length := uint64(sustainedFrom), sustainedTrial; ; {
 		switch err := try(rate, length); {
@@ -56,8 +57,8 @@ func highestRate(try func(rate uint64, length time.Duration) error) (uint64, err
 	}
 }
 
-// track passes flows through two conntrackd. They time out after a second, because the size of the kernel's table
-// is a setting of the whole machine.
+// track passes flows through two conntrackd. They time out after a second, because the size of the
+// kernel's table is a setting of the whole machine.
 func track(rate uint64, length time.Duration) error {
 	t, err := startTracking()
 	defer t.close()

@@ -43,7 +43,8 @@ func writersRow(*bench) ([]line, error) {
 	}}, nil
 }
 
-// writers lets so many hosts renew a shared list in turn. It fails unless all kernel maps end with the same entries.
+// writers lets so many hosts renew a shared list in turn. It fails unless all kernel maps end with
+// the same entries.
 func writers(hosts int) (c changeCost, err error) {
 	var all []*process
 	var maps []*kernelMap
@@ -102,7 +103,8 @@ func writers(hosts int) (c changeCost, err error) {
 	return c, nil
 }
 
-// totalCost returns the CPU time of the processes so far, and the traffic on this network namespace's loopback.
+// totalCost returns the CPU time of the processes so far, and the traffic on this network
+// namespace's loopback.
 func totalCost(all []*process) (c changeCost, err error) {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {

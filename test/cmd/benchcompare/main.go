@@ -1,8 +1,10 @@
-// Command benchcompare shows whether this source tree is slower than an earlier commit, by default the last release.
+// Command benchcompare shows whether this source tree is slower than an earlier commit, by default
+// the last release.
 //
-// It builds test/cmd/bench of both trees, runs the chosen rows of each in turns, and prints each ratio to its yardstick with
-// the spread over the turns. Each tree is measured by its own benchmark, so a row is comparable only while its method stays.
-// Run it as root, from the top of the source tree, on an otherwise idle machine.
+// It builds test/cmd/bench of both trees, runs the chosen rows of each in turns, and prints each
+// ratio to its yardstick with the spread over the turns. Each tree is measured by its own
+// benchmark, so a row is comparable only while its method stays. Run it as root, from the top of
+// the source tree, on an otherwise idle machine.
 package main
 
 import (
@@ -76,7 +78,8 @@ type tree struct {
 	ratios                ratios
 }
 
-// measure runs the benchmark once, and shows its table on stderr. It keeps the ratios of a run in which other rows fail.
+// measure runs the benchmark once, and shows its table on stderr. It keeps the ratios of a run in
+// which other rows fail.
 func (t *tree) measure(ctx context.Context, rows string) error {
 	var table bytes.Buffer
 	c := command(ctx, t.source, t.program, "-run", rows)

@@ -23,7 +23,8 @@ type line struct {
 // columnGap separates the columns of the table. Single spaces occur inside a column.
 var columnGap = regexp.MustCompile(`  +`)
 
-// add adds the ratios from the table of one run. Its columns are: what, result, yardstick, ratio, goal and verdict.
+// add adds the ratios from the table of one run. Its columns are: what, result, yardstick, ratio,
+// goal and verdict.
 func (r *ratios) add(table string) {
 	above := "" // An indented line belongs to the line above, and its own name can occur under several of those.
 	for text := range strings.Lines(table) {
@@ -75,7 +76,8 @@ func (l *line) String() string {
 	return fmt.Sprintf("%.2f (%.2f to %.2f)", l.median(), l.least(), l.most())
 }
 
-// change says how the ratio differs from that of the base. It claims a difference only if the two spreads do not overlap.
+// change says how the ratio differs from that of the base. It claims a difference only if the two
+// spreads do not overlap.
 func change(base, this *line) string {
 	switch {
 	case base == nil || this == nil:

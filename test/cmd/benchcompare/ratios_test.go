@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// measured returns a tree whose runs gave these ratios for the lines "steady" and "slower", and one run of a line of its own.
+// measured returns a tree whose runs gave these ratios for the lines "steady" and "slower", and one
+// run of a line of its own.
 func measured(name string, runs ...[2]float64) *tree {
 	t := &tree{name: name}
 	for _, r := range runs {

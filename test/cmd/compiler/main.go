@@ -1,8 +1,9 @@
 // Command compiler prints a folder with the programs clang-14 and llvm-strip-14, for 'make generate'.
 //
-// The committed BPF objects depend on the versions of clang, of libbpf's headers and of the kernel's headers. This
-// command takes all three from Debian 12, so that each machine generates the same bytes. It unpacks the packages
-// once into $XDG_CACHE_HOME/mapgossip/clang-14, and installs nothing. It needs apt-get and Debian's archive keys.
+// The committed BPF objects depend on the versions of clang, of libbpf's headers and of the
+// kernel's headers. This command takes all three from Debian 12, so that each machine generates the
+// same bytes. It unpacks the packages once into $XDG_CACHE_HOME/mapgossip/clang-14, and installs
+// nothing. It needs apt-get and Debian's archive keys.
 package main
 
 import (
@@ -16,7 +17,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/lab/kernels"
 )
 
-// packages are the two programs, the headers, and the programs' libraries, except for those of C and C++.
+// packages are the two programs, the headers, and the programs' libraries, except for those of C
+// and C++.
 const packages = `clang-14 llvm-14 libclang-common-14-dev libbpf-dev linux-libc-dev
 	libclang-cpp14 libllvm14 libedit2 libbsd0 libmd0 libffi8 libtinfo6 libxml2 libicu72 liblzma5 zlib1g libz3-4`
 

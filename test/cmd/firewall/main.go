@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command firewall stands for a user's program in the Kubernetes test. It loads the stateful firewall of package bench.
+// Command firewall stands for a user's program in the Kubernetes test. It loads the stateful
+// firewall of package bench.
 //
 //	firewall [-pin PATH] [-delay DURATION] [INSIDE OUTSIDE]  load /firewall.o, and attach it to two interfaces
 //	firewall -serve ADDRESS                                   echo what clients send

@@ -27,11 +27,12 @@ const capturePackage = "mapwatch/internal/capture"
 
 const conformanceTest = "TestHostConformanceByHooks"
 
-// gateRunTests is the number of tests in one run of suiteGate. With short runs, its guests end at about the same time.
+// gateRunTests is the number of tests in one run of suiteGate. With short runs, its guests end at
+// about the same time.
 const gateRunTests = 3
 
-// gateSamples are the subtests that suiteGate runs of tests that repeat their work for each map type and
-// capture mode, as patterns of -test.run.
+// gateSamples are the subtests that suiteGate runs of tests that repeat their work for each map
+// type and capture mode, as patterns of -test.run.
 var gateSamples = map[string]string{
 	conformanceTest:            `^fexit$/Captured$|^Upto|^Own|^Failures|^Shortcut|^PinsKill|^PinsUnreleased/^hash$`,
 	"TestCatcherAccounting":    `^hash$`,
@@ -99,7 +100,8 @@ func sample(pkg string, tests []string) testRun {
 
 var testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
 
-// guestTests returns the tests in a folder that only guests run. A new one is thus in the gate by itself.
+// guestTests returns the tests in a folder that only guests run. A new one is thus in the gate by
+// itself.
 func guestTests(folder string) ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(folder, "*_guest_test.go"))
 	if err != nil {
@@ -121,7 +123,8 @@ func guestTests(folder string) ([]string, error) {
 	return tests, nil
 }
 
-// verify returns an error unless the output of -test.v shows that the run has tested what it was meant to.
+// verify returns an error unless the output of -test.v shows that the run has tested what it was
+// meant to.
 func (r testRun) verify(output string) error {
 	if strings.Contains(output, "--- SKIP") {
 		return fmt.Errorf("a test of %s was skipped", r.pkg)

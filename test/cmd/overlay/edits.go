@@ -21,7 +21,8 @@ func edits() []edit {
 		{"runtime/proc.go", "func main(", "", "exactInit()"},
 		{"runtime/synctest.go", "func synctestRun(", "", "exactRestart()"},
 
-		// Maps, hash/maphash and math/rand draw from rand. A new thread must not, because threads start at any time.
+		// Maps, hash/maphash and math/rand draw from rand. A new thread must not, because threads
+		// start at any time.
 		{"runtime/rand.go", "func rand(", "", "if exact.on { return exactRand() }"},
 		{"runtime/rand.go", "func mrandinit(", " rand()", " bootstrapRand()"},
 
@@ -30,12 +31,14 @@ func edits() []edit {
 		{"runtime/alg.go", "func alginit(", "bootstrapRand()", "exactMix(uint64(i + 1))"},
 		{"runtime/alg.go", "func initAlgAES(", "bootstrapRand()", "exactMix(uint64(i + 1))"},
 
-		// The seed orders select cases, timers of the same instant, and goroutines that become runnable.
+		// The seed orders select cases, timers of the same instant, and goroutines that become
+		// runnable.
 		{"runtime/select.go", "func selectgo(", "cheaprandn(", "randn("},
 		{"runtime/time.go", "func (t *timer) maybeAdd(", "cheaprand()", "rand32()"},
 		{"runtime/proc.go", "func runqput(", "", "if exact.on && next && gp.bubble != nil { next = exactRand()&1 == 0 }"},
 
-		// A select arms the timers of its channels in the order of their addresses. Their age replaces the address.
+		// A select arms the timers of its channels in the order of their addresses. Their age
+		// replaces the address.
 		{"runtime/chan.go", "type hchan ", "\n}", "; serial uintptr\n}"},
 		{"runtime/chan.go", "func makechan(", "return c", "if exact.on { exact.channels++; c.serial = exact.channels }; return c"},
 		{"runtime/select.go", "func (c *hchan) sortkey(", "", "if c.serial != 0 { return c.serial }"},
@@ -47,7 +50,8 @@ func edits() []edit {
 		// The advisor skips a read if earlier reads took much CPU time, so that clock is unavailable.
 		{"syscall/syscall_linux.go", "func Syscall(", "", "if exact && trap == SYS_CLOCK_GETTIME && a1 == threadClock { return 0, 0, ENOSYS }"},
 
-		// Without a collector, every allocation touches new memory. Huge pages save most of the page faults.
+		// Without a collector, every allocation touches new memory. Huge pages save most of the
+		// page faults.
 		{"runtime/mem.go", "func sysMap(", "\n}", "; if exact.on { sysHugePage(v, n) }\n}"},
 
 		// A context keeps its children in a map of pointers.
@@ -58,7 +62,8 @@ func edits() []edit {
 	}
 }
 
-// apply returns the edited source. It relies on gofmt, which ends a declaration with a brace in the first column.
+// apply returns the edited source. It relies on gofmt, which ends a declaration with a brace in the
+// first column.
 func (e edit) apply(source string) (string, error) {
 	before, rest, _ := strings.Cut(source, "\n"+e.decl)
 	body, after, found := strings.Cut(rest, "\n}")

@@ -8,8 +8,8 @@
 // MAPGOSSIP_EXACT is set. With that variable, GOMAXPROCS=1 and GOGC=off, the variable's text
 // decides the order of goroutines, timers, select cases and map iteration in a synctest bubble.
 //
-// HAZARD: addresses still vary. A run does not repeat if it prints a pointer, or depends on the order of
-// a map that has held more than eight pointers as keys.
+// HAZARD: addresses still vary. A run does not repeat if it prints a pointer, or depends on the
+// order of a map that has held more than eight pointers as keys.
 package main
 
 import (

@@ -20,7 +20,8 @@ type question struct {
 	Settings        []string // an obstacle has them only in its text
 }
 
-// gist returns the verdict with the kinds and maps of its reasons. Two rehearsals agree if their gists are equal.
+// gist returns the verdict with the kinds and maps of its reasons. Two rehearsals agree if their
+// gists are equal.
 func (r rehearsal) gist() string {
 	var reasons []string
 	for _, o := range r.Obstacles {
@@ -33,7 +34,8 @@ func (r rehearsal) gist() string {
 	return fmt.Sprintf("%s (%s)", r.Verdict, strings.Join(slices.Compact(reasons), ", "))
 }
 
-// disagreement returns an error with the number of rehearsals for each gist, unless all rehearsals agree.
+// disagreement returns an error with the number of rehearsals for each gist, unless all rehearsals
+// agree.
 func disagreement(all []rehearsal) error {
 	counts := make(map[string]int)
 	for _, r := range all {
@@ -49,8 +51,9 @@ func disagreement(all []rehearsal) error {
 	return fmt.Errorf("the rehearsals disagree: %s", strings.Join(parts, "; "))
 }
 
-// answered returns a configuration with the first answer to each question, as an operator gives it who does not know the
-// program's source. It also returns how many lines it has added. A question without a line stays open.
+// answered returns a configuration with the first answer to each question, as an operator gives it
+// who does not know the program's source. It also returns how many lines it has added. A question
+// without a line stays open.
 func answered(text string, r rehearsal) (changed string, answers int, err error) {
 	c, err := parse(text)
 	if err != nil {

@@ -52,8 +52,9 @@ func (c config) find(name string) *item {
 // removal is a configuration without one line.
 type removal struct{ line, config string }
 
-// removals returns at most so many configurations that lack one line of text each. They take turns between translated fields,
-// whole maps, options and other fields. The lines of local are no candidates: they change nothing that an agent does.
+// removals returns at most so many configurations that lack one line of text each. They take turns
+// between translated fields, whole maps, options and other fields. The lines of local are no
+// candidates: they change nothing that an agent does.
 func removals(text string, most int) (chosen []removal) {
 	var translated, whole, options, others []removal
 	c, _ := parse(text) // agents have taken it

@@ -1,29 +1,33 @@
-// Command programs measures suggest and rehearse with programs that people run, on two hosts of which the first dies:
+// Command programs measures suggest and rehearse with programs that people run, on two hosts of
+// which the first dies:
 //
 //	go run ./test/cmd/programs -objects DIR [PROGRAM…]
 //
-// DIR has their BPF objects, built from the sources of their authors: see test/cmd/replay, which knows how each is
-// loaded and used, and 'replay list' for the names. Without PROGRAM, all that DIR has are tried.
+// DIR has their BPF objects, built from the sources of their authors: see test/cmd/replay, which
+// knows how each is loaded and used, and 'replay list' for the names. Without PROGRAM, all that DIR
+// has are tried.
 //
-// In a run, both hosts load the program and start an agent. Connections begin at the active host, half of them before the
-// agents start. The standby is asked "mapgossip rehearse". Then the active host loses power, and the standby gets the next
-// packet of each connection. The hosts have been up for different times, and their interfaces have other indexes.
+// In a run, both hosts load the program and start an agent. Connections begin at the active host,
+// half of them before the agents start. The standby is asked "mapgossip rehearse". Then the active
+// host loses power, and the standby gets the next packet of each connection. The hosts have been up
+// for different times, and their interfaces have other indexes.
 //
-// Only the maps that the program's own loader pins have pins, and the agents have the capabilities of the systemd unit.
-// Commands run as root. If the hosts share a kernel, each agent gets its host's IDs in place of name: targets (targets.go).
+// Only the maps that the program's own loader pins have pins, and the agents have the capabilities
+// of the systemd unit. Commands run as root. If the hosts share a kernel, each agent gets its
+// host's IDs in place of name: targets (targets.go).
 //
 // Each program has these runs:
 //
 //   - With the unchanged output of "mapgossip suggest", in each of the variants.
-//   - If rehearse did not say yes, with the first answer to each of its questions (answers.go). Each answer must pass
-//     "agent --check" and a reload of the running agents.
-//   - If the answers led to yes, with newly loaded maps and agents that start with the answers. Elements from before the
-//     reload could hide a wrong answer.
+//   - If rehearse did not say yes, with the first answer to each of its questions (answers.go).
+//     Each answer must pass "agent --check" and a reload of the running agents.
+//   - If the answers led to yes, with newly loaded maps and agents that start with the answers.
+//     Elements from before the reload could hide a wrong answer.
 //   - With single lines removed from a configuration that got yes and kept all connections.
 //
-// The command prints a row for each program, and the totals. It fails if a run could not be made, if an agent refused an answer,
-// if the rehearsals of one run disagree, or if rehearse said yes and a connection was lost.
-// With MAPGOSSIP_LAB=native, hosts are namespaces, and many runs fit on a machine.
+// The command prints a row for each program, and the totals. It fails if a run could not be made, if an
+// agent refused an answer, if the rehearsals of one run disagree, or if rehearse said yes and a
+// connection was lost. With MAPGOSSIP_LAB=native, hosts are namespaces, and many runs fit on a machine.
 package main
 
 import (
@@ -170,7 +174,8 @@ func (m *measurement) run(ctx context.Context, names []string) (err error) {
 	return summarize(os.Stdout, names, m.variants, m.results)
 }
 
-// files builds the programs once for all pairs, and returns what hosts need beside those of package stage.
+// files builds the programs once for all pairs, and returns what hosts need beside those of package
+// stage.
 func (m *measurement) files(ctx context.Context, folder string) (map[string]string, error) {
 	if os.Getenv(agenttest.ProgramsVariable) == "" {
 		if _, err := stage.Files(ctx, folder, os.Stderr); err != nil {
@@ -228,7 +233,8 @@ func (m *measurement) program(ctx context.Context, name string, ipv6 bool) {
 	runs.Wait()
 }
 
-// suggest returns the configuration to start from. If suggest has watched traffic, the control run is made, too.
+// suggest returns the configuration to start from. If suggest has watched traffic, the control run
+// is made, too.
 func (m *measurement) suggest(ctx context.Context, name string, quiet bool) (setup, error) {
 	if m.maps != "" {
 		own, err := os.ReadFile(m.maps)

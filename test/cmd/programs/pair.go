@@ -138,8 +138,8 @@ func (c process) end() {
 	_ = c.Wait() // reports that it was killed
 }
 
-// traffic lets connections go on at the active host until during returns, and returns what replay has printed. Half of the
-// connections have begun when during is called, and all when more has returned.
+// traffic lets connections go on at the active host until during returns, and returns what replay has
+// printed. Half of the connections have begun when during is called, and all when more has returned.
 func (p *pair) traffic(ctx context.Context, name string, ipv6 bool, during func(more func() error) error) (string, error) {
 	command := fmt.Sprint("replay traffic ", name, " ", p.connections)
 	if ipv6 {
@@ -180,8 +180,9 @@ func (p *pair) resume(ctx context.Context, name, before string) (o outcome, err 
 	return o, err
 }
 
-// suggest returns what that command prints on the active host, and how the connections go on without agents.
-// The standby loads the program afterwards, so that the names of maps are unique even if the hosts share a kernel.
+// suggest returns what that command prints on the active host, and how the connections go on
+// without agents. The standby loads the program afterwards, so that the names of maps are unique
+// even if the hosts share a kernel.
 func (p *pair) suggest(ctx context.Context, name string, quiet bool) (s setup, alone outcome, err error) {
 	p.setUptimes(variant{standbyOlder: quiet})
 	var text string
@@ -250,8 +251,8 @@ func (p *pair) failover(ctx context.Context, r *result) error {
 	return err
 }
 
-// rehearse asks the standby. If the run is one with answers, it first reloads the agents with these until no question is left.
-// The rehearsals of the last configuration must agree.
+// rehearse asks the standby. If the run is one with answers, it first reloads the agents with these
+// until no question is left. The rehearsals of the last configuration must agree.
 func (p *pair) rehearse(ctx context.Context, r *result) error {
 	said := ""
 	ask := func() (rehearsal, error) {
@@ -318,7 +319,8 @@ func (p *pair) answer(ctx context.Context, r *result, to rehearsal) (int, error)
 	return lines, nil
 }
 
-// reload changes the configuration of a running agent as the manual says: it checks the file, and then sends SIGHUP.
+// reload changes the configuration of a running agent as the manual says: it checks the file, and
+// then sends SIGHUP.
 func (p *pair) reload(ctx context.Context, host int, t trial) error {
 	const accepted, rejected = "configuration reloaded", "nothing is reloaded"
 	if err := p.writeConfig(ctx, host, t.config); err != nil {
@@ -360,7 +362,8 @@ func (p *pair) writeConfig(ctx context.Context, host int, config string) (err er
 	return p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(config), 0o600)
 }
 
-// agentCommand returns the command that starts an agent with limited capabilities. It is the same on both hosts.
+// agentCommand returns the command that starts an agent with limited capabilities. It is the same
+// on both hosts.
 func (p *pair) agentCommand(t trial) string {
 	return fmt.Sprintf("setpriv --no-new-privs --inh-caps=-all --bounding-set=%s mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture %s --join %s",
 		p.capabilities, p.capture, p.hosts[t.order()[0]].Name())
@@ -398,7 +401,8 @@ func (p *pair) startAgents(ctx context.Context, t trial) (err error) {
 	return errors.Join(p.role(ctx, active, t.config, "takeover"), p.role(ctx, standby, t.config, "standby"))
 }
 
-// serving waits until the agent of a host answers, and knows the first host. Whether the host could take over is for rehearse to say.
+// serving waits until the agent of a host answers, and knows the first host. Whether the host could
+// take over is for rehearse to say.
 func (p *pair) serving(ctx context.Context, host, first int) error {
 	agent := p.agents[host]
 	for deadline := time.Now().Add(patience); ; {

@@ -132,7 +132,8 @@ func count(results []result) (f figures) {
 	return f
 }
 
-// cell returns how many connections went on with the unchanged output of suggest, and when rehearse said yes.
+// cell returns how many connections went on with the unchanged output of suggest, and when rehearse
+// said yes.
 func cell(results []result, program, variant string) string {
 	i := slices.IndexFunc(results, func(r result) bool {
 		return r.program == program && r.name == variant && r.first()
@@ -163,7 +164,8 @@ func cell(results []result, program, variant string) string {
 	return text
 }
 
-// summarize prints the tables. It returns the runs that failed, whose rehearsals disagree, or that got a wrong yes.
+// summarize prints the tables. It returns the runs that failed, whose rehearsals disagree, or that
+// got a wrong yes.
 func summarize(w io.Writer, programs []string, variants []variant, results []result) (faults error) {
 	columns := []string{control}
 	for _, v := range variants {

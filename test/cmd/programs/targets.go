@@ -18,7 +18,8 @@ type loadedMap struct {
 	ID           int
 }
 
-// named finds a map of the program by its kernel name. It fails if no map or several maps have that name.
+// named finds a map of the program by its kernel name. It fails if no map or several maps have that
+// name.
 func (inv inventory) named(name string) (loadedMap, bool) {
 	found := slices.DeleteFunc(slices.Clone(inv.Maps), func(m loadedMap) bool { return m.Name != name })
 	if len(found) != 1 {
@@ -41,8 +42,9 @@ var (
 	innerMaps  = regexp.MustCompile(`[\w/-]+/\*`)
 )
 
-// setupOf reads the output of suggest, which asks for a pin of each map that has neither a pin nor a unique name.
-// If the name is ambiguous only because other hosts share the kernel, the map gets the target name: as on a real host.
+// setupOf reads the output of suggest, which asks for a pin of each map that has neither a pin nor
+// a unique name. If the name is ambiguous only because other hosts share the kernel, the map gets
+// the target name: as on a real host.
 func setupOf(suggested string, inv inventory) setup {
 	s := setup{pins: make(map[string]string)}
 	targets := make(map[string]string) // by pin
@@ -69,8 +71,9 @@ func setupOf(suggested string, inv inventory) setup {
 	return s
 }
 
-// withIDs returns a configuration with one host's IDs in place of its name: targets. Hosts that share a kernel need IDs,
-// because each name then matches a map of every host. Items of local stay, because the agent does not open them.
+// withIDs returns a configuration with one host's IDs in place of its name: targets. Hosts that
+// share a kernel need IDs, because each name then matches a map of every host. Items of local stay,
+// because the agent does not open them.
 func withIDs(text string, inv inventory) (string, error) {
 	c, err := parse(text)
 	if err != nil {
@@ -93,8 +96,9 @@ func withIDs(text string, inv inventory) (string, error) {
 	return c.String(), err
 }
 
-// capabilities returns the bounding set of the systemd unit, as setpriv takes it. The set has CAP_SYS_ADMIN from the unit's
-// drop-in only if the configuration names a map by ID, by name or through a map of maps. folder has the program's pins.
+// capabilities returns the bounding set of the systemd unit, as setpriv takes it. The set has
+// CAP_SYS_ADMIN from the unit's drop-in only if the configuration names a map by ID, by name or
+// through a map of maps. folder has the program's pins.
 func capabilities(text, folder string) (string, error) {
 	const unit = "-all,+bpf,+perfmon"
 	c, err := parse(text)

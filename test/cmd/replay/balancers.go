@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dsrBalancer is juliaouo/XDP-Load-Balancer-with-DSR: it chooses one of two servers, here at random, and counts the connections of
-// each. Its daemon writes their load, with the time.
+// dsrBalancer is juliaouo/XDP-Load-Balancer-with-DSR: it chooses one of two servers, here at
+// random, and counts the connections of each. Its daemon writes their load, with the time.
 func dsrBalancer() program {
 	const random = uint32(1)
 	load := func(h *host) error {
@@ -29,7 +29,8 @@ func dsrBalancer() program {
 	}
 }
 
-// l4Balancer is yeongwonshin/xdp-l4-load-balancer: a connection has the number of its server, and the time of its last packet.
+// l4Balancer is yeongwonshin/xdp-l4-load-balancer: a connection has the number of its server, and
+// the time of its last packet.
 func l4Balancer() program {
 	return program{
 		object: "xdp-l4lb.o", out: "xdp_l4lb", entries: map[string]uint32{"flow_table": 65536},
@@ -45,7 +46,8 @@ func l4Balancer() program {
 	}
 }
 
-// hashBalancer is dorkamotorka/xdp-nat-loadbalancer: a hash chooses the server, and a table leads the answers back.
+// hashBalancer is dorkamotorka/xdp-nat-loadbalancer: a hash chooses the server, and a table leads
+// the answers back.
 func hashBalancer() program {
 	return program{
 		object: "xdp-hash-lb.o", out: "xdp_load_balancer", in: "xdp_load_balancer",
@@ -57,8 +59,9 @@ func hashBalancer() program {
 	}
 }
 
-// scmlb is the balancer of terassyi/seccamp-xdp, a chain of tail calls without types. A connection has the number of its server, an
-// interface and the client's hardware address. The turn of the servers is in global variables.
+// scmlb is the balancer of terassyi/seccamp-xdp, a chain of tail calls without types. A connection
+// has the number of its server, an interface and the client's hardware address. The turn of the
+// servers is in global variables.
 func scmlb() program {
 	return program{
 		object: "scmlb.o", out: "entrypoint", in: "lb_egress",
@@ -77,7 +80,8 @@ func scmlb() program {
 	}
 }
 
-// tcBalancer is Hyunsuk-Bang/tc-loadbalancer: one table for both directions and both versions of IP, and a counter for the turn of the servers.
+// tcBalancer is Hyunsuk-Bang/tc-loadbalancer: one table for both directions and both versions of
+// IP, and a counter for the turn of the servers.
 func tcBalancer() program {
 	return program{
 		object: "tc-lb.o", out: "lb_tc", in: "lb_tc", padded: true,

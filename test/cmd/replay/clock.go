@@ -41,8 +41,8 @@ func later(code asm.Instructions, ahead time.Duration) asm.Instructions {
 	})
 }
 
-// redirecting returns the instructions of a program whose bpf_redirect fails for any interface but one. A test run
-// sends no packet, so the kernel would take any index.
+// redirecting returns the instructions of a program whose bpf_redirect fails for any interface but
+// one. A test run sends no packet, so the kernel would take any index.
 func redirecting(code asm.Instructions, device uint32) asm.Instructions {
 	const invalidFlags = 1 << 20
 	return patched(code, func(i asm.Instruction) asm.Instructions {
@@ -54,7 +54,8 @@ func redirecting(code asm.Instructions, device uint32) asm.Instructions {
 	})
 }
 
-// patched replaces each instruction by what replace returns for it, and corrects the jumps. replace must leave jumps as they are.
+// patched replaces each instruction by what replace returns for it, and corrects the jumps. replace
+// must leave jumps as they are.
 func patched(code asm.Instructions, replace func(asm.Instruction) asm.Instructions) (result asm.Instructions) {
 	// Jumps count in units of 8 bytes.
 	moved := make(map[int]int) // where an instruction was, and is

@@ -9,8 +9,9 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-// autoXDP is the host firewall of Kookiejarz/Auto_XDP: packets to an open port pass if their connection began with a SYN. A value
-// is the time of a recent packet, with a flag in its highest bit. Its daemon deletes by age.
+// autoXDP is the host firewall of Kookiejarz/Auto_XDP: packets to an open port pass if their
+// connection began with a SYN. A value is the time of a recent packet, with a flag in its highest
+// bit. Its daemon deletes by age.
 func autoXDP() program {
 	const halfOpen = 1 << 63
 	return program{
@@ -32,8 +33,9 @@ func autoXDP() program {
 	}
 }
 
-// minecraft is Outfluencer/Minecraft-XDP-eBPF: a connection passes once it has sent a valid login. A bpf_timer ends it when its
-// counter of packets stands still, and another one ends the windows of a limit for SYNs.
+// minecraft is Outfluencer/Minecraft-XDP-eBPF: a connection passes once it has sent a valid login.
+// A bpf_timer ends it when its counter of packets stands still, and another one ends the windows of
+// a limit for SYNs.
 func minecraft() program {
 	const sequence = ethernetBytes + 20 + 4 // where a frame has that number of TCP
 	return program{
@@ -53,8 +55,9 @@ func minecraft() program {
 	}
 }
 
-// zfw is the firewall of netfoundry/zfw, for tc, with masquerading. Its maps have no types, and their keys have the interface. Of the
-// chain of programs for packets that leave, the last one keeps the state.
+// zfw is the firewall of netfoundry/zfw, for tc, with masquerading. Its maps have no types, and
+// their keys have the interface. Of the chain of programs for packets that leave, the last one
+// keeps the state.
 func zfw() program {
 	return program{
 		object: "zfw-egress.o", out: "bpf_sk_splice6", answers: "zfw-ingress.o", in: "bpf_sk_splice",
@@ -69,8 +72,9 @@ func zfw() program {
 	}
 }
 
-// netxfw is the host firewall netxfw/netxfw: a program for tc notes the connections that leave, and one for XDP lets their answers
-// in for an hour after the last packet. Both read their settings from global variables, which they copy from a map now and then.
+// netxfw is the host firewall netxfw/netxfw: a program for tc notes the connections that leave, and
+// one for XDP lets their answers in for an hour after the last packet. Both read their settings
+// from global variables, which they copy from a map now and then.
 func netxfw() program {
 	entries := make(map[string]uint32)
 	for _, name := range []string{"static_blacklist", "dynamic_blacklist"} {
@@ -94,7 +98,8 @@ func netxfw() program {
 	}
 }
 
-// tcpTracker is the firewall of shreeshjha/project-NC, in XDP: it follows the states of TCP, and an element says when it ends.
+// tcpTracker is the firewall of shreeshjha/project-NC, in XDP: it follows the states of TCP, and an
+// element says when it ends.
 func tcpTracker() program {
 	return program{
 		object: "tcp-tracker.o", out: "xdp_conntrack_prog", in: "xdp_conntrack_prog",

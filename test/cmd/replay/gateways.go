@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// eupf is the 5G user plane of edgecomllc/eupf, in XDP. Its daemon writes each session: an element of a hash map, which has
-// the numbers of its rules in three arrays. Each session here has a rate limit, and gets packets from the internet.
+// eupf is the 5G user plane of edgecomllc/eupf, in XDP. Its daemon writes each session: an element
+// of a hash map, which has the numbers of its rules in three arrays. Each session here has a rate
+// limit, and gets packets from the internet.
 func eupf() program {
 	return program{
 		object: "eupf.o", out: "upf_ip_entrypoint_func",
@@ -37,7 +38,8 @@ func eupf() program {
 	}
 }
 
-// katran is the load balancer of facebookincubator/katran, in XDP, with a map of connections for each CPU.
+// katran is the load balancer of facebookincubator/katran, in XDP, with a map of connections for
+// each CPU.
 func katran() program {
 	const ring = 65537 // places for each service
 	return program{
@@ -105,8 +107,8 @@ func ofMany(server string) func(int) flow {
 	}
 }
 
-// scrubber is carl-ship-it/ebpf-ddos-scrubber, in XDP: a connection begins with a SYN cookie, and is in a per-CPU map from then on.
-// Each host has secrets of its own for the cookies.
+// scrubber is carl-ship-it/ebpf-ddos-scrubber, in XDP: a connection begins with a SYN cookie, and
+// is in a per-CPU map from then on. Each host has secrets of its own for the cookies.
 func scrubber() program {
 	const sequence = ethernetBytes + 20 + 4 // where a frame has that number of TCP; the acknowledged one follows
 	entries := map[string]uint32{"events": 65536}

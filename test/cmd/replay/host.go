@@ -32,7 +32,8 @@ type program struct {
 	object string // in /lab/objects
 	pins   pins   // what its loader pins
 
-	// Its programs for packets of clients, and for answers. Without the second, answers take another way.
+	// Its programs for packets of clients, and for answers. Without the second, answers take
+	// another way.
 	out, in string
 	answers string // the object that in is from, if that is another one. Both share the maps of one name
 
@@ -87,7 +88,8 @@ func (p program) read() (*ebpf.CollectionSpec, error) {
 	return spec, nil
 }
 
-// load loads a public program, creates the same pins as its real loader, and writes what its daemon writes at startup.
+// load loads a public program, creates the same pins as its real loader, and writes what its daemon
+// writes at startup.
 func load(name string, p program) error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
@@ -317,7 +319,8 @@ func (h *host) data() byte {
 	return psh | ack
 }
 
-// steer moves this goroutine to the CPU that gets the packets of connection i, as a network card with several queues does.
+// steer moves this goroutine to the CPU that gets the packets of connection i, as a network card
+// with several queues does.
 func (h *host) steer(i int) error {
 	if !h.spread {
 		return nil

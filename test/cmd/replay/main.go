@@ -9,15 +9,16 @@
 //	replay resume bng < before        use them again, here or on another host, and count those that go on
 //	replay unload bng                 remove its pins
 //
-// traffic begins half of the connections at once, and the others after SIGUSR1. With the further argument "ipv6",
-// the others are of IPv6. It writes "begun" to stderr after each half.
+// traffic begins half of the connections at once, and the others after SIGUSR1. With the further
+// argument "ipv6", the others are of IPv6. It writes "begun" to stderr after each half.
 //
 // A connection goes on if its packets leave the program as they left it before: with the same
 // addresses and ports, to the same server, or not dropped, whatever the program does to them.
 // So replay needs to know little of a program: see the table in programs.go.
 //
-// The object files are in /lab/objects, or in $MAPGOSSIP_OBJECTS. /sys/fs/bpf/NAME has only the pins that
-// the program's own loader creates. replay keeps its own pins in a BPF file system that it mounts at /run/replay.
+// The object files are in /lab/objects, or in $MAPGOSSIP_OBJECTS. /sys/fs/bpf/NAME has only the
+// pins that the program's own loader creates. replay keeps its own pins in a BPF file system that
+// it mounts at /run/replay.
 package main
 
 import (

@@ -31,7 +31,8 @@ func TestFrame(t *testing.T) {
 	}
 }
 
-// TestRedirecting: a packet that a program sends to another interface than the host's counts as dropped.
+// TestRedirecting: a packet that a program sends to another interface than the host's counts as
+// dropped.
 func TestRedirecting(t *testing.T) {
 	need.BPF(t)
 	const aborted, redirected = 0, 4

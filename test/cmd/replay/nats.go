@@ -23,8 +23,8 @@ func (h *host) fillQueue(name string, first uint16, count int) error {
 	})
 }
 
-// einat is the NAT of EHfive/einat-ebpf, for tc. It keeps the port of the client if that is free. Keys have the interface, and
-// each connection has a bpf_timer.
+// einat is the NAT of EHfive/einat-ebpf, for tc. It keeps the port of the client if that is free.
+// Keys have the interface, and each connection has a bpf_timer.
 func einat() program {
 	return program{
 		object: "einat.o", out: "egress_snat", in: "ingress_rev_snat",
@@ -38,8 +38,9 @@ func einat() program {
 	}
 }
 
-// natGateway is hyperenju/xdp-natgw: two tables without times, and an array with a number for each protocol that its ports come
-// from. Its object is built for 10.0.0.0/8 inside, and 203.0.113.1 outside.
+// natGateway is hyperenju/xdp-natgw: two tables without times, and an array with a number for each
+// protocol that its ports come from. Its object is built for 10.0.0.0/8 inside, and 203.0.113.1
+// outside.
 func natGateway() program {
 	return program{
 		object: "xdp-natgw.o", out: "xdp_nat_prog", in: "xdp_nat_prog",
@@ -48,8 +49,8 @@ func natGateway() program {
 	}
 }
 
-// natLB is the balancer by least connections of Sambhav05-cmd/XDP-NAT-load-balancer. It takes ports from a queue, and counts the
-// connections of each server.
+// natLB is the balancer by least connections of Sambhav05-cmd/XDP-NAT-load-balancer. It takes ports
+// from a queue, and counts the connections of each server.
 func natLB() program {
 	return program{
 		object: "xdp-nat-lb.o", out: "xdp_load_balancer", in: "xdp_load_balancer", acks: true,
@@ -65,8 +66,8 @@ func natLB() program {
 	}
 }
 
-// netronomeNAT is the NAT for UDP in the branch nat of dcbeckett/bpf-samples, in XDP: one table without types for both directions, with
-// counters, and ports at random.
+// netronomeNAT is the NAT for UDP in the branch nat of dcbeckett/bpf-samples, in XDP: one table
+// without types for both directions, with counters, and ports at random.
 func netronomeNAT() program {
 	return program{
 		object: "netronome-nat.o", out: "nat_prog", in: "nat_prog", entries: map[string]uint32{"nat_flows_map": 65536},
@@ -81,8 +82,9 @@ func netronomeNAT() program {
 	}
 }
 
-// polycubeNAT is pcn-nat of polycube-network/polycube, for tc: two tables without times, and the next port under a lock. Polycube
-// compiles it while it runs. The object has both directions, as the programs egress and ingress.
+// polycubeNAT is pcn-nat of polycube-network/polycube, for tc: two tables without times, and the
+// next port under a lock. Polycube compiles it while it runs. The object has both directions, as
+// the programs egress and ingress.
 func polycubeNAT() program {
 	return program{
 		object: "polycube-nat.o", out: "egress", in: "ingress",
@@ -93,8 +95,9 @@ func polycubeNAT() program {
 	}
 }
 
-// xdpNAT is naoki9911/xdp-nat: maps without types, a table for each direction and protocol, and free ports in queues, which are full
-// here. Its daemon ends a connection after 10 s without packets, and gives the port back.
+// xdpNAT is naoki9911/xdp-nat: maps without types, a table for each direction and protocol, and
+// free ports in queues, which are full here. Its daemon ends a connection after 10 s without
+// packets, and gives the port back.
 func xdpNAT() program {
 	return program{
 		object: "xdp-nat.o", out: "xdp_nat_inner2outer_func", in: "xdp_nat_outer2inner_func", every: time.Second,
@@ -107,8 +110,8 @@ func xdpNAT() program {
 	}
 }
 
-// xdpNATClean ends the connections of a protocol that are idle in both directions. Value: the outer address at 28, its port at 38,
-// the last use at 48.
+// xdpNATClean ends the connections of a protocol that are idle in both directions. Value: the outer
+// address at 28, its port at 38, the last use at 48.
 func xdpNATClean(h *host, protocol string) error {
 	idle := func(value []byte) bool {
 		return int64(now()-binary.NativeEndian.Uint64(value[48:])) >= int64(10*time.Second)
@@ -135,8 +138,9 @@ func xdpNATClean(h *host, protocol string) error {
 	return errors.Join(faults, err)
 }
 
-// goNAT is the NAT for one inner host of terassyi/go-xdp-nat, in XDP: a table of the ports in use, and settings by interface index.
-// It tells the directions by the interface, so the loopback interface stands for the outer one.
+// goNAT is the NAT for one inner host of terassyi/go-xdp-nat, in XDP: a table of the ports in use,
+// and settings by interface index. It tells the directions by the interface, so the loopback
+// interface stands for the outer one.
 func goNAT() program {
 	const outer = uint32(1)
 	return program{

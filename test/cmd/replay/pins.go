@@ -17,12 +17,13 @@ const (
 	// bpffs has a folder for each program, with the pins that the program's own loader creates.
 	bpffs = "/sys/fs/bpf"
 
-	// handles is a second BPF file system, which no command of mapgossip searches. Its pins of all maps and programs
-	// stand in for the file descriptors of the program's daemon.
+	// handles is a second BPF file system, which no command of mapgossip searches. Its pins of all
+	// maps and programs stand in for the file descriptors of the program's daemon.
 	handles = "/run/replay"
 )
 
-// pins says which maps a program's own loader pins. The zero value stands for the maps that the object declares as pinned by name.
+// pins says which maps a program's own loader pins. The zero value stands for the maps that the
+// object declares as pinned by name.
 type pins struct {
 	none   bool     // the loader pins no map
 	all    bool     // the loader pins every map, as bpf_object__pin_maps does
@@ -136,8 +137,9 @@ func (h *host) inventory() (inventory, error) {
 	return inv, err
 }
 
-// suggestArguments returns the folder of the pins if it has the connection tables. Otherwise it returns the function for
-// packets of clients. suggest takes one function, so the maps that only other functions use are further targets.
+// suggestArguments returns the folder of the pins if it has the connection tables. Otherwise it
+// returns the function for packets of clients. suggest takes one function, so the maps that only
+// other functions use are further targets.
 func (h *host) suggestArguments() ([]string, error) {
 	if h.pins.tables {
 		return []string{filepath.Join(bpffs, h.name)}, nil

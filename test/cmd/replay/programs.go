@@ -220,7 +220,8 @@ func sweep(m *ebpf.Map, which func(key, value []byte) bool) error {
 	return nil
 }
 
-// floadBalancer is mkrygeri/fload-balancer, in XDP: it spreads what routers report by UDP, and nothing comes back.
+// floadBalancer is mkrygeri/fload-balancer, in XDP: it spreads what routers report by UDP, and
+// nothing comes back.
 func floadBalancer() program {
 	return program{
 		object: "fload-balancer.o", out: "xdp_load_balancer",
@@ -352,8 +353,9 @@ func ironcore() program {
 	}
 }
 
-// ironcoreClean deletes connections of which neither direction has been used for as long as their values
-// say. Key: version, protocol, two ports, two addresses. Value: port, address, state, timeout, last use.
+// ironcoreClean deletes connections of which neither direction has been used for as long as their
+// values say. Key: version, protocol, two ports, two addresses. Value: port, address, state,
+// timeout, last use.
 func ironcoreClean(out, in *ebpf.Map) error {
 	idle := func(value []byte) bool {
 		seconds := binary.NativeEndian.Uint16(value[22:])
@@ -437,8 +439,8 @@ func nat64() program {
 	}
 }
 
-// xdpForwarding is gamemann/XDP-Forwarding: a port forwarder, with three tables without types. Of 21 ports for each rule it
-// takes one that is free, or else the one that is used least.
+// xdpForwarding is gamemann/XDP-Forwarding: a port forwarder, with three tables without types. Of
+// 21 ports for each rule it takes one that is free, or else the one that is used least.
 func xdpForwarding() program {
 	rule := func(i int) []byte { return []byte{203, 0, 113, byte(1 + i%50)} }
 	return program{

@@ -90,8 +90,8 @@ func failover(n *network, h habits) {
 	}
 }
 
-// detour: one of the two connections of a binding passes b for some time, and then has the agent's timer, which does not count
-// the binding down. It must outlive the other one all the same.
+// detour: one of the two connections of a binding passes b for some time, and then has the agent's
+// timer, which does not count the binding down. It must outlive the other one all the same.
 func detour(n *network, h habits) {
 	t := n.t
 	n.serve()
@@ -119,7 +119,8 @@ func detour(n *network, h habits) {
 	}
 }
 
-// have waits until each gateway has the elements of these connections and no more, in its kernel and in its agent.
+// have waits until each gateway has the elements of these connections and no more, in its kernel
+// and in its agent.
 func (n *network) have(h habits, connections []*connection, gateways ...*gateway) {
 	n.t.Helper()
 	want := [3]int{len(connections), len(connections), 0}

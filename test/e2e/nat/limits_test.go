@@ -102,8 +102,9 @@ func ban(n *network, _ habits) {
 	})
 }
 
-// rate: a client sends one and a half times its limit, so each gateway alone would let all pass. Together
-// they let the limit pass, within 10 %. A busy machine may spoil a stretch; then the next one counts.
+// rate: a client sends one and a half times its limit, so each gateway alone would let all pass.
+// Together they let the limit pass, within 10 %. A busy machine may spoil a stretch; then the next
+// one counts.
 func rate(n *network, _ habits) {
 	const want, offered = limit * stretchSeconds, limit * stretchSeconds * 3 / 2
 	stretch := func() int64 {

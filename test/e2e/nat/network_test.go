@@ -98,7 +98,8 @@ func (n namespace) cable(name string, other namespace, otherName, network string
 //	         │   │   │
 //	         └── b ──┘
 //
-// Their interfaces to the server have other indexes and other names. One name is the altname of the other.
+// Their interfaces to the server have other indexes and other names. One name is the altname of the
+// other.
 type network struct {
 	t              *testing.T
 	client, server namespace

@@ -11,8 +11,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// takeover: one gateway is active, and the other one keeps the connections out of its kernel. The role moves on
-// purpose, and moves back when the active gateway dies. No connection ends, and no port is allocated twice.
+// takeover: one gateway is active, and the other one keeps the connections out of its kernel. The
+// role moves on purpose, and moves back when the active gateway dies. No connection ends, and no
+// port is allocated twice.
 func takeover(n *network, h habits) {
 	t, a, b := n.t, n.a, n.b
 	n.serve()

@@ -23,7 +23,8 @@ import (
 
 const seedName = "seeds.example"
 
-// boot sets a host up once its interface is there, and runs the agent. Its last line is the one command line.
+// boot sets a host up once its interface is there, and runs the agent. Its last line is the one
+// command line.
 const boot = `set -e
 read -r name subnet disk pins
 hostname "$name"
@@ -37,8 +38,8 @@ mount --bind "$pins" pins
 exec ../mapgossip agent --join ` + seedName + ` --map "flows=$PWD/pins/flows" --state-dir disk/state --http "unix:$PWD/disk/http" --capture scan
 `
 
-// pool is the hosts of an autoscaler. Each has a subnet of its own at one router: on one switch, 30 hosts
-// would nearly fill the neighbour table, which all namespaces of a machine share.
+// pool is the hosts of an autoscaler. Each has a subnet of its own at one router: on one switch, 30
+// hosts would nearly fill the neighbour table, which all namespaces of a machine share.
 type pool struct {
 	t        *testing.T
 	dir      string
@@ -98,8 +99,8 @@ func (p *pool) running() []*host {
 	return slices.Clone(p.hosts)
 }
 
-// grow launches hosts with new names and empty disks, all at once. They get the lowest free addresses, which
-// the seed's name lists before their agents start.
+// grow launches hosts with new names and empty disks, all at once. They get the lowest free
+// addresses, which the seed's name lists before their agents start.
 func (p *pool) grow(size int) (added []*host) {
 	all := p.running()
 	for subnet := 1; len(all) < size; subnet++ {

@@ -50,7 +50,8 @@ func TestScale(t *testing.T) {
 	p.awaitInSync()
 }
 
-// write lets the program of one host after the other write or delete one of its keys, until stop is called.
+// write lets the program of one host after the other write or delete one of its keys, until stop is
+// called.
 func (p *pool) write() (stop func()) {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	var writer sync.WaitGroup
@@ -108,7 +109,8 @@ func (p *pool) awaitReady(hosts []*host) {
 	})
 }
 
-// awaitInSync waits until one host after the other says that it is healthy, and in sync with all that run.
+// awaitInSync waits until one host after the other says that it is healthy, and in sync with all
+// that run.
 func (p *pool) awaitInSync() {
 	p.t.Helper()
 	hosts := p.running()
@@ -137,8 +139,8 @@ func (p *pool) awaitInSync() {
 	})
 }
 
-// equal returns nil if all kernel maps are equal, and have the first keys and exactly what the programs of the
-// running hosts have left under their keys. The last writes of a killed host may be lost.
+// equal returns nil if all kernel maps are equal, and have the first keys and exactly what the programs
+// of the running hosts have left under their keys. The last writes of a killed host may be lost.
 func (p *pool) equal() error {
 	hosts := p.running()
 	want, err := hosts[0].elements()

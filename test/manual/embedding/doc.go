@@ -1,2 +1,3 @@
-// Package embedding tests the Go API as docs/embedding.md describes it: on real maps, and without CAP_SYS_ADMIN.
+// Package embedding tests the Go API as docs/embedding.md describes it: on real maps, and without
+// CAP_SYS_ADMIN.
 package embedding

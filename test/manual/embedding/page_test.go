@@ -22,7 +22,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// buildExample builds the page's program into dir. Its two paths become relative, so that members can share a host.
+// buildExample builds the page's program into dir. Its two paths become relative, so that members
+// can share a host.
 func buildExample(t *testing.T, dir string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/embedding.md")
@@ -96,7 +97,8 @@ func wantAgentsConfig(t *testing.T, client mapgossip.Client, dir, target string)
 	}
 }
 
-// TestPageExample runs the program of docs/embedding.md as two members, and operates them with the real commands.
+// TestPageExample runs the program of docs/embedding.md as two members, and operates them with the
+// real commands.
 func TestPageExample(t *testing.T) {
 	need.Long(t)
 	bin := nobodysDir(t)

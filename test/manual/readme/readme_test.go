@@ -34,8 +34,8 @@ func blocks(t *testing.T, language string, want int) (texts []string) {
 	return texts
 }
 
-// run returns the output of a command in the repository's root. A process that outlived the command would hold the
-// pipe open, so a return also shows that the command has cleaned up.
+// run returns the output of a command in the repository's root. A process that outlived the command
+// would hold the pipe open, so a return also shows that the command has cleaned up.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	need.Root(t)

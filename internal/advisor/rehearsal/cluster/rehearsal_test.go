@@ -22,7 +22,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// rehearsed starts two members: a, which has written ten flows, and b, which is to take them over. change and shape apply to b.
+// rehearsed starts two members: a, which has written ten flows, and b, which is to take them over.
+// change and shape apply to b.
 func rehearsed(t *testing.T, change func(*node.Config), shape mapwatch.Shape) (a, b *nodetest.Member) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	a = r.Add()
@@ -39,8 +40,8 @@ func rehearsed(t *testing.T, change func(*node.Config), shape mapwatch.Shape) (a
 	return a, b
 }
 
-// TestRehearse checks that a rehearsal names each reason why a host could not take over, with the number of entries that would be
-// lost.
+// TestRehearse checks that a rehearsal names each reason why a host could not take over, with the
+// number of entries that would be lost.
 func TestRehearse(t *testing.T) {
 	need.Long(t)
 	for _, test := range []struct {
@@ -89,8 +90,8 @@ func TestRehearse(t *testing.T) {
 	}
 }
 
-// TestAddUnnamedFree checks that a command with more privileges than the agent adds the findings from the programs' code, once,
-// and only for the agent's own kernel.
+// TestAddUnnamedFree checks that a command with more privileges than the agent adds the findings
+// from the programs' code, once, and only for the agent's own kernel.
 func TestAddUnnamedFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := rehearsed(t, nil, mapwatch.Shape{})
@@ -149,7 +150,8 @@ func TestRehearseNothing(t *testing.T) {
 				_, b := rehearsed(t, nil, mapwatch.Shape{})
 				happen(t, b)
 				nodetest.Pass(3 * time.Second)
-				// Nothing shows what this unreplicated map is for, so the rehearsal asks about it until it is declared local.
+				// Nothing shows what this unreplicated map is for, so the rehearsal asks about it
+				// until it is declared local.
 				if _, err := b.Kernel.Describe(nodetest.PortsPin); err == nil {
 					nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), "10 of 10 entries; ? unshared ports")
 					c := b.Config()
@@ -164,8 +166,9 @@ func TestRehearseNothing(t *testing.T) {
 	}
 }
 
-// TestRehearseRemoved checks that a rehearsal names the remedy that restores elements which a local program has deleted. A manual
-// scan is no remedy if the agent already undoes such deletes and the program repeats them.
+// TestRehearseRemoved checks that a rehearsal names the remedy that restores elements which a local
+// program has deleted. A manual scan is no remedy if the agent already undoes such deletes and the
+// program repeats them.
 func TestRehearseRemoved(t *testing.T) {
 	for deletes, want := range map[node.Deletes]string{node.DeletesAll: "mapgossip scan flows", node.DeletesNewest: "apply=takeover"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -181,8 +184,8 @@ func TestRehearseRemoved(t *testing.T) {
 	}
 }
 
-// TestRehearseWhom checks that a rehearsal without a name has a line for each other member, and answers an unknown name with the
-// known ones.
+// TestRehearseWhom checks that a rehearsal without a name has a line for each other member, and
+// answers an unknown name with the known ones.
 func TestRehearseWhom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -213,7 +216,8 @@ func TestRehearseWhom(t *testing.T) {
 	})
 }
 
-// TestRehearseRoom checks that the rehearsal counts missing capacity for each other member as if it were the only one to fail.
+// TestRehearseRoom checks that the rehearsal counts missing capacity for each other member as if it
+// were the only one to fail.
 func TestRehearseRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -238,8 +242,9 @@ func TestRehearseRoom(t *testing.T) {
 	})
 }
 
-// TestRehearseAfterMove checks that idle connections count for the new active host, although the former one has written them.
-// Until a handover is complete, they count for the former one. The active host of another map does not matter.
+// TestRehearseAfterMove checks that idle connections count for the new active host, although the
+// former one has written them. Until a handover is complete, they count for the former one. The
+// active host of another map does not matter.
 func TestRehearseAfterMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const members = "n[012]"
@@ -277,7 +282,8 @@ func TestRehearseAfterMove(t *testing.T) {
 	})
 }
 
-// TestRehearseConnections checks that the two elements of a connection count once, and that the connection is lost with either.
+// TestRehearseConnections checks that the two elements of a connection count once, and that the
+// connection is lost with either.
 func TestRehearseConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -295,8 +301,9 @@ func TestRehearseConnections(t *testing.T) {
 	})
 }
 
-// TestRehearseDaemon checks that a rehearsal assumes a user-space daemon behind a map that no program uses, if the map is pinned
-// beside a used one. That does not hold if programs use another map of the same name.
+// TestRehearseDaemon checks that a rehearsal assumes a user-space daemon behind a map that no
+// program uses, if the map is pinned beside a used one. That does not hold if programs use another
+// map of the same name.
 func TestRehearseDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		beside := path.Dir(nodetest.Pin) + "/connections"
@@ -318,8 +325,8 @@ func TestRehearseDaemon(t *testing.T) {
 	})
 }
 
-// TestRehearseKeeps checks that a rehearsal calls keeps wrong if its links repeatedly lead to no element, while the dependent map
-// has an element without a parent.
+// TestRehearseKeeps checks that a rehearsal calls keeps wrong if its links repeatedly lead to no
+// element, while the dependent map has an element without a parent.
 func TestRehearseKeeps(t *testing.T) {
 	for flows, want := range map[uint32]string{1: "2 of 2 connections", 3: "4 of 4 connections; 0 keeps flows"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -342,8 +349,8 @@ func TestRehearseKeeps(t *testing.T) {
 	}
 }
 
-// TestRehearseWithoutMaps checks that a rehearsal also counts connections whose maps have never been on this host, and counts
-// each once if only one map is missing.
+// TestRehearseWithoutMaps checks that a rehearsal also counts connections whose maps have never
+// been on this host, and counts each once if only one map is missing.
 func TestRehearseWithoutMaps(t *testing.T) {
 	for want, pins := range map[string][]string{
 		"0 of 10 connections; 10 map flows":   {nodetest.Pin, nodetest.ReversePin},
@@ -390,8 +397,8 @@ func TestRehearseInterface(t *testing.T) {
 	})
 }
 
-// TestRehearseClocks checks that a rehearsal reports a local clock that is ahead, because timeouts then expire earlier here than
-// on the other host.
+// TestRehearseClocks checks that a rehearsal reports a local clock that is ahead, because timeouts
+// then expire earlier here than on the other host.
 func TestRehearseClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -438,8 +445,8 @@ func TestRehearseLate(t *testing.T) {
 	})
 }
 
-// TestRehearsalsAreTrue lets hosts with random maps, interfaces and roles rehearse the death of another host, and then kills that
-// host. As many connections must survive as the rehearsals predicted.
+// TestRehearsalsAreTrue lets hosts with random maps, interfaces and roles rehearse the death of another
+// host, and then kills that host. As many connections must survive as the rehearsals predicted.
 func TestRehearsalsAreTrue(t *testing.T) {
 	for seed := range nodetest.Seeds(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -520,8 +527,8 @@ func rehearsalIsTrue(t *testing.T, dice *rand.Rand) {
 	}
 }
 
-// TestRehearseUnsaidTime checks that a rehearsal reports an undeclared time field: programs compare it with the clock, but it is
-// copied untranslated. This host has no traffic that would reveal it.
+// TestRehearseUnsaidTime checks that a rehearsal reports an undeclared time field: programs compare
+// it with the clock, but it is copied untranslated. This host has no traffic that would reveal it.
 func TestRehearseUnsaidTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := rehearsed(t, nil, mapwatch.Shape{})
@@ -532,7 +539,8 @@ func TestRehearseUnsaidTime(t *testing.T) {
 	})
 }
 
-// TestSurveyNamesDaemonsMaps checks that another member learns which replicated maps no program uses here.
+// TestSurveyNamesDaemonsMaps checks that another member learns which replicated maps no program
+// uses here.
 func TestSurveyNamesDaemonsMaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})

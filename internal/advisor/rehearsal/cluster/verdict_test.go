@@ -20,7 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// standIn starts two hosts that are prepared alike. It returns the one that is to take over ten flows of n0.
+// standIn starts two hosts that are prepared alike. It returns the one that is to take over ten
+// flows of n0.
 func standIn(t *testing.T, prepare func(*node.Config, *fake.Kernel, *fake.Map)) *nodetest.Member {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	for i := range 2 {
@@ -38,8 +39,8 @@ func standIn(t *testing.T, prepare func(*node.Config, *fake.Kernel, *fake.Map)) 
 	return r.Members[1]
 }
 
-// TestRehearseAgreesWithCheck checks that a fault that --check names, and that can cost connections, keeps the rehearsal from
-// saying yes. The health probes do not change.
+// TestRehearseAgreesWithCheck checks that a fault that --check names, and that can cost
+// connections, keeps the rehearsal from saying yes. The health probes do not change.
 func TestRehearseAgreesWithCheck(t *testing.T) {
 	inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
 	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8}
@@ -92,8 +93,8 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 	}
 }
 
-// TestRehearseMisfit checks that a rehearsal reports a keeps line whose keys do not fit a map that appeared after the start.
-// --check refuses that configuration.
+// TestRehearseMisfit checks that a rehearsal reports a keeps line whose keys do not fit a map that
+// appeared after the start. --check refuses that configuration.
 func TestRehearseMisfit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var kernels []*fake.Kernel
@@ -109,8 +110,8 @@ func TestRehearseMisfit(t *testing.T) {
 	})
 }
 
-// wantAdvice checks that the status of a host has this advice once the agent has run its audit, and that
-// the probes say yes.
+// wantAdvice checks that the status of a host has this advice once the agent has run its audit, and
+// that the probes say yes.
 func wantAdvice(t *testing.T, n *nodetest.Member, want string) {
 	t.Helper()
 	nodetest.Pass(2 * advisor.SampledScans * node.DefaultScanInterval)
@@ -134,7 +135,8 @@ func TestStatusNamesOptions(t *testing.T) {
 	})
 }
 
-// TestUnwritableMap checks that the rehearsal and the status name a frozen map before a write to it has failed.
+// TestUnwritableMap checks that the rehearsal and the status name a frozen map before a write to it
+// has failed.
 func TestUnwritableMap(t *testing.T) {
 	need.Long(t)
 	const outer = nodetest.BalancerDir + "outer"
@@ -160,7 +162,8 @@ func TestUnwritableMap(t *testing.T) {
 	}
 }
 
-// TestRehearseFrozenOnce checks that a rehearsal reports a frozen map once, as the obstacle that counts its entries.
+// TestRehearseFrozenOnce checks that a rehearsal reports a frozen map once, as the obstacle that
+// counts its entries.
 func TestRehearseFrozenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := standIn(t, func(c *node.Config, _ *fake.Kernel, m *fake.Map) {

@@ -10,8 +10,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestChangesInPlace checks that changes of state through a pointer reach the other host long before a scan could find them.
-// Packets change the counters of all connections meanwhile, and those changes are not replicated.
+// TestChangesInPlace checks that changes of state through a pointer reach the other host long
+// before a scan could find them. Packets change the counters of all connections meanwhile, and
+// those changes are not replicated.
 func TestChangesInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flows, changes = 300, 40

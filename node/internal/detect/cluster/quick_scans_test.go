@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestQuickScans checks how often a map is read during 10 s of inserts, and what the agents report. Once the map is idle, it must
-// be read only once a second.
+// TestQuickScans checks how often a map is read during 10 s of inserts, and what the agents report.
+// Once the map is idle, it must be read only once a second.
 func TestQuickScans(t *testing.T) {
 	need.Long(t)
 	const ms = time.Millisecond
@@ -60,8 +60,8 @@ func TestQuickScans(t *testing.T) {
 	}
 }
 
-// TestSearchesInLargeMap checks that a map whose regular scans take the whole share of quick scans still gets them, once it can
-// search for new keys.
+// TestSearchesInLargeMap checks that a map whose regular scans take the whole share of quick scans
+// still gets them, once it can search for new keys.
 func TestSearchesInLargeMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, _ := firewalls(t, mapwatch.ModeScan, mapwatch.Shape{MaxEntries: 1000})
@@ -80,8 +80,9 @@ func TestSearchesInLargeMap(t *testing.T) {
 	})
 }
 
-// TestQuickScansIgnoreOldKeys checks that quick scans ignore old keys. A busy counter is sent only by the regular scans, and a
-// list that is flushed and refilled between two regular scans never shrinks on the other host.
+// TestQuickScansIgnoreOldKeys checks that quick scans ignore old keys. A busy counter is sent only
+// by the regular scans, and a list that is flushed and refilled between two regular scans never
+// shrinks on the other host.
 func TestQuickScansIgnoreOldKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const inserts = 100
@@ -111,8 +112,8 @@ func TestQuickScansIgnoreOldKeys(t *testing.T) {
 	})
 }
 
-// TestReusedPortTravelsWithItsSession gives the port of an ended connection to a new one between two regular scans. The other
-// host must get the port together with the new session.
+// TestReusedPortTravelsWithItsSession gives the port of an ended connection to a new one between
+// two regular scans. The other host must get the port together with the new session.
 func TestReusedPortTravelsWithItsSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := nodetest.IdleConnection(t, func(_ *node.Config, h *nodetest.NAT) { h.Kernel.LimitCapture(mapwatch.ModeScan, "test") })

@@ -62,7 +62,8 @@ func (m searched) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	return m.Map.Scan(ctx, fn)
 }
 
-// firewallHost is a host whose program inserts a connection as synSent, and notes the reply through a pointer.
+// firewallHost is a host whose program inserts a connection as synSent, and notes the reply through
+// a pointer.
 type firewallHost struct {
 	*nodetest.Member
 	reads *readCounter
@@ -107,9 +108,10 @@ func (h firewallHost) open(t *testing.T, first int, length time.Duration) int {
 	return first
 }
 
-// TestCrashUnderTraffic bounds the share of connections that a crash would lose, at 200 new connections a second. At each
-// millisecond, it counts the established connections whose packets the other host would drop. The share is relative to 1,100 open
-// connections, which is what that rate gives if each lasts 5.5 s.
+// TestCrashUnderTraffic bounds the share of connections that a crash would lose, at 200 new
+// connections a second. At each millisecond, it counts the established connections whose packets
+// the other host would drop. The share is relative to 1,100 open connections, which is what that
+// rate gives if each lasts 5.5 s.
 func TestCrashUnderTraffic(t *testing.T) {
 	need.Long(t)
 	const gap, open, warm, length = 5, 1100, 1500, 3500 // The times are in milliseconds.
@@ -157,8 +159,9 @@ func TestCrashUnderTraffic(t *testing.T) {
 	}
 }
 
-// TestUnusualHandshakes checks that both hosts soon see the reply of a handshake in three cases: the reply takes a second, the
-// key is reused, or the reply arrives at another host than the first packet did.
+// TestUnusualHandshakes checks that both hosts soon see the reply of a handshake in three cases:
+// the reply takes a second, the key is reused, or the reply arrives at another host than the first
+// packet did.
 func TestUnusualHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := firewalls(t, mapwatch.ModeFexit, mapwatch.Shape{})

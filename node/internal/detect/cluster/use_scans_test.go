@@ -12,7 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// startUseScans returns two hosts that run a full scan only every ten minutes. Their MapOptions.Refresh is 15 s.
+// startUseScans returns two hosts that run a full scan only every ten minutes. Their
+// MapOptions.Refresh is 15 s.
 func startUseScans(t *testing.T) (a, b *nodetest.Tracker) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	rarely := func(c *node.Config) { c.ScanInterval, c.Maps[0].Expire = 10*time.Minute, time.Hour }
@@ -21,8 +22,8 @@ func startUseScans(t *testing.T) (a, b *nodetest.Tracker) {
 	return a, b
 }
 
-// TestUseScansSendLastPacket checks that the time of a flow's last packet reaches the other host without a full scan, even if the
-// packet came before the entry was due for a refresh.
+// TestUseScansSendLastPacket checks that the time of a flow's last packet reaches the other host
+// without a full scan, even if the packet came before the entry was due for a refresh.
 func TestUseScansSendLastPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flows = 60
@@ -45,8 +46,8 @@ func TestUseScansSendLastPacket(t *testing.T) {
 	})
 }
 
-// TestFullScansBesideUseScans checks that a full scan runs at once if the kernel hooks report lost records, and that a change
-// that they miss without a report is found by the next periodic full scan.
+// TestFullScansBesideUseScans checks that a full scan runs at once if the kernel hooks report lost
+// records, and that a change that they miss without a report is found by the next periodic full scan.
 func TestFullScansBesideUseScans(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
