@@ -28,11 +28,13 @@ TIMEOUT := 60m
 
 # HOOKS=1 runs a suite in a guest whose kernel allows hooks: go doc ./test/agenttest.
 KERNEL ?= 6.12
-WITH_HOOKS := $(filter 1,$(HOOKS))
+WITH_HOOKS := $(filter-out 0,$(HOOKS))
+HOOKS_TARGETS := test test-readme test-everyday soak-everyday soak-nat soak-upgrade
+$(if $(and $(WITH_HOOKS),$(filter-out $(HOOKS_TARGETS),$(MAKECMDGOALS))),$(error HOOKS=1 works only for these targets: $(HOOKS_TARGETS)))
 IN_GUEST = -p 1 -exec '$(GO) run "$(CURDIR)/test/cmd/labrun" -suite -kernel $(KERNEL) -memory 2048 -timeout $(TIMEOUT) --'
 
 # No result comes from Go's cache. Vet is a part of lint. TESTFLAGS are further flags of go test.
-GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) $(if $(WITH_HOOKS),$(IN_GUEST)) $(TESTFLAGS)
+GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) $(if $(WITH_HOOKS),$(IN_GUEST)) $(foreach flag,$(value TESTFLAGS),'$(flag)')
 
 # sudo passes no variable on.
 STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-}

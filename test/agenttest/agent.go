@@ -41,6 +41,7 @@ type Agent struct {
 
 	http     string
 	patience time.Duration
+	timeout  time.Time // of the test binary, if it has one
 }
 
 // Start starts an agent, and kills it when t ends. If t has failed by then, Start shows the agent's
@@ -52,6 +53,9 @@ func Start(t testing.TB, c Config) *Agent {
 		t.Fatalf("start agent %s: %v", c.Name, err)
 	}
 	a := &Agent{Process: p, Name: c.Name, http: c.HTTP, patience: cmp.Or(c.Patience, Patience)}
+	if t, is := t.(*testing.T); is {
+		a.timeout, _ = t.Deadline()
+	}
 	t.Cleanup(func() {
 		if t.Failed() && !a.Ended() && a.Signal(syscall.SIGQUIT) == nil {
 			a.endsWithin(stacksLimit)
@@ -63,6 +67,15 @@ func Start(t testing.TB, c Config) *Agent {
 		}
 	})
 	return a
+}
+
+// limit returns the limit of a wait that begins now. The wait ends before the test binary's timeout,
+// which would end the process without the agents' logs.
+func (a *Agent) limit() time.Duration {
+	if a.timeout.IsZero() {
+		return a.patience
+	}
+	return min(a.patience, time.Until(a.timeout)/2)
 }
 
 // Send sends a signal to the agent, which must still run.
@@ -90,8 +103,8 @@ func (a *Agent) Stop(t testing.TB) {
 // WaitExit waits for the end of the agent, and returns its [ExitCode].
 func (a *Agent) WaitExit(t testing.TB) int {
 	t.Helper()
-	if !a.endsWithin(a.patience) {
-		t.Fatalf("agent %s still runs after %v", a.Name, a.patience)
+	if limit := a.limit(); !a.endsWithin(limit) {
+		t.Fatalf("agent %s still runs after %v", a.Name, limit)
 	}
 	return ExitCode(a.Wait())
 }
@@ -127,7 +140,10 @@ func (a *Agent) WantRunning(t testing.TB) {
 // WaitLog waits until the agent's log contains text.
 func (a *Agent) WaitLog(t testing.TB, text string) {
 	t.Helper()
-	poll.Eventually(t, a.patience, fmt.Sprintf("agent %s logs %q", a.Name, text), func() error {
+	poll.Eventually(t, a.limit(), fmt.Sprintf("agent %s logs %q", a.Name, text), func() error {
+		if a.Ended() && !strings.Contains(a.Log.String(), text) {
+			t.Fatalf("agent %s has ended with code %d, and has not logged %q", a.Name, ExitCode(a.Wait()), text)
+		}
 		return poll.Want(strings.Contains(a.Log.String(), text), "its log lacks the text")
 	})
 }
@@ -135,7 +151,7 @@ func (a *Agent) WaitLog(t testing.TB, text string) {
 // WaitReady waits until /readyz answers 200.
 func (a *Agent) WaitReady(t testing.TB) {
 	t.Helper()
-	poll.Eventually(t, a.patience, "agent "+a.Name+" is ready", func() error {
+	poll.Eventually(t, a.limit(), "agent "+a.Name+" is ready", func() error {
 		a.WantRunning(t)
 		return a.Get("/readyz", new(struct{}))
 	})
@@ -161,7 +177,7 @@ func (a *Agent) Request(path string) (status int, body []byte, err error) {
 		}
 		return a.command.dial(ctx, "tcp", a.http)
 	}
-	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: a.patience}
+	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: a.limit()}
 	response, err := client.Get("http://localhost" + path)
 	if err != nil {
 		return 0, nil, fmt.Errorf("query agent %s: %w", a.Name, err)

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"runtime"
 	"syscall"
+	"time"
 
 	"github.com/mapgossip/mapgossip/test/lab"
 )
@@ -37,6 +38,7 @@ func (c local) start(log io.Writer) (int, error) {
 		c.SysProcAttr = new(syscall.SysProcAttr)
 	}
 	c.SysProcAttr.Pdeathsig = syscall.SIGKILL
+	c.WaitDelay = time.Minute // A child of the agent may keep the log open.
 	started := make(chan error)
 	go func() {
 		// The kernel sends Pdeathsig when the thread ends that has started the process.

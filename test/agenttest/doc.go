@@ -1,9 +1,10 @@
 // Package agenttest is the rig for tests of real agents. It builds, starts, queries, stops and
 // kills an agent, and shows the agent's log and goroutines after a failure.
 //
-//	socket := "unix:" + filepath.Join(t.TempDir(), "http")
-//	command := exec.Command(agenttest.Program(t), "agent", "--map", pin, "--http", socket)
-//	a := agenttest.Start(t, agenttest.Config{Name: "a", Command: agenttest.Local(command), HTTP: socket})
+//	http := agenttest.FreeAddress(t)
+//	command := exec.Command(agenttest.Program(t), "agent", "--map", pin, // a pin below need.BPFFS(t)
+//		"--bind", agenttest.FreeAddress(t), "--http", http)
+//	a := agenttest.Start(t, agenttest.Config{Name: "a", Command: agenttest.Local(command), HTTP: http})
 //	a.WaitReady(t)
 //	a.Stop(t)
 //

@@ -157,7 +157,7 @@ func startAgent(t *testing.T, h *lab.Host, args string, prefix ...string) *agent
 	t.Helper()
 	argv := slices.Concat(prefix, []string{"mapgossip", "agent", "--operator", "root"}, strings.Fields(args))
 	a := &agent{host: h, Agent: agenttest.Start(t, agenttest.Config{
-		Name: h.Name(), Command: agenttest.InLab(h, argv...), HTTP: "127.0.0.1:7947", Patience: max(timeLeft(t), time.Minute),
+		Name: h.Name(), Command: agenttest.InLab(h, argv...), HTTP: "127.0.0.1:7947", Patience: patience,
 	})}
 	t.Cleanup(func() {
 		if !t.Failed() {

@@ -176,8 +176,15 @@ func (r runs) run(ctx context.Context, stdout, stderr io.Writer) (err error) {
 	}
 	c := h.Command(ctx, r.argv...)
 	c.Dir, c.Env, c.Stdout, c.Stderr = r.dir, r.env, stdout, stderr
+	var output strings.Builder
+	if r.suite {
+		c.Stdout = io.MultiWriter(stdout, &output)
+		c.Stderr = c.Stdout
+	}
 	begin := time.Now()
-	err = c.Run()
+	if err = c.Run(); err == nil && r.suite {
+		err = checkTested(output.String())
+	}
 	fmt.Fprintf(stderr, "ran %.1f s\n", time.Since(begin).Seconds())
 	return err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -42,7 +43,7 @@ func suiteOf(folder string) (suite, error) {
 	case "test/manual/readme":
 		return suite{
 			agents:  today,
-			tools:   "bash bpftool clang curl env jq make sleep socat ss sysctl tc xdp-filter",
+			tools:   "bash bpftool clang curl env install jq make sleep socat ss sysctl tc xdp-filter",
 			folders: []string{"/usr/lib/*/bpf", "/usr/include/asm-generic", "/usr/include/bpf", "/usr/include/linux", "/usr/include/*/asm"},
 		}, nil
 	}
@@ -91,8 +92,17 @@ func (r *runs) addSuite(ctx context.Context, scratch string) error {
 		r.env = append(r.env, name+"="+os.Getenv(name))
 	}
 	// Parallel tests would share the instructions of one CPU, and run each other's hooks.
-	r.argv = append(r.argv, "-test.parallel=1")
+	r.argv = append(r.argv, "-test.parallel=1", "-test.v")
 	return r.addSource(root)
+}
+
+// checkTested returns an error if the verbose output of a suite that has succeeded shows that it
+// tested nothing.
+func checkTested(output string) error {
+	if !strings.Contains(output, "--- PASS: ") || strings.Contains(output, "testing: warning: no tests to run") {
+		return errors.New("the guest skipped every test, or none matched: correct -run, or choose a kernel that the tests accept")
+	}
+	return nil
 }
 
 // addSource copies the source tree to the guest, without hidden folders and build results.

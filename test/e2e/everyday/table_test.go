@@ -23,7 +23,7 @@ var table = []struct {
 	programs  []*program
 }{
 	{"join", join, []*program{tracker, counter, marker, allowlist}},
-	{"leave", leave, []*program{tracker, counter, marker, allowlist}},
+	{"leave", leave, []*program{counter, marker, allowlist}},
 	{"drained-leave", drained(leave), []*program{tracker, counter, marker, allowlist}},
 	{"restart", restart, []*program{tracker, counter, marker, allowlist}},
 	{"reboot", reboot, []*program{tracker, counter, marker, allowlist}},
