@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 )
 
@@ -18,7 +19,8 @@ var script string
 // Install installs those of the programs that do not run on this machine, through sudo if the
 // caller is not root. It writes to progress what it installs, or why it cannot.
 func Install(ctx context.Context, progress io.Writer, programs ...string) error {
-	if len(programs) == 0 {
+	// A guest has no bash for the script, and has been given its programs.
+	if len(programs) == 0 || missing("bash") && !slices.ContainsFunc(programs, missing) {
 		return nil
 	}
 	c := exec.CommandContext(ctx, "bash", append([]string{"-c", script, "install.sh"}, programs...)...)
@@ -27,4 +29,9 @@ func Install(ctx context.Context, progress io.Writer, programs ...string) error 
 		return fmt.Errorf("install %s: %w", strings.Join(programs, ", "), err)
 	}
 	return nil
+}
+
+func missing(program string) bool {
+	_, err := exec.LookPath(program)
+	return err != nil
 }
