@@ -46,6 +46,10 @@ var errUnwatched = errors.New("drive a map: none is watched; call Watch first")
 type Host struct {
 	*mapwatch.Host
 
+	// Above wakeBytes of unread records, each record wakes a polling reader. Zero means never, as in
+	// an agent.
+	wakeBytes int
+
 	mu         sync.Mutex       // held during a Write
 	collection *ebpf.Collection // nil before Watch and Ring
 	ring       *ringbuf.Reader  // returned by Ring; else it only tells how full the ring is
@@ -131,7 +135,7 @@ func (h *Host) loadLocked(m mapwatch.Map, ringBytes int) error {
 		spec.Variables[driveVarValueLimit].Set(uint64(shape.ValueBytes)),
 		spec.Variables[driveVarWholeKeyBytes].Set(uint64(shape.KeyBytes)),
 		spec.Variables[driveVarWholeValueBytes].Set(uint64(shape.ValueBytes)),
-		spec.Variables[driveVarWakeBytes].Set(uint64(ringBytes/2)),
+		spec.Variables[driveVarWakeBytes].Set(uint64(cmp.Or(h.wakeBytes, ringBytes))),
 		spec.Variables[driveVarFullBytes].Set(uint64(ringBytes-unix.BPF_RINGBUF_HDR_SZ)-uint64(spec.Maps[driveMapScratch].ValueSize)),
 		spec.Variables[driveVarReaderIdle].Set(uint32(1)),
 	)

@@ -246,7 +246,6 @@ func sizeCapture(spec *ebpf.CollectionSpec, shapes []bpfmap.Shape, ringBytes int
 		sys.SetVariable(spec, captureVarValueLimit, uint64(limits.value)),
 		sys.SetVariable(spec, captureVarWholeKeyBytes, uint64(whole.KeyBytes)),
 		sys.SetVariable(spec, captureVarWholeValueBytes, uint64(whole.ValueBytes)),
-		sys.SetVariable(spec, captureVarWakeBytes, uint64(ringBytes/2)),
 		sys.SetVariable(spec, captureVarFullBytes, uint64(ringBytes-unix.BPF_RINGBUF_HDR_SZ-limits.scratch)),
 	)
 }
@@ -287,7 +286,7 @@ func (c *capture) setPlaces() error {
 }
 
 // setReaderIdle selects when the programs wake the reader. An idle reader is woken by the first unread
-// record, and a polling reader only when the ring is half full.
+// record, and a polling reader only as wakeBytes allows.
 func (c *capture) setReaderIdle(idle bool) error {
 	var value uint32
 	if idle {

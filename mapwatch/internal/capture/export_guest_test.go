@@ -48,6 +48,7 @@ func (w *Watch) Self() *Watch                     { return w }
 func (w *Watch) Collection() *ebpf.Collection     { return w.capture.collection }
 func (w *Watch) Links() map[string]link.Link      { return w.capture.links }
 func (w *Watch) WatchID(id, slot uint32) error    { return w.capture.watch(id, slot) }
+func (w *Watch) SetReaderIdle(idle bool) error    { return w.capture.setReaderIdle(idle) }
 func (w *Watch) OpenInFlight() (*inFlight, error) { return openInFlight(w.capture, btf.NewCache()) }
 
 func (f *inFlight) Begin()              { f.begin() }

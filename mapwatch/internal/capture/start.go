@@ -135,6 +135,9 @@ func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, opti
 	if err != nil {
 		return nil, err
 	}
+	if err := sys.SetVariable(plan.spec, captureVarWakeBytes, wakeBytes(options.RingBytes, options.Poll)); err != nil {
+		return nil, err
+	}
 	c, err := h.openCapture(plan, shapes, p, options)
 	if err != nil {
 		return nil, err
