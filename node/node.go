@@ -276,8 +276,8 @@ func (n *Node) importMaps(ctx context.Context) error {
 // unchanged. UntilBeat does not block.
 func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.UntilBeat(d) }
 
-// Retire makes this member leave for good when Run ends: the other members do not expect it back. It
-// does not block.
+// Retire makes this member leave for good when Run ends: the other members do not expect it back, and
+// its hooks in Config.CapturePins are removed. Retire does not block.
 func (n *Node) Retire() {
 	n.retired.Store(true)
 	n.cluster.Retire()
@@ -339,10 +339,15 @@ func (n *Node) close(began time.Time) error {
 	n.loop.Wait()
 	// The next run finds the entries of the last records in the state directory.
 	errs = append(errs, n.capture.close(n.disk.inUse() && n.cluster != nil && n.maps.allLive()))
+	awaitUnpin := func() {}
+	if n.retired.Load() {
+		awaitUnpin = n.capture.unpin(began.Add(diskTimeout))
+	}
 	if n.cluster != nil { // nil: New failed
 		n.disk.appendMeta()
 	}
 	errs = append(errs, n.disk.close(began.Add(diskTimeout)))
+	awaitUnpin()
 	for _, b := range n.maps.all {
 		for _, m := range []hostmap.Map{b.Kernel, b.next} {
 			if m != nil {

@@ -262,7 +262,7 @@ state-dir: /var/lib/mapgossip`,
 			name: "capture-pins", value: "DIR", rare: true,
 			path: true, text: &config.CapturePins, show: func(c *api.Config) { c.CapturePins = config.CapturePins },
 			help: `a directory of a bpffs in which the capture programs and their ring stay while the agent is
-down, so that an upgrade loses no change; 'rm -r DIR' ends that. (default: none)`,
+down, so that an upgrade loses no change; 'rm -r DIR/capture_*' ends that. (default: none)`,
 			example: `# Keeps capture going while the agent is down, so that an upgrade loses nothing. Default: off.
 #capture-pins: /sys/fs/bpf/mapgossip`,
 		},
