@@ -28,7 +28,8 @@ type Host struct {
 	notes  notesSweeper
 	slices sliceReader
 
-	warned sync.Map // the messages of warnOnce
+	warned  sync.Map  // the messages of warnOnce
+	orphans sync.Once // see nameOrphans
 
 	lruScales func() bool // lruScales, asked once
 	listsOnce sync.Once   // see openListCounter

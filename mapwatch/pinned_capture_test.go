@@ -4,15 +4,20 @@ package mapwatch_test
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // watchPinned watches no maps, in a mode that every machine offers.
@@ -109,7 +114,7 @@ func TestPinsLeaveOthersAlone(t *testing.T) {
 	need.Root(t)
 	dir := filepath.Join(need.BPFFS(t), "pins")
 	set := "capture_0123456789abcdef0123456789abcdef"
-	others := []string{"capture_0123", set + "0", "x" + set, "maps", "capture_FF23456789abcdef0123456789abcdef"}
+	others := []string{"capture_0123", set + "0", "x" + set, "maps", "tally_1_0000000000000001_0x8", "capture_FF23456789abcdef0123456789abcdef"}
 	for _, name := range append(others, set, "capture_unfinished") {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
@@ -143,4 +148,91 @@ func TestPinsUnwritable(t *testing.T) {
 			}
 		})
 	}
+}
+
+// lockDir takes an flock on a directory until the test ends, or the caller closes the result.
+func lockDir(t *testing.T, dir string, how int) *os.File {
+	t.Helper()
+	lock, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { lock.Close() })
+	if err := unix.Flock(int(lock.Fd()), how); err != nil {
+		t.Fatal(err)
+	}
+	return lock
+}
+
+// TestPinsNameOrphans checks that a Host names once, and does not remove, the captures in other
+// directories that no agent reads.
+func TestPinsNameOrphans(t *testing.T) {
+	need.Root(t)
+	const set = "/capture_0123456789abcdef0123456789abcdef"
+	for name, test := range map[string]struct {
+		pins  string
+		trial bool
+		want  int
+	}{
+		"pins removed": {want: 1},
+		"pins changed": {pins: "new", want: 1},
+		"trial":        {trial: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// Only this thread sees the mount, so that the agents of other tests do not name its sets.
+			runtime.LockOSThread()
+			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+				need.Skip(t, "needs a mount namespace: "+err.Error())
+			}
+			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+				t.Fatal(err)
+			}
+			bpffs := need.BPFFS(t)
+			named := map[string]int{"/old/deep" + set: test.want, "/killed/capture_unfinished": test.want, "/running" + set: 0, "/other/capture_0123": 0}
+			for path := range named {
+				if err := os.MkdirAll(bpffs+path+"/link_hash_update_fexit", 0o700); err != nil {
+					t.Fatal(err)
+				}
+			}
+			lockDir(t, bpffs+"/running", unix.LOCK_EX)
+
+			var log strings.Builder
+			host, options := openHost(t), mapwatch.Options{Mode: mapwatch.ModeScan}
+			host.Log, host.Trial = slog.New(slog.NewTextHandler(&log, nil)), test.trial
+			if test.pins != "" {
+				options.Pins = filepath.Join(bpffs, test.pins)
+			}
+			for range 2 {
+				w, err := host.Watch(nil, options)
+				if err != nil {
+					t.Fatal(err)
+				}
+				w.Close()
+			}
+			for path, want := range named {
+				if got := strings.Count(log.String(), bpffs+path); got != want {
+					t.Errorf("%s is named %d times, want %d:\n%s", path, got, want, &log)
+				}
+				if _, err := os.Stat(bpffs + path); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+}
+
+// TestPinsWaitForSearch checks that another agent's search for orphans does not fail a start.
+func TestPinsWaitForSearch(t *testing.T) {
+	need.Root(t)
+	dir := need.BPFFS(t)
+	synctest.Test(t, func(t *testing.T) {
+		search := lockDir(t, dir, unix.LOCK_SH)
+		if _, err := watchPinned(t, mapwatch.ModeScan, dir); !errors.Is(err, mapwatch.ErrInUse) {
+			t.Errorf("while the lock stays, the error is %v", err)
+		}
+		time.AfterFunc(100*time.Millisecond, func() { _ = unix.Flock(int(search.Fd()), unix.LOCK_UN) })
+		if _, err := watchPinned(t, mapwatch.ModeScan, dir); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -24,7 +24,7 @@ const (
 // leaves to the scan.
 //
 // Several watches can run at the same time; each has its own ring and programs.
-// Close them before the Host.
+// Close them before the Host. The first Watch warns in Log about pinned captures that nobody reads.
 func (h *Host) Watch(maps []Map, options Options) (Watch, error) {
 	options, err := withDefaults(options)
 	if err != nil {
@@ -35,13 +35,26 @@ func (h *Host) Watch(maps []Map, options Options) (Watch, error) {
 		return nil, err
 	}
 	w, whyScan, err := h.capture.Watch(shapes, options)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case w == nil:
+	}
+	h.orphans.Do(h.nameOrphans)
+	if w == nil {
 		return newScanWatch(h.Now, shapes, whyScan), nil
 	}
 	return &hookWatch{w, h}, nil
+}
+
+// nameOrphans warns about the pinned captures that nobody reads. A trial does not take over the
+// agent's capture, and would mistake that capture for an orphan.
+func (h *Host) nameOrphans() {
+	if h.Log == nil || h.Trial {
+		return
+	}
+	for _, path := range capture.Orphans() {
+		h.warn("no running agent reads the hooks that --capture-pins has left in this directory, and they slow down map updates on this host; "+
+			"remove the directory with rm -r, unless it belongs to another agent that will start again", "directory", path)
+	}
 }
 
 // hookWatch is the Watch of ModeFexit and ModeFentry.

@@ -31,5 +31,5 @@
 //   - A miss is a call that neither program saw. A drop is a record that did not fit into the ring.
 //   - A fence is one attempt to advance the watermark: it waits for the writes that are in progress.
 //   - A set is the directory of one pinned capture. Its ledger saves the reader's progress for the
-//     next Watch.
+//     next Watch. An orphan is a set that no Watch reads (orphans.go).
 package capture

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -27,6 +28,15 @@ const (
 	setPrefix     = "capture_"
 	setUnfinished = setPrefix + "unfinished"
 )
+
+// setPattern matches the name of a set.
+func setPattern() *regexp.Regexp {
+	return regexp.MustCompile("^" + setPrefix + "([0-9a-f]{32}|unfinished)$")
+}
+
+// Another agent's search for orphans locks a pin directory for an instant. lockPins waits for that
+// search by trying again.
+const lockRetries, lockPause = 100, 10 * time.Millisecond
 
 // errNotPinned means that the hooks work, but the file system refused to pin them.
 var errNotPinned = errors.New("capture cannot be pinned")
@@ -65,6 +75,10 @@ func lockPins(lock *os.File) error {
 		return fmt.Errorf("%w: other users may write there (mode %s) and could put another ring in place; chmod go-w, or choose another directory", bpfmap.ErrPermission, info.Mode())
 	}
 	err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	for i := 0; i < lockRetries && errors.Is(err, unix.EWOULDBLOCK) && hasNoWatch(lock); i++ {
+		time.Sleep(lockPause)
+		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	}
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return fmt.Errorf("%w: a running agent captures there; stop it first, or give each agent a directory of its own", bpfmap.ErrInUse)
 	}
@@ -94,7 +108,7 @@ func (p *pins) sets() ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find pinned captures: %w", sys.ExplainPinError(err))
 	}
-	name := regexp.MustCompile("^" + setPrefix + "([0-9a-f]{32}|unfinished)$")
+	name := setPattern()
 	var sets []string
 	for _, entry := range entries {
 		if entry.IsDir() && name.MatchString(entry.Name()) {
