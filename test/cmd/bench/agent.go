@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -44,6 +45,12 @@ type AgentArgs struct {
 	Exchanges    bool // run as usual; else only when a row asks for one
 	StateDir     string
 	Keyring      [][]byte
+}
+
+// installed adds what the README's recipe sets: a keyring, and a state directory below folder.
+func (a AgentArgs) installed(folder string) AgentArgs {
+	a.StateDir, a.Keyring = filepath.Join(folder, a.Node), [][]byte{make([]byte, 32)}
+	return a
 }
 
 // Start runs a Node and returns its address.

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -30,6 +31,8 @@ type bench struct {
 	options
 	pipe   *flow
 	agents *flow
+	// installed has the figures of two agents with state and keyring, whose processes have ended.
+	installed *flow
 }
 
 // flow is a pair of processes. All entries went from the first to the second.
@@ -38,6 +41,8 @@ type flow struct {
 	source, target *kernelMap
 	address        string // of the writing agent
 	written        uint64
+	states         string   // If this folder is set, the agents have a keyring, and keep their state below it.
+	dropped        uint64   // The writer's capture dropped so many changes of both passages.
 	arrival        *arrival // in target; nil: none is watched
 	fresh, known   passage  // of new keys, and of the same ones once more
 }
@@ -51,7 +56,7 @@ func (f *flow) close() error {
 	if f == nil {
 		return nil
 	}
-	return errors.Join(f.pair.close(), f.endCarrier(), f.source.close(), f.target.close())
+	return errors.Join(f.pair.close(), f.endCarrier(), f.source.close(), f.target.close(), os.RemoveAll(f.states))
 }
 
 func (b *bench) close() error { return errors.Join(b.pipe.close(), b.agents.close()) }
@@ -67,6 +72,18 @@ func newFlow(entries uint64) (*flow, error) {
 		f.target, err = newKernelMap(entries)
 	}
 	if err != nil {
+		return nil, errors.Join(err, f.close())
+	}
+	return f, nil
+}
+
+// newInstalledFlow is newFlow for agents as they are installed: with state and keyring.
+func newInstalledFlow(entries uint64) (*flow, error) {
+	f, err := newFlow(entries)
+	if err != nil {
+		return nil, err
+	}
+	if f.states, err = os.MkdirTemp("", "mapgossip-bench-"); err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
@@ -104,12 +121,18 @@ func (b *bench) flows() (pipe, agents *flow, err error) {
 	if b.agents != nil {
 		return b.pipe, b.agents, nil
 	}
-	var pipes, pairs []*flow
+	var pipes, pairs, installed []*flow
 	for range flowRounds {
 		if pipe, err = b.barePipe(); err == nil {
 			pipes = append(pipes, pipe)
-			if agents, err = b.twoAgents(); err == nil {
+			if agents, err = b.twoAgents(newFlow); err == nil {
 				pairs = append(pairs, agents)
+			}
+		}
+		if err == nil && b.run.MatchString("agents") { // No other row needs these figures.
+			if agents, err = b.twoAgents(newInstalledFlow); err == nil {
+				// The agents end now, or their snapshots would slow the next round down.
+				installed, err = append(installed, agents), agents.close()
 			}
 		}
 		if err != nil {
@@ -119,6 +142,9 @@ func (b *bench) flows() (pipe, agents *flow, err error) {
 	if err == nil {
 		b.pipe, pipes = median(pipes)
 		b.agents, pairs = median(pairs)
+		if len(installed) > 0 {
+			b.installed, _ = median(installed)
+		}
 	}
 	for _, f := range append(pipes, pairs...) {
 		err = errors.Join(err, f.close())
@@ -186,10 +212,14 @@ func (b *bench) barePipe() (*flow, error) {
 // start starts an agent for each map, and waits until both are in sync.
 func (f *flow) start(writer, reader AgentArgs) error {
 	writer.Node, writer.Target = "writer", f.source.target()
+	reader.Node, reader.Target = "reader", f.target.target()
+	if f.states != "" {
+		writer, reader = writer.installed(f.states), reader.installed(f.states)
+	}
 	if err := f.writer.call("Agent.Start", writer, &f.address); err != nil {
 		return err
 	}
-	reader.Node, reader.Target, reader.Join = "reader", f.target.target(), f.address
+	reader.Join = f.address
 	if err := f.reader.call("Agent.Start", reader, new(string)); err != nil {
 		return err
 	}
@@ -197,8 +227,8 @@ func (f *flow) start(writer, reader AgentArgs) error {
 }
 
 // twoAgents measures two agents. Afterwards both have the same entries.
-func (b *bench) twoAgents() (*flow, error) {
-	f, err := newFlow(b.entries)
+func (b *bench) twoAgents(create func(entries uint64) (*flow, error)) (*flow, error) {
+	f, err := create(b.entries)
 	if err != nil {
 		return nil, err
 	}
@@ -212,10 +242,27 @@ func (b *bench) twoAgents() (*flow, error) {
 			return err
 		})
 	}
+	if err == nil {
+		err = f.checkWriter(b.entries)
+	}
 	if err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
+}
+
+// checkWriter checks every byte of the writer's map after the second passage, as run does for the
+// reader's map. It also notes how many changes the writer's capture has dropped.
+func (f *flow) checkWriter(entries uint64) error {
+	if n, err := f.source.count(entries, entries); err != nil || n != entries {
+		return errors.Join(err, fmt.Errorf("the writer's map has %d of %d entries", n, entries))
+	}
+	var s node.Status
+	if err := f.writer.call("Agent.Status", None{}, &s); err != nil {
+		return err
+	}
+	f.dropped = s.Maps[0].Counters.Dropped
+	return nil
 }
 
 // profiled runs fn and writes CPU profiles of both processes if the user asked
@@ -229,6 +276,9 @@ func (b *bench) profiled(f *flow, fn func() error) error {
 		return err
 	}
 	for p, name := range map[*process]string{f.writer: "writer.prof", f.reader: "reader.prof"} {
+		if f.states != "" {
+			name = "installed-" + name
+		}
 		if err := p.call("Process.StartProfile", filepath.Join(folder, name), &None{}); err != nil {
 			return err
 		}

@@ -5,9 +5,15 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/node"
+)
+
+const (
+	freshGoal, knownGoal = 0.35, 0.4 // Two agents should reach these shares of the pipe's rate.
+	overheadGoal         = 1.3       // State and keyring may multiply the agents' CPU time by this factor.
 )
 
 func (p passage) figures(entries uint64) string {
@@ -30,33 +36,39 @@ func agentsRow(b *bench) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
-	// count has checked every byte of the reader's map. Check the writer's as
-	// well:
-	if n, err := f.source.count(b.entries, b.entries); err != nil || n != b.entries {
-		return nil, errors.Join(err, fmt.Errorf("the writer's map has %d of %d entries", n, b.entries))
-	}
-	var s node.Status
-	if err := f.writer.call("Agent.Status", None{}, &s); err != nil {
-		return nil, err
-	}
-	dropped := s.Maps[0].Counters.Dropped
-	var lines []line
-	for _, l := range []struct {
-		what         string
-		agents, pipe passage
-		goal         float64
-	}{{"new", f.fresh, p.fresh, 0.35}, {"known", f.known, p.known, 0.4}} {
-		share := l.pipe.took.Seconds() / l.agents.took.Seconds()
-		lines = append(lines, line{
-			what: "two agents, " + l.what + " keys", result: l.agents.figures(b.entries), yardstick: l.pipe.figures(b.entries), ratio: fmt.Sprintf("%.2f", share),
-			goal: fmt.Sprintf("%.2f of the pipe, none lost", l.goal), met: share >= l.goal && dropped == 0,
-			why: "the kernel's writes alone take the CPU time of the pipe, and the store about as much",
-		}, line{
-			what: "  CPU of both ends", result: each(l.agents.cpu(), b.entries) + " µs/entry",
-			yardstick: each(l.pipe.cpu(), b.entries) + " µs/entry", ratio: ratio(float64(l.agents.cpu()), float64(l.pipe.cpu())),
-		})
-	}
-	return lines, nil
+	// Command benchcompare finds a line of an earlier release by its name, so the plain agents keep theirs.
+	installed := b.installed
+	return slices.Concat(
+		b.rateLines("two agents, new keys", f.fresh, p.fresh, freshGoal, f.dropped),
+		b.rateLines("two agents, known keys", f.known, p.known, knownGoal, f.dropped),
+		b.rateLines("state and keyring, new keys", installed.fresh, p.fresh, freshGoal, installed.dropped),
+		b.overheadLines(installed.fresh, f.fresh),
+		b.rateLines("state and keyring, known keys", installed.known, p.known, knownGoal, installed.dropped),
+		b.overheadLines(installed.known, f.known),
+	), nil
+}
+
+// rateLines compares the rate and the CPU time of two agents with those of the pipe.
+func (b *bench) rateLines(what string, agents, pipe passage, goal float64, dropped uint64) []line {
+	share := pipe.took.Seconds() / agents.took.Seconds()
+	return []line{{
+		what: what, result: agents.figures(b.entries), yardstick: pipe.figures(b.entries), ratio: fmt.Sprintf("%.2f", share),
+		goal: fmt.Sprintf("%.2f of the pipe, none lost", goal), met: share >= goal && dropped == 0,
+		why: "the kernel's writes alone take the CPU time of the pipe, and the store about as much",
+	}, {
+		what: "  CPU of both ends", result: each(agents.cpu(), b.entries) + " µs/entry",
+		yardstick: each(pipe.cpu(), b.entries) + " µs/entry", ratio: ratio(float64(agents.cpu()), float64(pipe.cpu())),
+	}}
+}
+
+// overheadLines compares the CPU time of agents that have state and keyring with that of plain agents.
+func (b *bench) overheadLines(installed, plain passage) []line {
+	times := float64(installed.cpu()) / float64(plain.cpu())
+	return []line{{
+		what: "  CPU, times that without them", result: each(installed.cpu(), b.entries) + " µs/entry",
+		yardstick: each(plain.cpu(), b.entries) + " µs/entry", ratio: fmt.Sprintf("%.2f", times),
+		goal: fmt.Sprintf("<= %.1f", overheadGoal), met: times <= overheadGoal,
+	}}
 }
 
 // hotRow writes one key all the time. The time limits how many writes the

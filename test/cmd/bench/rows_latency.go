@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"syscall"
@@ -143,23 +142,13 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	return all, nil
 }
 
-// installedAgents starts two agents as they are installed: with state directories in folder, and a
-// keyring.
-func installedAgents(folder string) (*flow, error) {
-	f, err := newFlow(latencyChanges)
+// installedAgents starts two agents with state and keyring.
+func installedAgents() (*flow, error) {
+	f, err := newInstalledFlow(latencyChanges)
 	if err != nil {
 		return nil, err
 	}
-	keyring := [][]byte{make([]byte, 32)}
-	writer := AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely, StateDir: filepath.Join(folder, "writer"), Keyring: keyring}
-	reader := AgentArgs{Node: "reader", Target: f.target.target(), ScanInterval: rarely, StateDir: filepath.Join(folder, "reader"), Keyring: keyring}
-	if err = f.writer.call("Agent.Start", writer, &reader.Join); err == nil {
-		err = f.reader.call("Agent.Start", reader, new(string))
-	}
-	if err == nil {
-		err = f.awaitSync()
-	}
-	if err != nil {
+	if err := f.start(AgentArgs{Driven: true, ScanInterval: rarely}, AgentArgs{ScanInterval: rarely}); err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
@@ -175,12 +164,7 @@ func (b *bench) latencies(computing int) (l latencies, err error) {
 	if err != nil {
 		return l, err
 	}
-	folder, err := os.MkdirTemp("", "mapgossip-bench-")
-	if err != nil {
-		return l, err
-	}
-	defer os.RemoveAll(folder)
-	f, err := installedAgents(folder)
+	f, err := installedAgents()
 	if err != nil {
 		return l, err
 	}

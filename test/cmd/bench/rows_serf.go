@@ -89,7 +89,13 @@ func rollOut(start func(i int) (int, error), formed func(i int) bool) (c rollout
 	return c, nil
 }
 
+// rollOutAgents starts agents as the README does: with state, a keyring and the default scans.
 func rollOutAgents() (_ rolloutCost, err error) {
+	states, err := os.MkdirTemp("", "mapgossip-bench-")
+	if err != nil {
+		return rolloutCost{}, err
+	}
+	defer os.RemoveAll(states)
 	all, addresses := make([]*process, rolloutSize), make([]string, rolloutSize)
 	started := make(chan *rpc.Call, rolloutSize)
 	var maps []*kernelMap
@@ -108,7 +114,7 @@ func rollOutAgents() (_ rolloutCost, err error) {
 		if all[i], err = startProcess(); err != nil {
 			return 0, err
 		}
-		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: m.target(), Join: addresses[0], ScanInterval: usualScans, Exchanges: true}
+		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: m.target(), Join: addresses[0], Exchanges: true}.installed(states)
 		if i == 0 { // The others need the seed's address.
 			err = all[i].call("Agent.Start", args, &addresses[i])
 		} else { // An agent that fails to start keeps the cluster from forming.
