@@ -23,6 +23,9 @@ type endpoint struct {
 	keys      *swim.Keyring        // keys is nil without encryption.
 	current   atomic.Pointer[run]  // The method me reads current.
 	refused   refusedSenders
+
+	// dial opens a stream that is neither edited nor sealed.
+	dial func(to memberlist.Address, timeout time.Duration) (net.Conn, error)
 }
 
 // me returns the current memberlist instance, which may be replaced between two calls.

@@ -55,14 +55,26 @@ func (p *peerLink) PacketCapacity() int {
 // SendStream sends a frame by TCP, and blocks until it is written: up to 10 s for the connection
 // and 10 s for each write.
 func (p *peerLink) SendStream(frame []byte) error {
-	err := p.net.me().list.SendReliable(p.node, frame)
-	if err != nil {
+	if err := p.writeStream(frame); err != nil {
 		p.counters.sendErrors.Add(1)
 		return err
 	}
 	p.counters.streamFramesOut.Add(1)
 	p.counters.streamBytesOut.Add(uint64(len(frame)))
 	return nil
+}
+
+// writeStream bypasses memberlist if the frame gets both encryption layers; see swim.Keyring.WriteFrame.
+func (p *peerLink) writeStream(frame []byte) error {
+	if p.net.keys == nil || !wire.KnowsGuests(p.name) {
+		return p.net.me().list.SendReliable(p.node, frame)
+	}
+	conn, err := p.net.dial(p.node.FullAddress(), swim.StreamTimeout)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return p.net.keys.WriteFrame(conn, frame, p.cfg.Cluster)
 }
 
 // LocalName returns the name that this member puts into its frames as their sender.

@@ -27,6 +27,7 @@ var _ memberlist.NodeAwareTransport = (*translator)(nil)
 func (c *Cluster) translated() *translator {
 	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
 		editor: c.newListEditor(), streams: make(chan net.Conn)}
+	c.net.dial = x.dial
 	c.life.launch(c.receiver.readPackets)
 	c.life.launch(func() {
 		for {
@@ -36,7 +37,7 @@ func (c *Cluster) translated() *translator {
 			case conn := <-c.net.under.StreamCh():
 				c.receiver.relieveReader()
 				select {
-				case x.streams <- x.editor.intercept(c.net.keys.OpenStream(conn), hearsEqual):
+				case x.streams <- x.editor.intercept(c.net.keys.OpenStream(conn, c.cfg.Cluster, c.receiver.deliver), hearsEqual):
 				case <-c.life.ctx.Done():
 					_ = conn.Close()
 					return
@@ -60,13 +61,16 @@ func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, 
 	return x.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
+func (x *translator) dial(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	x.receiver.relieveReader()
 	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
-		conn, err = aware.DialAddressTimeout(to, timeout)
-	} else {
-		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
+		return aware.DialAddressTimeout(to, timeout)
 	}
+	return x.Transport.DialTimeout(to.Addr, timeout)
+}
+
+func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
+	conn, err = x.dial(to, timeout)
 	joining, _ := x.unifier.calls.Load(to.Name)
 	switch hears := x.roster.hearingOf(to.Name); {
 	case err != nil:

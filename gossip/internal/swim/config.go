@@ -15,6 +15,8 @@ const (
 	// ProbeInterval is the time between two failure-detection probes, and the least time that a
 	// probe waits for its answer.
 	ProbeInterval = time.Second
+	// StreamTimeout limits how long a member waits to open a stream, or to read one.
+	StreamTimeout = 10 * time.Second
 
 	retransmitMult = 4
 	// These are the values of memberlist's presets for a LAN and for a WAN.
@@ -26,6 +28,7 @@ const (
 func Config(cluster string, keys *Keyring) *memberlist.Config {
 	ml := memberlist.DefaultLANConfig()
 	ml.Label, ml.ProtocolVersion = cluster, Protocol
+	ml.TCPTimeout = StreamTimeout
 	ml.EnableCompression = false // Compression costs more than it saves on small binary entries.
 	ml.ProbeInterval, ml.RetransmitMult = ProbeInterval, retransmitMult
 	// Pings also carry membership updates, and package gossip sends extra pings while updates are

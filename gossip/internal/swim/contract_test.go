@@ -134,7 +134,7 @@ func TestContractSealedStream(t *testing.T) {
 			configA, configB := Config(cluster, keys), Config(cluster, keys)
 			configA.Transport = &wrapped{NodeAwareTransport: n.listen(addrA), dialed: func(_ memberlist.Address, conn net.Conn) net.Conn { return keys.SealStream(conn) }}
 			if opens {
-				configB.Transport = n.accepting(addrB, keys.OpenStream)
+				configB.Transport = n.accepting(addrB, unsealOnly(keys))
 			}
 			a, b := n.start("a", addrA, configA), n.start("b", addrB, configB)
 			_ = a.SendReliable(nodeAt(addrB), frame) // b may close first

@@ -11,6 +11,7 @@
 //
 //	message.go   the layout, and the messages that must not reach memberlist
 //	packet.go    frames in packets, without memberlist's goroutines and queue
+//	frame.go     frames in sealed streams, without memberlist's copies
 //	pushpull.go  reading and editing the list of members in a stream
 //	keyring.go   keys that can change while memberlist uses them
 //	seal.go      memberlist's encryption, and a second seal around it

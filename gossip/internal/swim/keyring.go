@@ -15,6 +15,8 @@ import (
 type Keyring struct {
 	ring  *memberlist.Keyring
 	seals atomic.Pointer[[]*sealKey] // seals has one derived key for each key of ring, in the same order.
+
+	buffers bufferPool
 }
 
 // NewKeyring returns a Keyring that encrypts with keys[0]. keys must not be empty.

@@ -155,7 +155,7 @@ func (s *Stream) open() io.Reader {
 		if cipher = s.Keys.pushPullCipher(head, s.Cluster); cipher == nil {
 			return r.replay(r.read)
 		}
-		if _, err = io.CopyN(io.Discard, r, streamHeader+int64(binary.BigEndian.Uint32(head[1:]))); err == nil {
+		if err = r.consume(streamHeader + int(binary.BigEndian.Uint32(head[1:]))); err == nil {
 			var plain []byte
 			if plain, err = cipher.decrypt(r.read[label:]); err == nil {
 				list, err = readPushPull(bytes.NewReader(plain[1:]), s.MaxMembers)

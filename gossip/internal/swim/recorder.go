@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"io"
+	"slices"
 )
 
 // stickyReader repeats the first read error of a stream forever. The transport ends some streams
@@ -39,10 +40,23 @@ func record(r io.Reader) *recorder {
 func (r *recorder) skipLabel() int {
 	if head, _ := r.Peek(1); len(head) == 1 && head[0] == labelByte {
 		if head, _ = r.Peek(2); len(head) == 2 {
-			_, _ = io.CopyN(io.Discard, r, 2+int64(head[1])) // The next read repeats any error.
+			_ = r.consume(2 + int(head[1])) // The next read repeats any error.
 		}
 	}
 	return len(r.read)
+}
+
+// consume reads n bytes straight into r.read. The buffer grows only as the bytes arrive, because
+// anyone can announce a long message.
+func (r *recorder) consume(n int) error {
+	for end := len(r.read) + n; len(r.read) < end; {
+		r.read = slices.Grow(r.read, min(end-len(r.read), r.Size()))
+		got, err := r.Reader.Read(r.read[len(r.read):min(end, cap(r.read))])
+		if r.read = r.read[:len(r.read)+got]; err != nil && len(r.read) < end {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *recorder) Read(b []byte) (int, error) {

@@ -103,8 +103,9 @@ func (k *sealKey) seal(header, message []byte) ([]byte, error) {
 	return aead.Seal(sealed, nonce[12:], message, header), nil
 }
 
-// open decrypts sealed, which is a nonce followed by the ciphertext, and authenticates header.
-func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
+// open decrypts sealed, which is a nonce followed by the ciphertext, and authenticates header. It appends the
+// result to dst.
+func (k *sealKey) open(dst, header, sealed []byte) ([]byte, error) {
 	if len(sealed) < sealedNonce+tagBytes {
 		return nil, errNotSealed
 	}
@@ -112,7 +113,7 @@ func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return aead.Open(nil, sealed[12:sealedNonce], sealed[sealedNonce:], header)
+	return aead.Open(dst, sealed[12:sealedNonce], sealed[sealedNonce:], header)
 }
 
 // seal adds the outer encryption layer with the primary key.
@@ -120,10 +121,10 @@ func (k *Keyring) seal(header, message []byte) ([]byte, error) {
 	return (*k.seals.Load())[0].seal(header, message)
 }
 
-// open removes the outer encryption layer, trying each key in turn.
-func (k *Keyring) open(header, sealed []byte) ([]byte, error) {
+// open removes the outer encryption layer, trying each key in turn. It appends the result to dst.
+func (k *Keyring) open(dst, header, sealed []byte) ([]byte, error) {
 	for _, key := range *k.seals.Load() {
-		if message, err := key.open(header, sealed); err == nil {
+		if message, err := key.open(dst, header, sealed); err == nil {
 			return message, nil
 		}
 	}
@@ -145,7 +146,7 @@ func (k *Keyring) OpenPacket(packet []byte) []byte {
 	if label >= len(packet) || packet[label] != SealedByte {
 		return packet
 	}
-	message, err := k.open(packet[:label+1], packet[label+1:])
+	message, err := k.open(nil, packet[:label+1], packet[label+1:])
 	if err != nil || len(message) <= encryptedBytes || message[0] != encryptVersion { // memberlist can panic on such messages.
 		return packet
 	}
@@ -201,7 +202,7 @@ func (s *sealedConn) Write(b []byte) (int, error) {
 // openMessage removes the outer encryption layer from a stream message, and returns memberlist's ciphertext. b starts with
 // the message's type and length.
 func (k *Keyring) openMessage(b []byte) ([]byte, error) {
-	message, err := k.open(b[:streamHeader], b[streamHeader:])
+	message, err := k.open(k.buffers.get(), b[:streamHeader], b[streamHeader:])
 	if err != nil {
 		return nil, err
 	}
@@ -214,16 +215,22 @@ func (k *Keyring) openMessage(b []byte) ([]byte, error) {
 
 // OpenStream wraps an inbound stream so that memberlist reads it without the outer encryption layer. A sender without a key
 // never receives ciphertext in return. If k is nil, OpenStream returns conn.
-func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
+//
+// If the stream is sealed and carries a frame for the cluster, the first Read passes the frame to
+// deliver, which may keep it. memberlist then finds only the label, and closes the stream in silence.
+func (k *Keyring) OpenStream(conn net.Conn, cluster string, deliver func(frame []byte)) net.Conn {
 	if k == nil {
 		return conn
 	}
-	return &unsealedConn{Conn: conn, keys: k}
+	return &unsealedConn{Conn: conn, keys: k, cluster: cluster, deliver: deliver}
 }
 
 type unsealedConn struct {
 	net.Conn
-	keys  *Keyring
+	keys    *Keyring
+	cluster string
+	deliver func(frame []byte)
+
 	in    io.Reader // in is nil before the first Read.
 	label string    // label is the cluster name that the sender gave.
 }
@@ -254,18 +261,31 @@ func (k *Keyring) decryptStream(message []byte, label string) []byte {
 
 func (u *unsealedConn) Read(b []byte) (int, error) {
 	if u.in == nil {
-		r := record(u.Conn)
-		label := r.skipLabel()
-		u.label = string(r.read[min(2, label):])
-		message, err := u.keys.readSealed(r)
-		if err == nil {
-			message = append(r.read[:label:label], message...)
-		} else { // The outer layer is absent or invalid. memberlist refuses an invalid one.
-			message = r.read
-		}
-		u.in = r.replay(message)
+		u.in = u.open()
 	}
 	return u.in.Read(b)
+}
+
+// open reads the start of the stream, and returns the reader that memberlist reads from.
+func (u *unsealedConn) open() io.Reader {
+	r := record(u.Conn)
+	r.read = u.keys.buffers.get()
+	r.skipLabel()
+	label := bytes.Clone(r.read)
+	u.label = string(label[min(2, len(label)):])
+	message, err := u.keys.readSealed(r)
+	if err != nil { // The outer layer is absent or invalid. memberlist refuses an invalid one.
+		return r.replay(r.read)
+	}
+	defer u.keys.buffers.put(r.read)
+	defer u.keys.buffers.put(message)
+	if u.label == u.cluster && len(message)-streamHeader <= maxPushPull {
+		if frame, ok := streamFrame(u.keys.decryptStream(message, u.label)); ok {
+			u.deliver(frame)
+			return bytes.NewReader(label)
+		}
+	}
+	return r.replay(append(label, message...))
 }
 
 // readSealed reads one stream message, removes the outer encryption layer, and returns memberlist's ciphertext.
@@ -282,7 +302,7 @@ func (k *Keyring) readSealed(r *recorder) ([]byte, error) {
 	if n > maxPushPull+1<<10 { // The extra KiB allows for both encryption layers.
 		return nil, errNotSealed
 	}
-	if _, err := io.CopyN(io.Discard, r, streamHeader+n); err != nil {
+	if err := r.consume(streamHeader + int(n)); err != nil {
 		return nil, err
 	}
 	return k.openMessage(r.read[before:])

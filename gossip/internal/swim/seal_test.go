@@ -28,7 +28,7 @@ func TestXAES(t *testing.T) {
 		if hex.EncodeToString(got) != test.want {
 			t.Errorf("%x, want %s", got, test.want)
 		}
-		if message, err := k.open([]byte(test.header), append(bytes.Clone(nonce), got...)); string(message) != "XAES-256-GCM" {
+		if message, err := k.open(nil, []byte(test.header), append(bytes.Clone(nonce), got...)); string(message) != "XAES-256-GCM" {
 			t.Errorf("%q, %v", message, err)
 		}
 	}
