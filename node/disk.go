@@ -67,7 +67,9 @@ func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 	}
 	d.markApplied() // no write to the kernel is in flight here
 	d.applying = true
-	for _, slot := range slices.Compact(slices.Sorted(slices.Values(slots))) {
+	slots = slices.Clone(slots)
+	slices.Sort(slots)
+	for _, slot := range slices.Compact(slots) {
 		if e, known := b.State.Store.At(slot); known {
 			d.write(d.dir.Append, b.entries, e, b.State.Backlog.Standing(slot, e))
 		}

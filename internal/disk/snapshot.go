@@ -57,10 +57,8 @@ func (w *Writer) snapshot(source Source) error {
 	defer s.Abort()
 	var b Batch
 	if !source(&b, func() {
-		for _, r := range b.records {
-			s.Add(r.mapName, r.entry, r.standing)
-		}
-		b.reset()
+		s.AddBatch(&b.records)
+		b.records.Reset()
 	}) {
 		return nil
 	}

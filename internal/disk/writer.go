@@ -16,7 +16,7 @@ const (
 	writeStall = time.Second            // Err reports a write that takes this long.
 	syncStall  = 10 * time.Second       // Err reports an fsync that takes this long.
 
-	batchBytes = 256 << 10 // Append flushes once the keys and values reach this size.
+	batchBytes = 256 << 10 // Append flushes once the encoded entries reach this size.
 	queueBytes = 32 << 20  // The queue is discarded above this size.
 )
 
@@ -63,7 +63,7 @@ type Writer struct {
 // Append queues an entry for the journal, and flushes first if the current batch is full. standing
 // says what the kernel map holds for the entry.
 func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
-	if len(w.next.data) >= batchBytes {
+	if w.next.records.ContentBytes() >= batchBytes {
 		w.Flush()
 	}
 	w.next.Add(mapName, e, standing)
@@ -71,19 +71,17 @@ func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
 
 // AllApplied queues a record which says that the kernel maps hold all entries appended so far,
 // except those whose standing says otherwise; see state.Dir.AllApplied.
-func (w *Writer) AllApplied() { w.next.records = append(w.next.records, record{kind: kindAllApplied}) }
+func (w *Writer) AllApplied() { w.next.records.AllApplied() }
 
 // Meta queues a copy of the agent's metadata for the journal. A restart gets the latest such text back.
-func (w *Writer) Meta(text []byte) {
-	w.next.records = append(w.next.records, record{kind: kindMeta, entry: crdt.Entry{Value: w.next.clone(text)}})
-}
+func (w *Writer) Meta(text []byte) { w.next.records.Meta(text) }
 
 // Flush returns when the journal has all records, or else when the Mark is set. During a stall, all
 // calls together wait at most writeWait.
 func (w *Writer) Flush() {
 	b := w.next
 	if oldest := w.enqueue(b); w.await(b.done, writeWait-b.queued.Sub(oldest)) {
-		b.reset()
+		b.records.Reset()
 		if w.isComplete() {
 			w.setMark("")
 			return

@@ -71,7 +71,8 @@ func (w *writer) seal(start int) {
 	binary.LittleEndian.PutUint32(w.bytes[start+4:], checksum(payload))
 }
 
-func (w *writer) entry(mapName string, e crdt.Entry, standing Standing) {
+// number returns the number of a map in this file, and first names the map if the file has not yet.
+func (w *writer) number(mapName string) uint64 {
 	number, ok := w.names[mapName]
 	if !ok {
 		number = uint64(len(w.names))
@@ -80,7 +81,16 @@ func (w *writer) entry(mapName string, e crdt.Entry, standing Standing) {
 		w.bytes = append(w.bytes, mapName...)
 		w.seal(start)
 	}
-	start := w.open([...]byte{Applied: kindEntry, Waiting: kindWaiting, Outlived: kindOutlived}[standing])
+	return number
+}
+
+func (s Standing) kind() byte {
+	return [...]byte{Applied: kindEntry, Waiting: kindWaiting, Outlived: kindOutlived}[s]
+}
+
+func (w *writer) entry(mapName string, e crdt.Entry, standing Standing) {
+	number := w.number(mapName)
+	start := w.open(standing.kind())
 	w.bytes = binary.AppendUvarint(w.bytes, number)
 	w.bytes = e.AppendBinary(w.bytes)
 	w.seal(start)
