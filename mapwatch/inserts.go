@@ -59,8 +59,6 @@ func (r *inserts) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	case errors.Is(err, ErrGone) || ctx.Err() != nil:
 		return errors.Join(err, ctx.Err())
 	case err != nil:
-		m.host.warnOnce("cannot search for new keys in the kernel, so quick scans copy whole maps, and come less often for large ones; "+
-			"the search takes Linux 5.10 with BTF, CAP_PERFMON and no kernel lockdown", "map", m.shape.Target, "error", err)
 		return m.Scan(ctx, fn)
 	case first:
 		return nil
@@ -74,25 +72,20 @@ func (r *inserts) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 // are more than limit, complete is false, and keys is useless.
 func (r *inserts) search(ctx context.Context, limit int) (keys []byte, complete bool, err error) {
 	complete = true
-	for first, n := 0, 0; first < len(r.marks) && ctx.Err() == nil; first += n {
-		if n, err = r.m.readSlice(r.marks, first, &keys); err != nil {
-			return nil, false, err
+	marks, keyBytes := r.marks, r.m.shape.KeyBytes
+	err = r.m.ScanMemory(ctx, func(p Page) error {
+		for i := range p.Len() {
+			element := p.Element(i)
+			if now := markOf(element, p.LinkAt, p.KeyAt, keyBytes); now != marks[i] {
+				marks[i], keys = now, append(keys, element[p.KeyAt:][:keyBytes]...)
+			}
 		}
-		if len(keys) > limit*r.m.shape.KeyBytes {
+		if marks = marks[p.Len():]; len(keys) > limit*keyBytes {
 			keys, complete = keys[:0], false
 		}
-	}
-	return keys, complete, nil
-}
-
-// readSlice is sliceReader.read for m.
-func (m *hostMap) readSlice(marks []mark, first int, keys *[]byte) (int, error) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	if m.closed {
-		return 0, errClosed("scan", m.shape)
-	}
-	return m.host.slices.read(kernelTable{fd: m.m.FD(), id: m.shape.ID, keyBytes: m.shape.KeyBytes}, marks, first, keys)
+		return nil
+	})
+	return keys, complete, err
 }
 
 // lookUp passes the elements with the given keys to fn, as far as the map has them.

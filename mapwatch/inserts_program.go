@@ -32,12 +32,12 @@ type sliceReader struct {
 	mu      sync.Mutex
 	objects insertsObjects
 	memory  *ebpf.Memory // memory is nil until the program is loaded.
-	slice   []byte       // slice is a copy of memory.
 }
 
 // kernelTable holds what the program needs to find a preallocated hash map.
 type kernelTable struct {
 	fd, keyBytes int
+	valueBytes   int // valueBytes is 0 if the values are not in the elements.
 	id           uint32
 }
 
@@ -57,47 +57,41 @@ func markOf(element []byte, linkAt, keyAt, keyBytes int) mark {
 	return mark(hash >> 32)
 }
 
-// read updates the marks of some elements, from the index first on, and returns how many those
-// were. It appends the keys of the elements whose marks have changed to keys. After an error,
-// refused is set.
-func (r *sliceReader) read(t kernelTable, marks []mark, first int, keys *[]byte) (n int, err error) {
+// read copies at most limit elements into buffer, from the index first on. After an error, refused
+// is set.
+func (r *sliceReader) read(t kernelTable, first, limit int, buffer []byte) (page Page, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.refused.Load() {
-		return 0, ErrUnsupported
+		return page, ErrUnsupported
 	}
 	if r.memory == nil {
 		err = r.loadLocked()
 	}
 	if err == nil {
-		n, err = r.readLocked(t, marks, first, keys)
+		page, err = r.readLocked(t, first, limit, buffer)
 	}
 	if err != nil {
 		r.closeLocked()
 	}
-	return n, err
+	return page, err
 }
 
-func (r *sliceReader) readLocked(t kernelTable, marks []mark, first int, keys *[]byte) (int, error) {
-	n, err := runWithArguments(r.objects.CopySlice, []uint64{uint64(t.fd), uint64(t.id), uint64(first), uint64(len(marks) - first)})
+func (r *sliceReader) readLocked(t kernelTable, first, limit int, buffer []byte) (Page, error) {
+	n, err := runWithArguments(r.objects.CopySlice, []uint64{uint64(t.fd), uint64(t.id), uint64(first), uint64(limit)})
 	if err != nil {
-		return 0, err
+		return Page{}, err
 	}
-	if _, err := r.memory.ReadAt(r.slice, 0); err != nil {
-		return 0, err
+	if _, err := r.memory.ReadAt(buffer, 0); err != nil {
+		return Page{}, err
 	}
-	head := func(field int) int { return int(binary.NativeEndian.Uint32(r.slice[4*field:])) }
-	size, linkAt, keyAt := head(0), head(1), head(2)
-	if n == 0 || keyAt < linkAt+8 || keyAt+t.keyBytes > size {
-		return 0, errElementsUnreadable
+	head := func(field int) int { return int(binary.NativeEndian.Uint32(buffer[4*field:])) }
+	p := Page{ElementBytes: head(0), LinkAt: head(1), KeyAt: head(2), ValueAt: head(2) + roundUp(t.keyBytes)}
+	if n == 0 || p.KeyAt < p.LinkAt+8 || p.ValueAt+t.valueBytes > p.ElementBytes {
+		return Page{}, errElementsUnreadable
 	}
-	for i := range int(n) {
-		element := r.slice[sliceHeadBytes+i*size:][:size]
-		if now := markOf(element, linkAt, keyAt, t.keyBytes); now != marks[first+i] {
-			marks[first+i], *keys = now, append(*keys, element[keyAt:][:t.keyBytes]...)
-		}
-	}
-	return int(n), nil
+	p.Bytes = buffer[sliceHeadBytes:][:int(n)*p.ElementBytes]
+	return p, nil
 }
 
 func (r *sliceReader) loadLocked() error {
@@ -117,7 +111,6 @@ func (r *sliceReader) loadLocked() error {
 	if r.memory, err = r.objects.Shared.Memory(); err != nil {
 		return fmt.Errorf("share memory with the program: %w", err)
 	}
-	r.slice = make([]byte, sliceHeadBytes+sliceBytes)
 	for _, mapType := range []ebpf.MapType{ebpf.Hash, ebpf.LRUHash, ebpf.PerCPUHash, ebpf.LRUCPUHash} {
 		if err := r.selfTestLocked(mapType); err != nil {
 			return fmt.Errorf("test with a map of type %v: %w", mapType, err)
@@ -140,7 +133,7 @@ func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 	if err != nil {
 		return err
 	}
-	table, marks := kernelTable{fd: m.FD(), id: info.id, keyBytes: len(key)}, make([]mark, allocatedElements(mapType, elements))
+	table := kernelTable{fd: m.FD(), id: info.id, keyBytes: len(key)}
 	cpus, err := ebpf.PossibleCPU()
 	if err != nil {
 		return err
@@ -148,14 +141,20 @@ func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 	if err := bpfWrite(m.FD(), Op{Key: key, Value: make([]byte, 8*cpus)}, 0); err != nil {
 		return err
 	}
-	var found []byte
-	for first, n := 0, 0; err == nil && first < len(marks); first += n {
-		n, err = r.readLocked(table, marks, first, &found)
+	buffer := make([]byte, sliceHeadBytes+sliceBytes)
+	for first, total := 0, allocatedElements(mapType, elements); first < total; {
+		page, err := r.readLocked(table, first, total-first, buffer)
+		if err != nil {
+			return err
+		}
+		for i := range page.Len() {
+			if bytes.HasPrefix(page.Element(i)[page.KeyAt:], key) {
+				return nil
+			}
+		}
+		first += page.Len()
 	}
-	if err == nil && !bytes.Contains(found, key) {
-		err = errElementsUnreadable
-	}
-	return err
+	return errElementsUnreadable
 }
 
 // allocatedElements returns the length of the array of elements of a preallocated hash map. A plain

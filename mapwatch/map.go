@@ -87,6 +87,9 @@ func (m *hostMap) Lookup(key []byte) ([]byte, error) {
 	}
 }
 
+// ProgramsOnlyRead reports whether the kernel forbids BPF programs to write the map.
+func (m *hostMap) ProgramsOnlyRead() bool { return m.m.Flags()&unix.BPF_F_RDONLY_PROG != 0 }
+
 // missingKey is the ErrNotFound of Lookup. Its text is made on demand, because that takes longer than the lookup.
 type missingKey struct {
 	key    []byte

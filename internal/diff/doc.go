@@ -1,0 +1,20 @@
+// Package diff finds the elements of a kernel map that have changed since its previous read.
+//
+// A Reader remembers the key of each element and a mark, which has hashes of the value that the
+// Reader last passed on. That takes 12 bytes and the key for each element. A read passes the
+// elements that no longer match their marks, and lists the keys that are gone. It gets the elements
+// in one of two ways:
+//
+//	batches.go  by the kernel's batch reads, which work for every map
+//	pages.go    from the memory of a preallocated hash map, with a lookup for each change
+//
+// The package knows nothing of the store. A value that changes and returns between two reads looks
+// unchanged, so a caller that has learned of the first change in another way calls Reader.Forget.
+//
+// HAZARD: a change keeps the hash of 32 bits, or a key is deleted and inserted again in the instant
+// between the copy of its memory and its lookup. The change is then missed until the next one, so
+// the caller must compare the whole map now and then.
+//
+// HAZARD: during a read of the memory, an update moves a new key to an element that the read has
+// passed. The next read finds the key.
+package diff

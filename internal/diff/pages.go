@@ -1,0 +1,134 @@
+package diff
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"hash/maphash"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// A piece of work ends after this many pages, or this many changes. Either takes a few milliseconds.
+const piecePages, pieceChanges = 256, 2048
+
+// memoryMap is a map whose memory can be read.
+type memoryMap interface {
+	mapwatch.MemoryScanner
+	Lookup(key []byte) ([]byte, error)
+}
+
+// pages compares the memory of a preallocated hash map with the previous read. The memory does not
+// show which elements are free, so the keys of each changed element are looked up.
+type pages struct {
+	all []page
+	// This is the page's latest lookup, with a nil value for a missing key. It serves a run of
+	// elements that were never used, all of which have the key of zeros.
+	key, value []byte
+}
+
+// page is what the previous read has left of one mapwatch.Page.
+type page struct {
+	sum   uint64 // sum is the hash of a memory that matches all marks, or 0.
+	marks []mark // marks and keys are nil until an element of the page is in use.
+	keys  []byte
+}
+
+func (s *pages) forget(f filter) {
+	for i := range s.all {
+		if f.clearMarks(s.all[i].marks) {
+			s.all[i].sum = 0
+		}
+	}
+}
+
+func (s *pages) read(ctx context.Context, p *pass) error {
+	if p.All {
+		p.elements = 0
+	}
+	next, flushedAt := 0, 0
+	if err := p.memory.ScanMemory(ctx, func(memory mapwatch.Page) error {
+		if next == len(s.all) {
+			s.all = append(s.all, page{})
+		}
+		err := s.compare(p, &s.all[next], &memory)
+		if next++; err == nil && (next%piecePages == 0 || p.changed >= flushedAt+pieceChanges) {
+			flushedAt, err = p.changed, p.flush()
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	return p.flush()
+}
+
+// compare passes the changed elements of one page, and updates its marks.
+func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
+	sum := maphash.Bytes(p.seed, memory.Bytes)
+	if sum == was.sum {
+		return nil
+	}
+	keyBytes, known := p.shape.KeyBytes, was.marks != nil
+	if was.sum = sum; !known {
+		was.marks, was.keys = make([]mark, memory.Len()), make([]byte, memory.Len()*keyBytes)
+	}
+	s.key = nil // A lookup must be later than the copy that it confirms.
+	used := known
+	for i := range was.marks {
+		element, m, oldKey := memory.Element(i), &was.marks[i], was.keys[i*keyBytes:][:keyBytes]
+		key, value := element[memory.KeyAt:][:keyBytes], element[memory.ValueAt:][:p.shape.ValueBytes]
+		link := uint32(maphash.Comparable(p.seed, memory.Link(element)))
+		switch {
+		case !known:
+		case !bytes.Equal(key, oldKey):
+			if _, err := s.lookUp(p, oldKey); err != nil {
+				return err
+			}
+		case m.value == p.hash(value)+link:
+			continue
+		case p.hides(*m, value, link):
+			p.changed, was.sum = p.changed+1, 0
+			continue
+		}
+		found, err := s.lookUp(p, key)
+		if err != nil {
+			return err
+		}
+		// The mark must be that of the value that was passed, because the element may return to the
+		// bytes in the copy. So a free element with an earlier value of a present key is looked up
+		// by each read. There are few of those: the kernel reuses freed elements first.
+		if found != nil && !bytes.Equal(found, value) && !(isZero(key) && isZero(value)) {
+			value, was.sum = found, 0
+			p.unconfirmed++
+		}
+		*m, used = p.markOf(key, value, link), used || found != nil
+		copy(oldKey, key)
+	}
+	if !used {
+		was.marks, was.keys = nil, nil
+	}
+	return nil
+}
+
+// lookUp passes the element with a key and returns its value, or lists the key as gone.
+func (s *pages) lookUp(p *pass, key []byte) ([]byte, error) {
+	if bytes.Equal(key, s.key) {
+		return s.value, nil
+	}
+	value, err := p.memory.Lookup(key)
+	switch {
+	case errors.Is(err, mapwatch.ErrNotFound):
+		p.Gone = append(p.Gone, key...)
+	case err != nil:
+		return nil, err
+	default:
+		if p.add(key, value); p.All {
+			p.elements++
+		}
+	}
+	p.changed++
+	s.key, s.value = append(s.key[:0], key...), value
+	return value, nil
+}
+
+func isZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }

@@ -1,0 +1,234 @@
+package diff
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/seed"
+)
+
+func word(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
+
+// lowHalf is the state in a value. The other half stands for a time.
+func lowHalf(value []byte) []byte { return value[:4] }
+
+// table imitates a preallocated hash map: an update takes a free element, and a freed element keeps
+// its key and value.
+type table struct {
+	elements     []element
+	at           map[uint64]int
+	free         []int
+	hasMemory    bool
+	memoryErr    error
+	beforeLookup func()
+	lookups      int
+}
+
+type element struct{ Link, Key, Value uint64 }
+
+func newTable(size int, hasMemory bool) *table {
+	m := &table{elements: make([]element, size), at: make(map[uint64]int), hasMemory: hasMemory, beforeLookup: func() {}}
+	for i := range size {
+		m.free = append(m.free, i)
+	}
+	return m
+}
+
+func (m *table) update(key, value uint64) {
+	i := m.free[len(m.free)-1]
+	m.free = m.free[:len(m.free)-1]
+	m.delete(key)
+	m.elements[i], m.at[key] = element{1, key, value}, i
+}
+
+func (m *table) delete(key uint64) {
+	if i, has := m.at[key]; has {
+		m.elements[i].Link, m.free = 0, append(m.free, i)
+		delete(m.at, key)
+	}
+}
+
+func (m *table) poke(key, value uint64) {
+	if i, has := m.at[key]; has {
+		m.elements[i].Value = value
+	}
+}
+
+func (m *table) Shape() mapwatch.Shape { return mapwatch.Shape{KeyBytes: 8, ValueBytes: 8} }
+func (m *table) ScansMemory() bool     { return m.hasMemory }
+
+// Scan orders the four keys of a bucket by their elements, so that an update can reorder them.
+func (m *table) Scan(_ context.Context, fn func(keys, values []byte, n int) error) error {
+	rank := func(key uint64) int { return int(key/4)*len(m.elements) + m.at[key] }
+	for _, key := range slices.SortedFunc(maps.Keys(m.at), func(a, b uint64) int { return rank(a) - rank(b) }) {
+		if err := fn(word(key), word(m.elements[m.at[key]].Value), 1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *table) ScanMemory(_ context.Context, fn func(mapwatch.Page) error) error {
+	for some := range slices.Chunk(m.elements, 16) {
+		memory, _ := binary.Append(nil, binary.LittleEndian, some)
+		if err := fn(mapwatch.Page{Bytes: memory, ElementBytes: 24, KeyAt: 8, ValueAt: 16}); err != nil {
+			return err
+		}
+	}
+	return m.memoryErr
+}
+
+func (m *table) Lookup(key []byte) ([]byte, error) {
+	m.lookups++
+	m.beforeLookup()
+	if i, has := m.at[binary.LittleEndian.Uint64(key)]; has {
+		return word(m.elements[i].Value), nil
+	}
+	return nil, mapwatch.ErrNotFound
+}
+
+// contents maps keys to values.
+type contents map[string][]byte
+
+func (c contents) add(keys, values []byte, n int) error {
+	for i := range n {
+		c[string(keys[i*len(keys)/n:][:len(keys)/n])] = bytes.Clone(values[i*len(values)/n:][:len(values)/n])
+	}
+	return nil
+}
+
+// mirror follows a map by nothing but the reads of a Reader.
+type mirror struct {
+	*Reader
+	t     *testing.T
+	known contents
+}
+
+func newMirror(t *testing.T, m mapwatch.Scanner) *mirror {
+	return &mirror{NewReader(m, lowHalf), t, contents{}}
+}
+
+// follow applies one read, and returns how many elements it has passed.
+func (m *mirror) follow(stateOnly bool) int {
+	passed := contents{}
+	result, err := m.Read(m.t.Context(), stateOnly, passed.add)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	if result.All {
+		clear(m.known)
+	}
+	for key := range slices.Chunk(result.Gone, m.shape.KeyBytes) {
+		delete(m.known, string(key))
+	}
+	maps.Copy(m.known, passed)
+	return len(passed)
+}
+
+// check is follow, and demands that the mirror then equals the map.
+func (m *mirror) check(stateOnly bool) int {
+	m.t.Helper()
+	passed, all := m.follow(stateOnly), contents{}
+	if err := m.kernel.Scan(m.t.Context(), all.add); err != nil {
+		m.t.Fatal(err)
+	}
+	if !maps.EqualFunc(all, m.known, func(a, b []byte) bool { return bytes.Equal(a, b) || stateOnly && bytes.Equal(lowHalf(a), lowHalf(b)) }) {
+		m.t.Fatalf("seed %d: after a read by %T, the mirror's %d elements differ from the map's %d", seed.Base(), m.previous, len(m.known), len(all))
+	}
+	return passed
+}
+
+func bothSources(t *testing.T, test func(*testing.T, *table, *mirror)) {
+	for name, hasMemory := range map[string]bool{"batches": false, "pages": true} {
+		t.Run(name, func(t *testing.T) {
+			m := newTable(1000, hasMemory)
+			for key := range uint64(500) {
+				m.update(key, 1)
+			}
+			r := newMirror(t, m)
+			r.check(false)
+			test(t, m, r)
+		})
+	}
+}
+
+// TestReadsFollowTheMap uses so few values that elements often return to an earlier one.
+func TestReadsFollowTheMap(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		random := rand.New(rand.NewPCG(seed.Base(), 0))
+		for range 500 {
+			for range 1 << random.IntN(9) {
+				switch key, value, kind := random.Uint64N(600), random.Uint64N(2)<<32+random.Uint64N(2), random.IntN(2000); {
+				case kind == 0:
+					for next := range uint64(3 * lookAhead) {
+						m.delete(key + next)
+					}
+				case kind < 200:
+					m.delete(key)
+				case kind < 400:
+					delete(r.known, string(word(key)))
+					r.Forget(word(key))
+				case kind < 1200:
+					m.update(key, value)
+				default:
+					m.poke(key, value)
+				}
+			}
+			r.check(random.IntN(2) == 0)
+		}
+	})
+}
+
+func TestOnlyChangesArePassed(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		m.poke(7, 2)
+		m.poke(8, 1<<32+1)
+		if got := []int{r.check(true), r.check(true), r.check(false), r.check(false)}; !slices.Equal(got, []int{1, 0, 1, 0}) {
+			t.Errorf("the reads have passed %v elements, want the state in the first and the time in the third", got)
+		}
+	})
+}
+
+func TestValueReturnsAfterItsLookup(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		m.poke(7, 2)
+		m.beforeLookup = func() { m.poke(7, 1) }
+		r.follow(false)
+		m.beforeLookup = func() {}
+		m.poke(7, 2)
+		r.check(false)
+	})
+}
+
+func TestBusyMapNeedsNoLookups(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		for round := range uint64(5) {
+			for key := range m.at {
+				m.poke(key, 2+round)
+			}
+			m.lookups = 0
+			if r.check(false); round > 0 && m.lookups > 0 {
+				t.Errorf("read %d of a busy map has made %d lookups", round, m.lookups)
+			}
+		}
+		r.check(false)
+		r.check(false)
+		if _, hasPages := r.previous.(*pages); hasPages != m.hasMemory {
+			t.Errorf("the quiet map is read by %T", r.previous)
+		}
+	})
+}
+
+func TestUnreadableMemory(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		m.memoryErr = mapwatch.ErrUnsupported
+		m.delete(7)
+		r.check(false)
+	})
+}

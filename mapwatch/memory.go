@@ -1,0 +1,56 @@
+//go:build linux
+
+package mapwatch
+
+import (
+	"context"
+	"errors"
+)
+
+// Reading the memory of an element takes about a sixth of the time that a Scan needs for it, and a
+// Scan also walks the empty buckets. So it is worthwhile if one in memoryFill elements is in use.
+const memoryFill = 8
+
+// ScansMemory implements MemoryScanner.
+func (m *hostMap) ScansMemory() bool {
+	return !m.shape.IsPerCPU() && m.SearchesInserts() && int(m.scanned.Load()) >= m.shape.MaxEntries/memoryFill
+}
+
+// ScanMemory implements MemoryScanner.
+func (m *hostMap) ScanMemory(ctx context.Context, fn func(Page) error) error {
+	buffer := make([]byte, sliceHeadBytes+sliceBytes)
+	for first, total := 0, allocatedElements(m.m.Type(), m.shape.MaxEntries); first < total; {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		page, err := m.readPage(first, total-first, buffer)
+		if err == nil {
+			err = fn(page)
+		}
+		if err != nil {
+			return err
+		}
+		first += page.Len()
+	}
+	return nil
+}
+
+// readPage copies at most limit elements into buffer, from the index first on.
+func (m *hostMap) readPage(first, limit int, buffer []byte) (Page, error) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.closed {
+		return Page{}, errClosed("scan", m.shape)
+	}
+	table := kernelTable{fd: m.m.FD(), id: m.shape.ID, keyBytes: m.shape.KeyBytes}
+	if !m.shape.IsPerCPU() {
+		table.valueBytes = m.shape.ValueBytes
+	}
+	page, err := m.host.slices.read(table, first, limit, buffer)
+	if err != nil {
+		m.host.warnOnce("cannot search for new keys and changes in the kernel's memory, so scans copy whole maps, and come less often for large ones; "+
+			"the search takes Linux 5.10 with BTF, CAP_PERFMON and no kernel lockdown", "map", m.shape.Target, "error", err)
+		return page, errors.Join(ErrUnsupported, err)
+	}
+	return page, nil
+}
