@@ -38,7 +38,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
-		Capture: n.capture, Seed: seed, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
+		Capture: n.capture, FixedInterval: c.ScanInterval != 0, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
 	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
 		opener: opener, patterns: n.patterns, disk: n.disk, capture: n.capture, scanner: n.scanner,

@@ -142,9 +142,10 @@ func (cp *capturer) close(drain bool) error {
 
 // capture holds the state of the capture for one map.
 type capture struct {
-	index      int             // in capturer.watched, the first one; -1: the map is not captured
-	validFrom  int64           // boot: earlier records are of another kernel map
-	wasWatched bool            // this kernel map has had a Watch
+	index      int   // in capturer.watched, the first one; -1: the map is not captured
+	validFrom  int64 // boot: earlier records are of another kernel map
+	wasWatched bool  // this kernel map has had a Watch
+	misses     misses
 	retired    mapwatch.Counts // sum of all Watches that have ended
 }
 
@@ -467,7 +468,7 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	}
 	cp.upto = max(cp.upto, batch.Upto)
 	for _, i := range batch.Rescan {
-		cp.watched[i].scan.Lost = true
+		cp.watched[i].scan.Lost, cp.watched[i].capture.misses.reported = true, true
 	}
 	for _, i := range batch.Drained {
 		cp.watched[i].scan.Drained = true

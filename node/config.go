@@ -44,7 +44,7 @@ type Config struct {
 	Keyring   [][]byte       // AES keys of 16, 24 or 32 bytes; the first one encrypts; empty: no encryption
 
 	Capture      mapwatch.Mode
-	ScanInterval time.Duration // 0: 30 s; if scans are the only capture, 1 s with quick scans for new keys in between
+	ScanInterval time.Duration // 0: 30 s with cheap scans about each second in between; if scans are the only capture, 1 s with quick scans for new keys in between
 	SyncInterval time.Duration // between two rounds of anti-entropy
 	MaxClockSkew time.Duration // how far ahead of this host's clock an entry's time may be
 

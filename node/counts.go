@@ -10,7 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -277,25 +276,12 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 	return feature.PollHooks{Read: read, Done: done}
 }
 
-// flush reads the counters of some maps once more, without rests. It does not run on the event loop.
-func (x *countsFeature) flush(ctx context.Context, some func(*feature.Map) bool) error {
-	var due []*counts
-	var leases []feature.Lease
-	if err := x.host.Loop.Call(ctx, func() {
-		for b := range x.maps.withKernel() {
-			if b.counts != nil && some(&b.Map) {
-				due, leases = append(due, b.counts), append(leases, b.Lease(x.host.Loop.Call))
-			}
-		}
-	}); err != nil {
-		return err
+// flush has the counters of a map read once more.
+func (x *countsFeature) flush(ctx context.Context, m feature.Lease) feature.PollHooks {
+	if c := x.maps.counts[m.Map]; c != nil {
+		return c.read(ctx, m)
 	}
-	for i, m := range leases {
-		if err := detect.ReadFor(ctx, m.Kernel.Watched()[0], due[i].read(ctx, m)); err != nil && !errors.Is(err, feature.ErrReplaced) {
-			return err
-		}
-	}
-	return nil
+	return feature.PollHooks{}
 }
 
 // AddSum writes the sums over all hosts into the counters of to.Value. It modifies that slice in place, so the slice must not

@@ -38,7 +38,7 @@ func (n *Node) features() []feature.Feature {
 	}
 	all = append(all, n.lifetime.Expiry...)
 	return append(all,
-		counts, // Counts must come before the scanner, which changes the times in the chunks of a poll.
+		counts,
 		n.scanner,
 		n.lifetime.Timers,
 		&portsFeature{host: host, watermark: n.scanner.Watermark},
@@ -52,6 +52,7 @@ func (n *Node) features() []feature.Feature {
 		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
 		n.lifetime.Preexisting,
 		n.lists,
+		feature.Func(func(on *feature.Hooks) { on.Maintain.Add(n.capture.attributeMisses) }),
 		n.followers,
 		n.handover,
 		lru.NewSweeper(host),

@@ -36,15 +36,16 @@ var (
 )
 
 const (
-	applyLimit     = 1024                  // writes given to the kernel at a time
-	recordLimit    = 1024                  // records, from which on an iteration takes no further batch
-	retryLeast     = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
-	plainRetention = 5 * time.Second       // stands for minRetention in a plain map, in which only late records and running scans need a key's history
-	minRetention   = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
-	diskTimeout    = 8 * time.Second       // A stop waits for a stalled disk until this long after its beginning.
-	leaveTimeout   = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
-	refusedLeave   = 2 * time.Second       // to leave a cluster that refuses this member
-	minScanTick    = 10 * time.Millisecond // between two checks whether a scan is due, at least
+	applyLimit      = 1024                  // writes given to the kernel at a time
+	recordLimit     = 1024                  // records, from which on an iteration takes no further batch
+	retryLeast      = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
+	plainRetention  = 5 * time.Second       // stands for minRetention in a plain map, in which only late records and running scans need a key's history
+	minRetention    = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
+	diskTimeout     = 8 * time.Second       // A stop waits for a stalled disk until this long after its beginning.
+	leaveTimeout    = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
+	lastReadTimeout = 3 * time.Second       // A stop may spend this part of leaveTimeout on reading the maps.
+	refusedLeave    = 2 * time.Second       // to leave a cluster that refuses this member
+	minScanTick     = 10 * time.Millisecond // between two checks whether a scan is due, at least
 )
 
 // Node keeps the maps of one host equal to those of the other members. All methods are safe
@@ -287,8 +288,9 @@ func (n *Node) Retire() {
 func (n *Node) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	if err := n.scanner.Flush(ctx, func(b *feature.Map) bool { return b.Stage == feature.Live }); err != nil {
-		n.log.Warn("the last changes may not be handed over", "error", err)
+	if err := n.lastRead(ctx); err != nil {
+		n.log.Warn("the last changes may not be handed over, because the stop could not finish reading the maps; "+
+			"they stay in this host's maps, and 'mapgossip status --wait' before a stop reads them without a limit", "error", err)
 	}
 	_ = n.loop.Call(ctx, func() {
 		for _, b := range n.maps.all {

@@ -309,14 +309,14 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 	bd.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
 	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
 	bd.loop.Go(func() {
-		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
-		defer cancel()
 		if readable {
-			if err := bd.scanner.Flush(handOver, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
+			if err := bd.scanner.Flush(ctx, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
 			_ = bd.loop.Call(ctx, func() { b.State.Conns.LastLookups.Hurry() })
 		}
+		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
+		defer cancel()
 		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
 			return
 		}

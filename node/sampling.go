@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host"
@@ -21,24 +22,31 @@ type sampling struct {
 	kernel   mapwatch.Kernel
 	log      *slog.Logger
 	newView  func() *host.View
-	monitors map[*feature.Map]*advisor.Monitor
+	monitors map[*feature.Map]*monitor
+}
+
+// monitor is the state of one map's sampling.
+type monitor struct {
+	advisor.Monitor
+	sampled crdt.Digest // The store had this digest when the latest sampled scan began.
 }
 
 func newSampling(kernel mapwatch.Kernel, log *slog.Logger, config Config) *sampling {
-	return &sampling{kernel, log, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*advisor.Monitor)}
+	return &sampling{kernel, log, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*monitor)}
 }
 
 func (s *sampling) Subscribe(on *feature.Hooks) {
-	on.Added.Add(func(b *feature.Map) { s.monitors[b] = &advisor.Monitor{} })
-	on.Redefined.Add(func(b *feature.Map) { *s.monitor(b) = advisor.Monitor{} })
+	on.Added.Add(func(b *feature.Map) { s.monitors[b] = &monitor{} })
+	on.Redefined.Add(func(b *feature.Map) { *s.monitor(b) = monitor{} })
 	on.Removed.Add(func(b *feature.Map) { delete(s.monitors, b) })
+	on.NeedsFullScan.Add(s.needsFullScan)
 	on.Scanning.Add(s.scanning)
 }
 
 // monitor returns the advisor's state for b. A scan can outlive its map, and then gets a temporary
 // state.
-func (s *sampling) monitor(b *feature.Map) *advisor.Monitor {
-	return cmp.Or(s.monitors[b], &advisor.Monitor{})
+func (s *sampling) monitor(b *feature.Map) *monitor {
+	return cmp.Or(s.monitors[b], &monitor{})
 }
 
 // pending reports whether the advisor has yet to decide which fields b needs.
@@ -55,10 +63,25 @@ func (s *sampling) newSampler(b *feature.Map) *advisor.Sampler {
 	return advisor.NewSampler(b.Kernel, id, b.Types, b.FieldList, s.newView())
 }
 
+// samples reports whether a full scan that begins now is sampled. Long values are data, and not the
+// state of a connection.
+func (s *sampling) samples(b *feature.Map) bool {
+	return s.pending(b) && !b.Scans.Early && b.Kernel != nil && b.Kernel.Shape().ValueBytes <= sample.MostJudged
+}
+
+// needsFullScan reports whether another sample is due. The few samples are saved for when the map
+// changes, except where elements age: packets change those without changing the store.
+func (s *sampling) needsFullScan(b *feature.Map) bool {
+	entries, _ := b.State.Store.Len()
+	_, ages := b.ScanLimit()
+	return s.samples(b) && entries >= sample.FewElements && (ages || s.monitor(b).sampled != b.State.Store.Digest())
+}
+
 func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
-	if !s.pending(b) || b.Scans.Early || b.Kernel == nil || b.Kernel.Shape().ValueBytes > sample.MostJudged { // long values are data, not the state of a connection
+	if !s.samples(b) {
 		return feature.ScanHooks{}
 	}
+	s.monitor(b).sampled = b.State.Store.Digest()
 	sampler, first := s.monitor(b).Lend(), true
 	if sampler == nil {
 		sampler = s.newSampler(b)

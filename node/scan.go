@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // ScanReport is the result of Node.Scan. The JSON names are a contract.
@@ -36,12 +38,73 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 		if b = its; b.Kernel == nil {
 			return fmt.Errorf("scan map %s: it is not bound: %w", mapName, b.gone)
 		}
-		request = n.scanner.Request(context.WithoutCancel(ctx), b.scan)
+		request = n.scanner.Request(context.WithoutCancel(ctx), b.scan, true)
 		return nil
 	})
 	if err != nil {
 		return ScanReport{}, err
 	}
+	return n.awaitScan(ctx, mapName, b, request, began)
+}
+
+// Flush reads this host's kernel maps, and blocks until the Node has noticed all that programs
+// changed before the call, also through a pointer. It does not wait for other members. Unlike Scan,
+// Flush stays within the CPU budget of scans, and concurrent callers share their reads.
+//
+// It reads the other maps even if one fails. The errors are those of Scan, or that the Node is still
+// binding a map.
+func (n *Node) Flush(ctx context.Context) error {
+	var waits []func() error
+	var errs []error
+	if err := n.loop.Call(ctx, func() {
+		for b := range n.maps.withKernel() {
+			switch name := b.Name; {
+			case b.Stage == feature.Leaving:
+			case b.Stage != feature.Live || b.Replaced:
+				errs = append(errs, fmt.Errorf("scan map %s: the agent is still binding it; try again", name))
+			default:
+				request := n.scanner.Request(context.WithoutCancel(ctx), b.scan, false)
+				waits = append(waits, func() error {
+					_, err := n.awaitScan(ctx, name, b, request, 0)
+					return err
+				})
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	for _, wait := range waits {
+		errs = append(errs, wait())
+	}
+	read := n.clock.now()
+	return cmp.Or(append(errs, n.loop.WaitUntil(ctx, func() bool {
+		n.capture.Barrier()
+		return n.capture.Reached(read)
+	}))...)
+}
+
+// lastRead reads the live maps before a stop. It does not wait for a read that hangs in the kernel,
+// because the member must still send what it has, and leave.
+func (n *Node) lastRead(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, lastReadTimeout)
+	defer cancel()
+	read := make(chan error, 1)
+	if err := n.loop.Call(ctx, func() {
+		n.loop.Go(func() { read <- n.scanner.Flush(ctx, func(b *feature.Map) bool { return b.Stage == feature.Live }) })
+	}); err != nil {
+		return err
+	}
+	select {
+	case err := <-read:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// awaitScan waits for a scan that was requested at the boot time began, and for the lookups that
+// confirm its differences.
+func (n *Node) awaitScan(ctx context.Context, mapName string, b *binding, request *detect.Request, began int64) (ScanReport, error) {
 	select {
 	case <-request.Done:
 	case <-n.loop.Done():
@@ -55,7 +118,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	f := &request.Findings
 	var report ScanReport
 	open, since := -1, int64(0)
-	err = n.loop.WaitUntil(ctx, func() bool {
+	err := n.loop.WaitUntil(ctx, func() bool {
 		b.State.Backlog.CountWritten(f)
 		now := n.clock.now()
 		if f.Open != open {

@@ -271,11 +271,6 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	}); err != nil || len(active) == 0 {
 		return err
 	}
-	for _, b := range active {
-		if err := n.scanner.ScanNow(ctx, b); err != nil && !errors.Is(err, feature.ErrReplaced) {
-			return err
-		}
-	}
 	return n.scanner.Flush(ctx, func(m *feature.Map) bool {
 		return slices.ContainsFunc(active, func(b *detect.Map) bool { return b.Map == m })
 	})
@@ -303,7 +298,7 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 	ctx := context.Background()
 	if b != nil {
 		// Programs may have removed keys a moment before the takeover.
-		if err := n.scanner.Flush(ctx, func(o *feature.Map) bool { return o == &b.Map }); errors.Is(err, ErrStopped) {
+		if err := n.scanner.CatchUp(ctx, func(o *feature.Map) bool { return o == &b.Map }); errors.Is(err, ErrStopped) {
 			return err
 		}
 	}

@@ -1,119 +1,103 @@
 package hostmap
 
 import (
-	"hash/maphash"
+	"context"
+	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/diff"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Changes finds the elements that programs have changed in place, from one read of a kernel map to
-// the next.
+// Changes reads the elements of a Map that have changed since its previous read, in shared form. It
+// is not safe for concurrent use, and is useless after an error.
 type Changes struct {
-	of     *Translated // nil if the map needs no translation
-	last   contents
-	shared sharedChunk
+	// StateOnly makes Scan ignore changes of time and local fields, which can come with every packet.
+	StateOnly bool
+	// Result belongs to the latest Scan. Its keys are in shared form.
+	diff.Result
+
+	of      Map
+	readers []*diff.Reader // readers are in the order of Map.Watched.
 }
 
-// NewChanges returns a change detector for one of the kernel maps that programs write. The detector
-// ignores time and local fields, which can change with every packet. Its first read reports every
-// element as changed.
-func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
+// NewChanges returns a Changes whose first Scan passes all elements.
+func NewChanges(m Map) *Changes {
+	c := &Changes{of: m}
+	for _, one := range m.Watched() {
+		c.readers = append(c.readers, diff.NewReader(one, m.Fields().stateOf(one.Shape())))
+	}
+	return c
+}
+
+// stateOf returns the function that reduces a value in host form to the bytes outside its time and
+// local fields. The result is nil if m is nil.
+func (m *Translated) stateOf(watched mapwatch.Shape) func(value []byte) []byte {
+	if m == nil {
+		return nil
+	}
 	var state []byte
-	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte {
+	return func(value []byte) []byte {
 		state = state[:0]
 		for cpu := range max(watched.CPUs, 1) {
 			state = m.schema.Value.State(state, watched.Slot(value, cpu))
 		}
 		return state
-	}}}
-}
-
-// NewUses returns a detector of the elements that packets use: it compares every byte, including
-// time and local fields. After an element has changed, the detector also reports it in as many
-// further reads as repeats says.
-func (m *Translated) NewUses(repeats uint8) *Changes {
-	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
-}
-
-// Begin starts a new pass over the map.
-func (c *Changes) Begin() { c.last.begin() }
-
-// In returns the changed elements of the next chunk, in shared form. They are valid until the next
-// call.
-func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
-	s := &c.shared
-	if c.of != nil {
-		s.translate(c.of, chunk, c.last.changed)
-		return s.keys, s.values, s.count
 	}
-	s.keys, s.values = s.keys[:0], s.values[:0]
-	for i := range chunk.Len {
-		if key, value := chunk.Key(i), chunk.Value(i); c.last.changed(key, value) {
-			s.keys, s.values, n = append(s.keys, key...), append(s.values, value...), n+1
+}
+
+// Forget makes the next Scan pass the elements with these keys, which lie end to end.
+func (c *Changes) Forget(keys []byte) {
+	t := c.of.Fields()
+	for key := range slices.Chunk(keys, c.Shape().KeyBytes) {
+		if t != nil && t.schema.Key.Has() {
+			key, _ = t.HostKey(key) // No element has a key without a host form.
+		}
+		for _, r := range c.readers {
+			r.Forget(key)
 		}
 	}
-	return s.keys, s.values, n
 }
 
-// contents remembers hashes of the elements from the previous read of a map, in 32 bytes per
-// element. If a hash collision hides a change, the next scan finds it.
-//
-// The kernel returns elements in the same order each time, except within a bucket. So the hashes
-// are kept in a slice and searched in order, which is several times as fast as a Go map.
-type contents struct {
-	seed        maphash.Seed
-	counted     func(value []byte) []byte // counted returns the bytes of a value to compare. If it is nil, only keys are compared.
-	repeats     uint8                     // repeats is the number of further reads that report a change.
-	before, now []content                 // the elements of the previous read and of the current read
-	next        int                       // the index in before at which the next element is expected
-}
+// Shape implements mapwatch.Scanner.
+func (c *Changes) Shape() mapwatch.Shape { return c.of.Shape() }
 
-// content has hashes of an element and of its key, and the number of reads that still report the
-// element.
-type content struct {
-	element uint64
-	key     uint32
-	repeats uint8
-}
-
-// contentsNear is how far from its expected position an element is searched for. An element that is
-// not found counts as changed and is compared with the store. That happens to many elements after a
-// mass deletion.
-const contentsNear = 32
-
-// begin starts to read the map again.
-func (c *contents) begin() {
-	c.before, c.now, c.next = c.now, c.before[:0], 0
-}
-
-// changed reports whether the next element, given in host form, differs from the previous read.
-func (c *contents) changed(key, value []byte) bool {
-	hash := maphash.Bytes(c.seed, key)
-	now, changed := content{key: uint32(hash), element: hash, repeats: c.repeats}, true
-	if c.counted != nil {
-		now.element += maphash.Bytes(c.seed, c.counted(value))
-	}
-	if was := c.find(now.key); was != nil && was.element == now.element {
-		changed, now.repeats = was.repeats > 0, max(was.repeats, 1)-1
-	}
-	c.now = append(c.now, now)
-	return changed
-}
-
-// find returns the previous read's record for a key hash, or nil if there is none near the expected
-// position.
-func (c *contents) find(key uint32) *content {
-	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
-		if c.before[i].key == key {
-			c.next = i + 1
-			return &c.before[i]
+// Scan implements mapwatch.Scanner. It may call fn without elements.
+func (c *Changes) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	c.Result = diff.Result{All: true}
+	t, host := c.of.Fields(), c.of.Watched()[0].Shape()
+	var shared sharedChunk
+	for index, r := range c.readers {
+		result, err := r.Read(ctx, c.StateOnly, func(keys, values []byte, n int) error {
+			if t != nil {
+				if host.IsArray() { // An element with nothing but local fields counts as absent.
+					c.addGone(keys, host.KeyBytes)
+				}
+				shared.translate(t, scan.NewChunk(host, keys, values, n))
+				keys, values, n = shared.keys, shared.values, shared.count
+			}
+			Sighted(c.of, index, keys, n)
+			return fn(keys, values, n)
+		})
+		if err != nil {
+			return err
 		}
-	}
-	for i := c.next - 1; i >= max(0, c.next-contentsNear); i-- {
-		if c.before[i].key == key {
-			return &c.before[i]
-		}
+		c.All = c.All && result.All
+		c.addGone(result.Gone, host.KeyBytes)
 	}
 	return nil
+}
+
+// addGone adds keys in host form to Gone.
+func (c *Changes) addGone(keys []byte, keyBytes int) {
+	t := c.of.Fields()
+	if t == nil {
+		c.Gone = append(c.Gone, keys...)
+		return
+	}
+	for key := range slices.Chunk(keys, keyBytes) {
+		if longer, known := t.schema.Key.Shared(c.Gone, key, t.Host()); known {
+			c.Gone = longer
+		}
+	}
 }

@@ -157,6 +157,16 @@ func PinnedAt(m Map) int64 {
 	return 0
 }
 
+// ProgramsOnlyRead reports whether the kernel forbids BPF programs to write m. m may be nil.
+func ProgramsOnlyRead(m Map) bool {
+	if m == nil {
+		return false
+	}
+	// Inner maps have the same flags, so the first one stands for all.
+	first, knows := m.Watched()[0].(interface{ ProgramsOnlyRead() bool })
+	return knows && first.ProgramsOnlyRead()
+}
+
 // Allocators returns the wrapper that keeps a program from allocating the ports of the elements
 // written to m (option "free"), or nil if m has none. m may be nil.
 func Allocators(m Map) (a *ports.Allocators) {

@@ -1,40 +1,31 @@
 package hostmap
 
 import (
-	"hash/maphash"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/diff"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Inserts has a detector of new keys for each kernel map that programs write, in the order of
-// Map.Watched.
-type Inserts []InsertDetector
-
-// InsertDetector finds the new keys of one kernel map: read Source, and pass its chunks through
-// Changes. The detector ignores values, and may also report some old keys.
-type InsertDetector struct {
-	Source  scan.Map
-	Changes *Changes
-
-	searcher mapwatch.InsertSearcher // searcher is nil if each read copies the whole map.
-}
-
-// NewInserts returns the detectors of new keys for m.
-func NewInserts(m Map) (inserts Inserts) {
+// NewInserts returns a Changes that ignores values. It passes the new keys of m, and may also pass
+// some old ones. Its Result is meaningless.
+func NewInserts(m Map) *Changes {
+	c := &Changes{of: m, StateOnly: true}
 	for _, one := range m.Watched() {
-		d := InsertDetector{Source: one, Changes: &Changes{of: m.Fields(), last: contents{seed: maphash.MakeSeed()}}}
+		var source mapwatch.Scanner = one
 		if searcher, can := one.(mapwatch.InsertSearcher); can {
-			d.Source, d.searcher = searcher.Inserts(), searcher
+			source = searcher.Inserts()
 		}
-		inserts = append(inserts, d)
+		c.readers = append(c.readers, diff.NewReader(source, func([]byte) []byte { return nil }))
 	}
-	return inserts
+	return c
 }
 
-// Searches reports whether all detectors search in the kernel at present, instead of copying their
-// maps. It does not block, and may be called during a read.
-func (in Inserts) Searches() bool {
-	return !slices.ContainsFunc(in, func(d InsertDetector) bool { return d.searcher == nil || !d.searcher.SearchesInserts() })
+// SearchesInserts reports whether the result of NewInserts searches in the kernel at present,
+// instead of copying the maps. It does not block.
+func SearchesInserts(m Map) bool {
+	return !slices.ContainsFunc(m.Watched(), func(one mapwatch.Map) bool {
+		searcher, can := one.(mapwatch.InsertSearcher)
+		return !can || !searcher.SearchesInserts()
+	})
 }

@@ -299,7 +299,7 @@ func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	var shared sharedChunk
 	err := scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
-		shared.translate(m, c, func(_, _ []byte) bool { return true })
+		shared.translate(m, c)
 		return fn(shared.keys, shared.values, shared.count)
 	})
 	if err == nil && m.subset != nil {
@@ -316,17 +316,13 @@ type sharedChunk struct {
 	private      int // how many private elements all calls of translate have skipped
 }
 
-// translate refills s with the elements of c, converted to shared form. It skips an element if the option "only" excludes it, or
-// if the filter takes, which receives the host form, returns false.
-func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, value []byte) bool) {
+// translate refills s with the elements of c, converted to shared form. It skips an element if the option "only" excludes it.
+func (s *sharedChunk) translate(m *Translated, c scan.Chunk) {
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
 		key, value := c.Key(i), c.Value(i)
 		if m.subset != nil && m.isPrivate(key, value, m.Host()) {
 			s.private++
-			continue
-		}
-		if !takes(key, value) {
 			continue
 		}
 		s.variants.read(m, value)

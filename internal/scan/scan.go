@@ -20,6 +20,11 @@ type Chunk struct {
 	keyBytes, valueBytes int
 }
 
+// NewChunk returns n elements of a map with the given shape as a Chunk.
+func NewChunk(shape mapwatch.Shape, keys, values []byte, n int) Chunk {
+	return Chunk{Keys: keys, Values: values, Len: n, keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
+}
+
 // Key returns the key of element i.
 func (c *Chunk) Key(i int) []byte { return c.Keys[i*c.keyBytes:][:c.keyBytes] }
 

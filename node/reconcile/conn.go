@@ -43,7 +43,7 @@ func (cs *Conns) attach(m *Map) {
 	cs.Activity = Activity{options: o, values: values}
 	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity}
 	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, preexisting: &cs.Preexisting, member: m.member}
-	cs.ImpliedExpiry = ImpliedExpiry{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, preexisting: &cs.Preexisting, stamps: &m.Stamps, out: &m.out, array: m.array}
+	cs.ImpliedExpiry = ImpliedExpiry{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, preexisting: &cs.Preexisting, stamps: &m.Stamps, rechecks: &m.Rechecks, out: &m.out, array: m.array}
 	cs.LastLookups = LastLookups{options: o, store: store, keys: keys, values: values, capacity: &m.Capacity, unsettled: &m.Unsettled, backlog: &m.Backlog, uses: &cs.Uses, links: &cs.links}
 	cs.DeletedDependents = DeletedDependents{options: o, store: store, keys: keys, unsettled: &m.Unsettled, standby: &m.Standby}
 	cs.Undone = Undone{options: o, owners: &cs.Owners}

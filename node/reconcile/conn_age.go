@@ -53,6 +53,9 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
 	u := m.Unsettled.find(e.Key)
+	if r.active() >= at || u != nil || cs.mayEndSoon(slot, e, wall) {
+		m.Rechecks.postpone(slot)
+	}
 	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
 		// The element is in use although its entry is deleted. It must be revived before its dependents are deleted, too.
 		m.Unsettled.spare(e.Key, u, now)
@@ -83,6 +86,7 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			if cs.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				cs.refresh(slot, e, kernel, at, wall, now)
 			}
+			m.Rechecks.postpone(slot) // The use may still need a version when no packet has followed it.
 			return
 		}
 		if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire/2 && cs.endsHere(slot, e) {
@@ -96,6 +100,15 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if v, over := cs.overAt(slot, e, wall, now); over {
 		cs.expire(crdt.Entry{Key: e.Key, Version: v}, now)
 	}
+}
+
+// mayEndSoon reports whether the entry e may be due for its delete before the next full scan.
+func (cs *Conns) mayEndSoon(slot crdt.Slot, e crdt.Entry, wall int64) bool {
+	m := cs.m
+	if m.options.Expire == 0 {
+		return cs.ImpliedExpiry.released(slot) != 0
+	}
+	return ageOf(e.Version, wall)+m.Rechecks.horizon >= m.options.Expire
 }
 
 // overAt reports whether the entry e, which is no tombstone, is due to expire at the wall time wall, and returns the version for
@@ -185,6 +198,8 @@ func (cs *Conns) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 				if v, over := cs.overAt(slot, e, wall, now); over {
 					cs.expire(crdt.Entry{Key: e.Key, Version: v}, now)
 					expired++
+				} else if cs.mayEndSoon(slot, e, wall) {
+					m.Rechecks.postpone(slot)
 				}
 			}
 		}

@@ -41,6 +41,7 @@ type ImpliedExpiry struct {
 	uses        *Uses
 	preexisting *Preexisting
 	stamps      *Stamps
+	rechecks    *Rechecks
 	out         *Ready
 	array       bool
 
@@ -161,6 +162,7 @@ func (r *ImpliedExpiry) strandIfDependent(slot crdt.Slot, at int64) {
 func (r *ImpliedExpiry) releaseIfDependent(slot crdt.Slot, at int64) {
 	if r.mayBeStatic() && r.options.impliesExpiry() && r.keys.last(parentUsedAt, slot) != 0 {
 		r.keys.advance(releasedAt, slot, at)
+		r.rechecks.postpone(slot)
 	}
 }
 
@@ -274,6 +276,7 @@ func (r *ImpliedExpiry) Release(key []byte, now int64) (crdt.Entry, bool) {
 		return crdt.Entry{}, false
 	}
 	r.keys.advance(releasedAt, slot, now)
+	r.rechecks.postpone(slot)
 	if r.preexisting.startedWith(slot, e) {
 		// This host had the dependent before its agent ran, and another host's connection may refer
 		// to the same key for a while. The dependent is also marked as stranded, so that the agent

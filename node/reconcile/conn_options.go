@@ -17,6 +17,9 @@ func (o *Options) owned() bool {
 	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers())
 }
 
+// HasOwners reports whether the entries have owners, or are parts of connections that do.
+func (m *Map) HasOwners() bool { return m.options.owned() || m.options.Kept > 0 || m.options.Keeps }
+
 // impliesExpiry reports whether the agent deletes the entries that no program will ever delete,
 // such as the idle connections of a host that has died. Options.IdleTimeout turns this implied
 // expiry on, unless Options.Expire deletes all old entries anyway.

@@ -20,7 +20,7 @@
 // matters in other maps.
 //
 //	map.go      the Map and its parts; options.go has its Options
-//	record.go   Map.Record: the kernel has reported a change
+//	record.go   Map.Record: the kernel has reported a change; record_repeats.go ignores repeated writes
 //	receive.go  Map.Receive: another member has sent an entry
 //	scan.go     Map.Scanned, Map.Unseen: a scan compares the kernel map with the store
 //	settle.go   Map.Settle, Map.Confirm: a lookup shows what an unsettled key needs
@@ -55,7 +55,7 @@
 //	lru*.go      LRU: which entries an LRU map should hold, and which the store drops
 //	standby*.go  Standby: the roles of two hosts, takeovers and handovers
 //	restart*.go  the state of an earlier run, a replaced kernel map, and a reload
-//	scan_*.go    the pace of a scan, and reads of recently inserted keys between two scans
+//	scan_*.go    change scans, the pace of a scan, and reads of recently inserted keys
 //	copies*.go   a key with several copies, or with a value for each CPU
 //	host_*.go    times and numbers that are valid on one host only
 //	count*.go    Counts and Window: counters that all hosts add to

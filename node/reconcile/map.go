@@ -16,6 +16,7 @@ type Map struct {
 	Values    Values      // which bytes of a value count as a change
 	Unsettled Unsettled   // the keys that must be looked up in the kernel
 	Backlog   Backlog     // the entries that the kernel map lacks
+	Rechecks  Rechecks    // the keys that the next change scan must compare
 	Capacity  Capacity    // how many elements the kernel map has, and can hold
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
@@ -38,7 +39,8 @@ type Map struct {
 	unbound    bool  // no kernel map is open at present
 	movedAt    int64 // boot time: when ClocksMoved was last called
 
-	keys keyTable
+	keys      keyTable
+	rewritten slotSet // These entries stem from a rewrite of an equal value, see record_repeats.go.
 
 	found found // differences that are looked up at once, see plain_found.go
 
@@ -115,6 +117,8 @@ func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err
 // change.
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
+	m.Rechecks.touch(slot)
+	m.rewritten.remove(slot)
 	m.Conns.changed(slot)
 	if m.Capacity.lru {
 		m.LRU.changed(slot)

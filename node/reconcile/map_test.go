@@ -156,6 +156,7 @@ func BenchmarkRecord(b *testing.B) {
 		}
 		now += int64(time.Microsecond)
 		c := mapwatch.Change{Kind: mapwatch.Updated, Key: keys[at*benchKey:][:benchKey], Value: values[at*benchValue:][:benchValue], Captured: now}
+		c.Value[20]++
 		if _, won := m.Record(c, now, now); !won {
 			b.Fatal("the record lost")
 		}
@@ -257,6 +258,7 @@ func TestNoAllocations(t *testing.T) {
 		}
 	}
 	records := all(func(key, value []byte) {
+		value[20]++
 		if _, won := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: key, Value: value, Captured: now, Context: 1}, now, now); !won {
 			t.Fatal("the record lost")
 		}

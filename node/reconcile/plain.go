@@ -60,6 +60,11 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 		after = m.timeToExceed(at.Slot, r.since, c.Captured)
 	}
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	rewrites := at.Known && m.rewrites(at.Slot, got)
+	if rewrites && m.repeats(at.Slot, got, wall) {
+		*m.keys.capture(at.Slot, now) = lastCapture{captured: c.Captured, context: c.Context}
+		return true
+	}
 	purges := false
 	if !got.Present {
 		m.Backlog.gainCapacity(1)
@@ -77,7 +82,9 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	}
 	m.Counters.Local++
 	m.noteRecentRecord(slot, got, entries)
-	m.changed(slot, "")
+	if m.changed(slot, ""); rewrites {
+		m.rewritten.add(slot)
+	}
 	m.Conns.stamped(slot, got, c.Captured)
 	m.keys.recorded(slot, lastCapture{c.Captured, c.Context, !got.Present}, now)
 	return true

@@ -109,6 +109,7 @@ func (m *Map) Written(start, end, wall int64) {
 	plain := m.IsPlain()
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
+		m.Rechecks.touch(slot)
 		if plain && m.writtenPlain(slot, op, start, end, wall) {
 			continue
 		}

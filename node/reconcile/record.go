@@ -91,6 +91,10 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 			}
 		}
 	}
+	if m.repeats(slot, got, wall) {
+		k.holds = holdsEntry
+		m.LRU.wrote(slot, got)
+	}
 	// If the key is settled and the value is unchanged, both programs wrote the same, and their
 	// order does not matter.
 	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
@@ -170,7 +174,12 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		// so the change gets the zero time to make sure that it loses.
 		v.Time = crdt.Timestamp{}
 	}
-	return m.mergeRecord(c, v, same, before, crossed, now)
+	rewrites := known && m.rewrites(slot, got)
+	slot, won := m.mergeRecord(c, v, same, before, crossed, now)
+	if won && rewrites {
+		m.rewritten.add(slot)
+	}
+	return slot, won
 }
 
 // timeToExceed returns the time that the version of a program's change must exceed. The program has

@@ -25,9 +25,9 @@ type Scan struct {
 	began    int64     // boot time: when the scan began; it read no element earlier
 	slots    crdt.Slot // how many slots the store had when the scan began; later ones are ignored
 	seen     []uint64  // bit i%64 of word i/64 is set if the key of slot i was read
-	equal    int       // how many elements matched the store
 	next     int       // the index in seen at which Unseen continues
 	aged     int       // the index in seen at which Conns.AgeUnseen continues
+	partial  *partial  // nil in a full scan
 	findings *Findings
 	drained  bool
 	elements int // how many elements the scan has read
@@ -52,9 +52,6 @@ func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Capacity.elements(),
 		pace: pace{from: m.Counters.Settled}}
 }
-
-// Equal returns how many of the scanned elements matched the store.
-func (s *Scan) Equal() int { return s.equal }
 
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to end, and the Map does not retain
 // their memory. at is the boot time at which the scan began to read them.
@@ -98,13 +95,15 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		if known && slot < s.slots {
 			s.seen[slot/64] |= 1 << (slot % 64)
 		}
+		if known && s.Extra() && m.options.ages() { // The change may also be a use.
+			m.Rechecks.postpone(slot)
+		}
 		k := m.scanFacts(kernel, slot, known, importing)
 		switch decide(k) {
 		case verdictInSync:
 			if k.holds != holdsEntry {
 				continue
 			}
-			s.equal++
 			if importing {
 				m.keys.synced(slot)
 				if m.options.Copies && m.restored.mayBeUnwritten(slot) { // The key's other copies may lack the entry.
@@ -112,6 +111,10 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 				}
 			}
 		case verdictLookup:
+			if known && s.ignoresTimes(m, slot, kernel) {
+				m.Rechecks.postpone(slot)
+				continue
+			}
 			if postpones && !known && entries+m.differing() >= m.Capacity.limit {
 				later.keys, later.values, later.n = append(later.keys, key...), append(later.values, kernel.Value...), later.n+1
 				continue
@@ -214,6 +217,9 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				continue
 			}
 			if !m.missing(slot, s.began) {
+				if r := m.keys.recent(slot); r.active() >= s.began {
+					m.Rechecks.touch(slot)
+				}
 				continue
 			}
 			if m.restored.hasOlder(slot, Content{}) {
@@ -240,13 +246,27 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	if s.freed += unseen; s.next < len(s.seen) || len(s.later) > 0 {
 		return false
 	}
+	m.scanned(s)
+	return true
+}
+
+// scanned notes that a scan is over.
+func (m *Map) scanned(s *Scan) {
+	if p := s.partial; p != nil && (p.Extra || p.blind) {
+		return
+	}
 	m.Standby.scanned(s.began, m.Conns.latestUse())
 	m.Capacity.scanned()
 	m.Conns.scanned()
+	if s.partial != nil {
+		return
+	}
+	if s.began > m.Rechecks.blindAt {
+		m.Rechecks.blindAt = 0
+	}
 	if !m.Capacity.lru && !m.array {
 		m.Backlog.gainCapacity(m.Capacity.limit - s.elements - m.Capacity.private() - m.Backlog.tries)
 	}
-	return true
 }
 
 // missing reports whether the kernel map should have had a key ever since the scan began. A key that changed later may have

@@ -95,6 +95,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		return 0, false
 	}
 	slot, known := m.Store.Find([]byte(key))
+	if known { // The element may return to what the latest scan has read.
+		m.Rechecks.touch(slot)
+	}
 	k := m.lookupFacts(u, slot, known)
 	v := decide(k)
 	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.Values.fingerprint(*u.lookup) {
@@ -123,6 +126,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.writeOthers(stamped, u)
 			return stamped, true
 		}
+	}
+	if !known {
+		m.Rechecks.touchKey([]byte(key))
 	}
 	switch {
 	case v == verdictInSync:
@@ -246,6 +252,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.watermark {
 		return true // the record of an earlier write may still arrive
 	}
+	m.freeing(slot)
 	m.keys.clear(slot)
 	return false
 }

@@ -182,6 +182,8 @@ type Counters struct {
 	Missed   uint64 `json:"missed"`   // changes that no hook saw because the kernel skipped it, for all maps of the host
 	Caught   uint64 `json:"caught"`   // of captured: seen by the second program of a hook, because the kernel skipped the first
 
+	MissedFound uint64 `json:"missed_found"` // of missed: those for which a scan then found an unrecorded change of this map
+
 	Collected uint64 `json:"collected"` // tombstones that all members had, and that were removed
 	Deleted   uint64 `json:"deleted"`   // entries of others that were refused because the key had been deleted
 	reconcile.Counters

@@ -31,7 +31,7 @@ func (m *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.
 		return 0, 0
 	}
 	insert, inPlace = m.delays.inserts.Longest(m.ScansEvery(), now), m.delays.inPlace.Longest(m.ScansEvery(), now)
-	if (mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry) && !m.Lost && !m.recovering {
+	if (mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry) && !m.Recovering() {
 		insert = m.delays.hooked.Longest(now)
 	}
 	confirm := m.State.Unsettled.Behind(now)

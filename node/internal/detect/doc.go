@@ -1,19 +1,19 @@
 // Package detect finds the changes of kernel maps that no kernel hook reports.
 //
 // Kernel hooks miss stores through a pointer and atomic adds, a full ring loses records, and some
-// hosts have no hooks at all. A Scanner therefore reads each kernel map in six ways:
+// hosts have no hooks at all. A Scanner therefore reads kernel maps in five ways:
 //
-//	reader           file            when                            finds
-//	full scan        scan.go         each interval, after a loss     every difference, also missing keys
-//	unchanged check  unchanged.go    instead of a full scan          that an idle map is still equal to its store
-//	use scan         use_scans.go    instead of a full scan          the elements that packets have used
-//	poll             poll.go         each second, for some features  changes in place (inplace.go) and counters
-//	quick scan       quick_scans.go  without hooks, during inserts   new keys
-//	reread           rereads.go      soon after an insert            the first changes of a connection
+//	reader       file            when                           finds
+//	change scan  change_scan.go  about each second              what has changed since its last read
+//	full scan    scan.go         now and then, after a loss     every difference from the store
+//	poll         poll.go         each second, with counters     additions to the counters
+//	quick scan   quick_scans.go  without hooks, during inserts  new keys
+//	reread       rereads.go      soon after an insert           the first changes of a connection
 //
-// A regular scan is the read that each map gets periodically, and after lost records. It is a full
-// scan, unless one of the two cheaper substitutes suffices: the unchanged check or the use scan.
-// The other three readers work between regular scans.
+// A regular scan is the read that each map gets at its interval, after lost records, and for a
+// Request. The rules for connections rely on it to see every use. It is a change scan unless the map
+// needs a full scan. Where regular scans are more than a second apart, as with hooks, extra change
+// scans run between them, as often as their cost allows. plan.go has these decisions.
 //
 // A record is a kernel hook's report of one change. A call of BPF_MAP_LOOKUP_AND_DELETE_BATCH
 // leaves a record that names no keys. It sets Map.Drained, and the next regular scan is then a full

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,43 +11,58 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// flushTimeout limits how long Flush blocks.
-const flushTimeout = 3 * time.Second
+// recordsTimeout limits each wait for the records of the kernel hooks.
+const recordsTimeout = 3 * time.Second
 
 // Flush blocks until the stores of the selected maps have every change that programs have made so
-// far, or for flushTimeout at most. It waits for the records of the kernel hooks, and scans the
-// maps whose records may be incomplete.
+// far. It scans those maps at full speed, even if another scan is running.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	return sc.flush(ctx, selected, func(*Map) bool { return true })
+}
+
+// CatchUp is Flush without the changes in place, for a caller that cannot wait for a scan. It scans
+// only the maps whose records may be incomplete, and blocks for recordsTimeout at most.
+func (sc *Scanner) CatchUp(ctx context.Context, selected func(*feature.Map) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
-	if err := sc.host.Loop.WaitUntil(ctx, func() bool { return !sc.Capture.Reopening() }); err != nil {
-		return err
-	}
-	var due []*Map
+	return sc.flush(ctx, selected, func(m *Map) bool {
+		mode := sc.Capture.Mode(m.Map)
+		return m.Recovering() || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry
+	})
+}
+
+// flush does the cheapest work first, because ctx may end at any time: it takes the records, then
+// the counters, and then scans the maps from the smallest to the largest.
+func (sc *Scanner) flush(ctx context.Context, selected func(*feature.Map) bool, needsScan func(*Map) bool) error {
+	// Late records are no reason to skip the scans, and the last wait reports them.
+	_ = sc.awaitRecords(ctx, func() bool { return true })
+	var maps, due []*Map
 	if err := sc.host.Loop.Call(ctx, func() {
-		for _, m := range sc.withKernel() {
-			mode := sc.Capture.Mode(m.Map)
-			if selected(m.Map) && (m.Lost || m.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
-				due = append(due, m)
-			}
-		}
+		maps = slices.DeleteFunc(sc.withKernel(), func(m *Map) bool { return !selected(m.Map) })
+		due = slices.DeleteFunc(slices.Clone(maps), func(m *Map) bool { return !needsScan(m) })
+		slices.SortStableFunc(due, func(a, b *Map) int { return cmp.Compare(a.fullWork.Latest(), b.fullWork.Latest()) })
 	}); err != nil {
 		return err
 	}
+	var errs []error
+	for _, m := range maps {
+		errs = append(errs, sc.pollOnce(ctx, m, scanFinal))
+	}
 	for _, m := range due {
-		if err := sc.scan(ctx, m, nil, scanFinal, nil); err != nil && !errors.Is(err, feature.ErrReplaced) {
-			return err
-		}
+		errs = append(errs, sc.scan(ctx, m, nil, scanFinal, nil))
 	}
-	for _, f := range sc.on.Flushing {
-		if err := f(ctx, selected); err != nil {
-			return err
-		}
-	}
+	errs = append(errs, sc.awaitRecords(ctx, func() bool { return !sc.unsettled(selected) }))
+	return cmp.Or(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, feature.ErrReplaced) })...)
+}
+
+// awaitRecords blocks until all records from before the call have arrived, and done returns true.
+func (sc *Scanner) awaitRecords(ctx context.Context, done func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
+	defer cancel()
 	target := sc.host.Now()
 	return sc.host.Loop.WaitUntil(ctx, func() bool {
 		sc.Capture.Barrier()
-		return sc.Capture.Reached(target) && !sc.unsettled(selected)
+		return !sc.Capture.Reopening() && sc.Capture.Reached(target) && done()
 	})
 }
 
@@ -56,10 +72,4 @@ func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
 	return slices.ContainsFunc(sc.maps, func(m *Map) bool {
 		return m.Kernel != nil && selected(m.Map) && m.State.Unsettled.HidesChanges()
 	})
-}
-
-// ScanNow compares a whole kernel map with the store at full speed, even if another scan is
-// running. It blocks.
-func (sc *Scanner) ScanNow(ctx context.Context, m *Map) error {
-	return sc.scan(ctx, m, nil, scanFinal, nil)
 }

@@ -18,56 +18,69 @@ type Map struct {
 	// Drained means that a process has deleted keys with BPF_MAP_LOOKUP_AND_DELETE_BATCH. The
 	// kernel hook reports that call but not its keys, so the next full scan must find them.
 	Drained  bool
-	LastScan time.Time // LastScan is when the latest regular scan ended.
+	LastScan time.Time // LastScan is when the latest regular or extra scan ended.
 
-	running    bool     // A regular scan is running.
-	recovering bool     // The running scan makes up for lost records: Lost was set when it began.
-	polled     bool     // A goroutine is polling the map.
-	requested  *Request // requested is the Request that waits for the next scan, or nil.
+	running      bool     // A regular or extra scan is running.
+	wanted       bool     // Scanner.Start was called since the latest regular scan ended.
+	recovering   bool     // The running scan makes up for lost records: Lost was set when it began.
+	reconfigured bool     // A reload has come since the latest regular scan began.
+	polled       bool     // A goroutine is polling the map.
+	requested    *Request // requested is the Request that waits for the next scan, or nil.
 
-	scanBegan int64 // The latest scan began at this time, and may have missed later changes.
-	regular   int64 // The latest scan that Scanner.Hurry did not bring forward began at this time.
-	fullFrom  int64 // The latest complete full scan began at this time.
-	awaited   int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
+	scanBegan   int64 // The latest scan, other than an extra one, began at this time, and may have missed later changes.
+	regular     int64 // The latest scan that Scanner.Hurry did not bring forward began at this time.
+	fullFrom    int64 // The latest complete full scan began at this time.
+	changesFrom int64 // The latest change scan, or else the first scan, began at this time.
+	awaited     int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
 
 	took      int64     // The latest complete scan took this many nanoseconds, including its rests.
-	work      workTimes // The latest full scans took this long, without their rests.
+	work      workTimes // The latest scans, other than extra ones, took this long without their rests.
+	fullWork  workTimes // The latest full scans took this long.
+	extraWork workTimes // The latest extra scans took this long. The first one alone is not typical.
 	quickWork workTimes // The latest quick scans took this long.
 	searches  bool      // Those quick scans searched in the kernel, instead of copying the map.
 
 	account account // Unlike the other fields, account is guarded by the lock of the Scanner's budget.
 
-	equal *equality // equal is nil unless the last scan found the kernel map and the store equal.
-	// uses remembers the elements as the latest use scan read them, so that the next one can tell
-	// which have changed. It may be nil.
-	uses *hostmap.Changes
+	// changes remembers the elements as the latest change scan read them. It may be nil.
+	changes *hostmap.Changes
 
 	delays delays
 }
 
-// Scanning reports whether a regular scan is running.
+// Scanning reports whether a regular or extra scan is running.
 func (m *Map) Scanning() bool { return m.running }
+
+// Recovering reports whether a scan has yet to make up for lost records.
+func (m *Map) Recovering() bool { return m.Lost || m.recovering }
 
 // Rebind ends the running scans, and forgets what scans have shown. Call it when the Node has
 // opened a kernel map for m anew, for example after a loader has replaced the map.
 func (m *Map) Rebind() {
 	m.EndLeases()
-	m.equal, m.uses, m.Scans.Count = nil, nil, 0
+	m.changes, m.extraWork, m.Scans.Count = nil, workTimes{}, 0
 }
 
 // EndScans ends the running scans. If the kernel map's first scan is among them, that scan will
 // begin anew.
 func (m *Map) EndScans() {
 	m.EndLeases()
-	m.equal, m.uses = nil, nil
+	m.changes = nil
 	if m.Stage == feature.Importing {
 		m.Stage = feature.Bound
 	}
 }
 
-// noteScanned notes that a scan of any kind has read the whole map between two boot times.
-func (m *Map) noteScanned(began, ended int64) {
+// noteScanned notes that a scan, other than an extra one, has read the whole map between two boot
+// times.
+func (m *Map) noteScanned(began, ended int64, work time.Duration) {
 	m.Scans.ReadFrom = began
-	m.delays.compared(ended)
+	m.work.Add(work)
+	m.notePass(ended)
+}
+
+// notePass notes that a full scan or a change scan has just ended.
+func (m *Map) notePass(now int64) {
+	m.delays.compared(now)
 	m.State.Counters.Scans++
 }

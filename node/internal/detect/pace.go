@@ -17,6 +17,8 @@ const (
 	// slowDown makes quick scans fade out when inserts stop: the time between two of them is at
 	// least the time since the last insert, divided by slowDown.
 	slowDown = 16
+	// maxGap limits how far rare inserts into a list space its quick scans.
+	maxGap = 250 * time.Millisecond
 )
 
 // pace has the inputs that decide how often one map gets a quick scan.
@@ -25,6 +27,7 @@ type pace struct {
 	Regular  float64       // The map's regular scans take this share of a core, which its quick scans leave to them.
 	Work     time.Duration // One quick scan takes this long.
 	Searches bool          // The quick scans search for new keys in the kernel, instead of copying the map.
+	Gap      time.Duration // Quick scans need not come more often than this, see meanGap.
 	Idle     time.Duration // No program has added a key for this long.
 }
 
@@ -38,7 +41,14 @@ func (p pace) Period() time.Duration {
 	if share <= 0 || float64(p.Work)/share >= math.MaxInt64 {
 		return math.MaxInt64
 	}
-	return max(minPeriod, p.Idle/slowDown, time.Duration(float64(p.Work)/share))
+	return max(minPeriod, p.Gap, p.Idle/slowDown, time.Duration(float64(p.Work)/share))
+}
+
+// meanGap updates the moving mean of the time between two inserts, after some more of them have come
+// within the time passed. With quick scans that far apart, a crash loses half an insert on average.
+func meanGap(mean, passed time.Duration, inserts int) time.Duration {
+	const weight = 3 // The mean so far counts as this many inserts.
+	return min(maxGap, (weight*mean+passed)/time.Duration(weight+inserts))
 }
 
 // workTimes has the durations of the last two scans of one kind.

@@ -105,10 +105,30 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	})
 }
 
-// ReadFor reads a kernel map once at full speed, passes each chunk to all features, and then calls
-// their Done. It blocks.
-func ReadFor(ctx context.Context, m scan.Map, features ...feature.PollHooks) error {
-	return serve(features, func(consumers ...func(scan.Chunk) error) error { return scan.Reader{}.Read(ctx, m, consumers...) })
+// pollOnce reads a map for the features that find changes by themselves. It blocks, and rests only if
+// a scan with the same purpose does.
+func (sc *Scanner) pollOnce(ctx context.Context, m *Map, purpose scanPurpose) error {
+	var lease feature.Lease
+	var features []feature.PollHooks
+	r := sc.reading(m)
+	if err := r.call(ctx, func() {
+		if lease = r.lease(); m.Kernel == nil {
+			return
+		}
+		for _, begin := range sc.on.Flushing {
+			if f := begin(ctx, lease); f.Read != nil {
+				features = append(features, f)
+			}
+		}
+	}); err != nil || len(features) == 0 {
+		return err
+	}
+	return serve(features, func(consumers ...func(scan.Chunk) error) error {
+		if purpose == scanCompare {
+			return r.read(ctx, scan.Reader{}, lease.Kernel.Watched()[0], consumers...)
+		}
+		return scan.Reader{}.Read(ctx, lease.Kernel.Watched()[0], consumers...)
+	})
 }
 
 // serve lets read pass the chunks of a kernel map to all features, and then calls their Done.

@@ -26,12 +26,13 @@ type quickScans struct {
 	running map[*Map]*quickScanner
 }
 
-// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted
-// and primed.
+// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted,
+// gap and primed.
 type quickScanner struct {
-	inserts  hostmap.Inserts
-	inserted int64 // At this boot time, the agent last found a new key.
-	primed   bool  // A quick scan of the present kind, search or copy, has run.
+	inserts  *hostmap.Changes
+	inserted int64         // At this boot time, the agent last found a new key.
+	gap      time.Duration // gap is the mean time between the latest new keys of a list, and otherwise 0.
+	primed   bool          // A quick scan of the present kind, search or copy, has run.
 	// wake signals a new key. It cuts short the pause between two quick scans, which grows while
 	// the map is idle.
 	wake chan struct{}
@@ -61,7 +62,11 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
 		})
 	}
-	q.inserted = f.host.Now()
+	now, gap := f.host.Now(), time.Duration(0)
+	if isList(view) {
+		gap = meanGap(q.gap, time.Duration(now-q.inserted), len(r.Recent))
+	}
+	q.inserted, q.gap = now, gap
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -109,15 +114,16 @@ func (f *quickScans) noteRead(scanned *Map, now int64) {
 
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
 func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
-	if searches := q.inserts.Searches(); searches != m.searches { // A search and a copy of the map take very different times.
+	if searches := hostmap.SearchesInserts(m.Kernel); searches != m.searches { // A search and a copy of the map take very different times.
 		m.searches, m.quickWork, q.primed = searches, workTimes{}, false
 	}
 	regular := max(m.ScansEvery(), time.Duration(m.took))
 	period := pace{
 		Maps:     len(f.running),
 		Regular:  float64(m.work.Typical()) / float64(regular),
-		Work:     min(m.quickWork.Typical(), m.work.Latest()), // The map may have shrunk since its last quick scan.
+		Work:     min(m.quickWork.Typical(), 2*m.work.Latest()), // The map may have shrunk since its last quick scan.
 		Searches: m.searches,
+		Gap:      q.gap,
 		Idle:     time.Duration(f.host.Now() - q.inserted),
 	}.Period()
 	if period >= regular || !f.needed(m) {
@@ -169,20 +175,16 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.
-func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts hostmap.Inserts) error {
-	for i, one := range inserts {
-		err := r.readAtOnce(ctx, scan.Reader{}, one.Source, true, onlyChanged(one.Changes, func(e elements) (left error) {
-			hostmap.Sighted(lease.Kernel, i, e.keys, e.n)
-			err := lease.Call(ctx, func() {
-				if !lease.Map.State.ScannedInserts(e.keys, e.values, e.n, e.readAt, f.host.Now()) {
-					left = errTooManyNewKeys
-				}
-			})
-			return cmp.Or(err, left)
-		}))
-		if err != nil {
-			return err
+func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts *hostmap.Changes) error {
+	return r.readAtOnce(ctx, scan.Reader{}, inserts, true, func(c scan.Chunk) (left error) {
+		if c.Len == 0 {
+			return nil
 		}
-	}
-	return nil
+		err := lease.Call(ctx, func() {
+			if !lease.Map.State.ScannedInserts(c.Keys, c.Values, c.Len, c.ReadAt, f.host.Now()) {
+				left = errTooManyNewKeys
+			}
+		})
+		return cmp.Or(err, left)
+	})
 }

@@ -6,14 +6,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Request is a scan that one or more callers of Node.Scan wait for. Its methods do nothing on a nil
-// Request.
+// Request is a scan that one or more callers wait for. Its methods do nothing on a nil Request.
 type Request struct {
 	Findings reconcile.Findings
 	// Done is closed when the scan has ended. Keys that differed may still wait for the lookup that
 	// confirms their value.
 	Done chan struct{}
 	Err  error // Err says why the scan has failed. It is set before Done is closed.
+
+	full bool // A caller wants a full scan at full speed.
 }
 
 // report returns the Findings in which the requested scan counts differences, or nil for a nil Request.
@@ -32,13 +33,15 @@ func (a *Request) end(err error) {
 	}
 }
 
-// Request asks for a full scan at full speed. If another scan is running, the requested scan starts
-// after it, and all callers in the meantime get the same Request. The map must have a kernel map.
-func (sc *Scanner) Request(ctx context.Context, m *Map) *Request {
+// Request asks for a scan that finds all changes so far. That is a regular scan within the budget,
+// or with full a full scan at full speed. If another scan is running, the requested scan starts after
+// it, and all callers in the meantime get the same Request. The map must have a kernel map.
+func (sc *Scanner) Request(ctx context.Context, m *Map, full bool) *Request {
 	if m.requested == nil {
 		m.requested = &Request{Done: make(chan struct{})}
 	}
 	request := m.requested
+	request.full = request.full || full
 	sc.start(ctx, m)
 	return request
 }

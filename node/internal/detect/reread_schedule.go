@@ -69,6 +69,9 @@ type rereadSchedule struct {
 	sampleAt int64
 }
 
+// BackOff makes the schedule read only a sample of the new keys, until one of them changes.
+func (r *rereadSchedule) BackOff() { r.unchanged = backOffAfter }
+
 // Add schedules the reads of a new key. If reads have lately found no useful change, it takes only
 // a sample of the keys, see backOffAfter.
 func (r *rereadSchedule) Add(slot crdt.Slot, now int64) {

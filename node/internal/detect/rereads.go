@@ -53,7 +53,11 @@ func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	recent := f.ofMap[m]
 	if recent == nil {
 		recent = new(recentKeys)
-		f.ofMap[m] = recent
+		if f.ofMap[m] = recent; isList(m) {
+			for i := range recent {
+				recent[i].BackOff()
+			}
+		}
 	}
 	now := f.host.Now()
 	old := f.host.Wall(now) - int64(lastReadAge+f.sc.MaxClockSkew)

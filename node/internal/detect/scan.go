@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -15,7 +16,7 @@ type scanPurpose uint8
 const (
 	scanCompare   scanPurpose = iota // This scan runs at each interval, and after records were lost.
 	scanImport                       // This is the first scan of a kernel map.
-	scanFinal                        // Flush and ScanNow run this scan, without rests.
+	scanFinal                        // Flush and CatchUp run this scan, without rests.
 	scanRequested                    // Node.Scan requests this scan, which has no rests.
 )
 
@@ -30,7 +31,6 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	var features []feature.ScanHooks
 	var lease feature.Lease
 	var began int64
-	var snapshot equality
 	r := sc.reading(m)
 	if err := r.call(ctx, func() {
 		if kernel == nil {
@@ -46,7 +46,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			return
 		}
 		drained, m.Drained, lease, trustedAtStart = m.Drained, false, r.lease(), m.State.Standby.TrustsRemovals()
-		m.scanBegan, m.equal, snapshot.store = sc.host.Now(), nil, m.State.Store.Digest()
+		m.scanBegan = sc.host.Now()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
 		// With DeletesFirst, the new keys of a full map are held back until the scan ends and has
@@ -66,24 +66,14 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	if kernel == nil {
 		return feature.ErrReplaced
 	}
-	callIfBound := func(f func()) error { return lease.Call(ctx, f) }
-	wait := func() error {
-		if !s.Ahead() {
-			return nil
-		}
-		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
-	}
-	read := 0
 	consume := func(c scan.Chunk) error {
 		for _, f := range features {
 			if f.Read != nil {
 				f.Read(ctx, c)
 			}
 		}
-		snapshot.chunks = append(snapshot.chunks, sc.hashChunk(c))
-		read += c.Len
 		return lease.Call(ctx, func() {
-			sc.compare(m, s, elements{c.Keys, c.Values, c.Len, c.ReadAt}, purpose == scanImport, sc.host.Now())
+			sc.compare(m, s, c, purpose == scanImport)
 			for _, f := range features {
 				if f.Compared != nil {
 					f.Compared(c)
@@ -92,45 +82,21 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			sc.settleSoon(m)
 		})
 	}
-	if reader := (scan.Reader{Wait: wait}); purpose == scanCompare {
+	if reader := (scan.Reader{Wait: sc.awaitLookups(ctx, m, s)}); purpose == scanCompare {
 		err = r.read(ctx, reader, kernel, consume)
 	} else {
 		err = r.readAtOnce(ctx, reader, kernel, false, consume)
 	}
 	if err != nil {
-		// Replacing a kernel map closes the old one, which makes the read fail. In that case,
-		// report the replacement.
-		if replaced := callIfBound(func() {}); replaced != nil {
-			return replaced
-		}
+		return readError(ctx, lease, err)
+	}
+	if err := sc.findMissing(ctx, m, lease, s); err != nil {
 		return err
 	}
-	for done := false; !done; {
-		if err := callIfBound(func() { done = m.State.Unseen(s, sc.host.Now()) }); err != nil {
-			return err
-		}
-		if err := wait(); err != nil {
-			return err
-		}
-	}
-	for done := false; !done; {
-		if err := callIfBound(func() { now := sc.host.Now(); done = m.State.Conns.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
-			return err
-		}
-	}
-	return callIfBound(func() {
+	return lease.Call(ctx, func() {
 		m.fullFrom = began
-		m.work.Add(r.work)
-		m.noteScanned(began, sc.host.Now())
-		entries, _ := m.State.Store.Len()
-		// If the scan has read as many elements as the store has entries, and all were equal, the
-		// map equals the store. That does not hold for a first scan, which overwrites some elements
-		// after reading them. Nor does it hold for several kernel maps that are replicated as one,
-		// where a key that is read twice can hide a missing key.
-		countsProveEquality := purpose != scanImport && len(kernel.Watched()) == 1
-		if countsProveEquality && s.Equal() == entries && read == entries && snapshot.store == m.State.Store.Digest() {
-			m.equal = &snapshot
-		}
+		m.fullWork.Add(r.work)
+		m.noteScanned(began, sc.host.Now(), r.work)
 		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
 			// The first scan after a takeover is over, so a missing element counts as deleted
 			// again. The agent must still know that after a restart.
@@ -142,18 +108,58 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			}
 		}
 		if purpose == scanImport && m.Stage != feature.Leaving {
-			m.LastScan = sc.Time()
+			m.LastScan, m.changesFrom = sc.Time(), began
 			sc.Imported(ctx, m.Map)
 		}
 	})
 }
 
-// compare compares some elements with the store. It also refreshes or expires their entries, if the
-// map's options ask for that.
-func (sc *Scanner) compare(m *Map, s *reconcile.Scan, e elements, importing bool, now int64) {
-	m.State.Scanned(s, e.keys, e.values, e.n, importing, e.readAt, now)
+// readError returns the cause of a failed read. Replacing a kernel map closes the old one, so the
+// replacement comes first.
+func readError(ctx context.Context, lease feature.Lease, err error) error {
+	return cmp.Or(lease.Call(ctx, func() {}), err)
+}
+
+// awaitLookups returns a function that blocks while a scan is too far ahead of the lookups that
+// confirm its differences.
+func (sc *Scanner) awaitLookups(ctx context.Context, m *Map, s *reconcile.Scan) func() error {
+	return func() error {
+		if !s.Ahead() {
+			return nil
+		}
+		return sc.host.Loop.WaitUntil(ctx, func() bool { return s.CaughtUp(m.State) })
+	}
+}
+
+// compare compares some elements with the store. Unless the scan is an extra one, it also refreshes
+// or expires their entries, if the map's options ask for that.
+func (sc *Scanner) compare(m *Map, s *reconcile.Scan, c scan.Chunk, importing bool) {
+	now := sc.host.Now()
+	m.State.Scanned(s, c.Keys, c.Values, c.Len, importing, c.ReadAt, now)
+	if s.Extra() {
+		return
+	}
 	sc.SyncClocks()
-	m.State.Conns.Age(e.keys, e.values, e.n, e.readAt, sc.host.Wall(e.readAt), now)
+	m.State.Conns.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.host.Wall(c.ReadAt), now)
+}
+
+// findMissing handles the entries whose elements a scan has not found. It blocks.
+func (sc *Scanner) findMissing(ctx context.Context, m *Map, lease feature.Lease, s *reconcile.Scan) error {
+	wait := sc.awaitLookups(ctx, m, s)
+	for done := false; !done; {
+		if err := lease.Call(ctx, func() { done = m.State.Unseen(s, sc.host.Now()) }); err != nil {
+			return err
+		}
+		if err := wait(); err != nil {
+			return err
+		}
+	}
+	for done := s.Extra(); !done; {
+		if err := lease.Call(ctx, func() { now := sc.host.Now(); done = m.State.Conns.AgeUnseen(s, sc.host.Wall(now), now) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // settleSoon asks the kernel hooks for their records at once if m has looked up keys. The result of

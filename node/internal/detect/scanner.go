@@ -2,7 +2,6 @@ package detect
 
 import (
 	"context"
-	"hash/maphash"
 	"slices"
 	"time"
 
@@ -12,8 +11,8 @@ import (
 
 // Config is what a Scanner needs of the Node, besides a feature.Host.
 type Config struct {
-	Capture Capture
-	Seed    maphash.Seed // Seed is for the hashes of chunks.
+	Capture       Capture
+	FixedInterval bool // The operator has set the interval of scans.
 	// MaxClockSkew is how far the members' clocks may differ. It is the tolerance in deciding
 	// whether a received key is new enough for rereads.
 	MaxClockSkew time.Duration
@@ -67,7 +66,11 @@ func NewScanner(host feature.Host, on *feature.Hooks, c Config) *Scanner {
 
 // Subscribe adds the readers that work between two regular scans.
 func (sc *Scanner) Subscribe(on *feature.Hooks) {
-	inPlace{sc}.Subscribe(on)
+	on.Reloaded.Add(func(context.Context) {
+		for _, m := range sc.maps {
+			m.reconfigured = true
+		}
+	})
 	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*recentKeys)}).Subscribe(on)
 	(&quickScans{host: sc.host, sc: sc, running: make(map[*Map]*quickScanner)}).Subscribe(on)
 }
@@ -89,7 +92,7 @@ func (sc *Scanner) Remove(m *Map) {
 
 // Watermark returns the boot time before which the agent has seen every insert into a map.
 func (sc *Scanner) Watermark(view *feature.Map) int64 {
-	if m := sc.byView[view]; sc.Capture.Mode(view) == mapwatch.ModeScan || m.Lost || m.recovering {
+	if m := sc.byView[view]; sc.Capture.Mode(view) == mapwatch.ModeScan || m.Recovering() {
 		return view.Scans.ReadFrom
 	}
 	return sc.Capture.Watermark()

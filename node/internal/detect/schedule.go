@@ -3,43 +3,32 @@ package detect
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
-
-// hurryShare limits the CPU time of the scans that Hurry brings forward to about 1 %. The time from
-// the start of the previous scan to the start of such a scan is at least about hurryShare times the
-// duration of one scan.
-const hurryShare = 100
 
 // StartDue starts the scans that are due.
 func (sc *Scanner) StartDue(ctx context.Context) {
 	now := sc.host.Now()
 	for _, m := range sc.maps {
-		if m.Kernel != nil && (m.requested != nil || m.Lost || m.outdated(now)) {
+		switch {
+		case !m.mayStart():
+		case m.requested != nil || m.Lost || m.outdated(now):
 			sc.start(ctx, m)
+		case sc.extraDue(m, now):
+			sc.startExtra(ctx, m)
 		}
 		sc.startPolling(ctx, m)
 	}
 }
 
-// outdated reports whether a scan is due. A scan is already due after nine tenths of its interval,
-// so that a call of StartDue that comes a little early does not skip the scan.
-func (m *Map) outdated(now int64) bool {
-	interval := m.ScansEvery()
-	if m.awaited > m.scanBegan {
-		interval = min(interval, hurryShare*time.Duration(m.took))
-	}
-	return now-m.scanBegan >= int64(interval-interval/10)
-}
-
 // Hurry brings the next scan of a map forward, for a feature that must know what programs have
 // inserted before the given boot time. It has an effect only if the map has no kernel hooks, and
-// its scans are short (see hurryShare).
+// its scans are short (see hurryRest).
 func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
@@ -49,41 +38,68 @@ func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	}
 }
 
-// Start starts a regular scan of a live map, unless one is running.
-func (sc *Scanner) Start(ctx context.Context, m *feature.Map) { sc.start(ctx, sc.byView[m]) }
+// Start starts a regular scan of a live map, unless one is running. It follows a running
+// extra scan.
+func (sc *Scanner) Start(ctx context.Context, view *feature.Map) {
+	m := sc.byView[view]
+	m.wanted = true
+	sc.start(ctx, m)
+}
 
-// start starts a scan of a live map, unless one is running.
+// mayStart reports whether the map is live, and no regular or extra scan is running.
+func (m *Map) mayStart() bool {
+	return !m.running && m.Kernel != nil && !m.Replaced && m.Stage == feature.Live
+}
+
+// startExtra starts an extra scan.
+func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
+	m.running = true
+	kind := sc.extraScan(m)
+	sc.host.Loop.Go(func() {
+		err := sc.scanChanges(ctx, m, kind, nil) // The next regular scan reports an unreadable map.
+		_ = sc.host.Loop.Visit(ctx, func() {
+			if m.running = false; err == nil {
+				m.LastScan = sc.Time()
+			}
+			if m.wanted || m.requested != nil || m.Lost || m.outdated(sc.host.Now()) {
+				sc.start(ctx, m)
+			}
+		})
+	})
+}
+
+// start starts a regular or requested scan of a live map, unless a scan is running.
 func (sc *Scanner) start(ctx context.Context, m *Map) {
-	if m.running || m.Replaced || m.Stage != feature.Live {
+	if !m.mayStart() {
 		return
 	}
 	m.running, m.recovering, m.Lost = true, m.Lost, false
-	purpose, request := scanCompare, m.requested
-	if request != nil {
-		purpose, m.requested = scanRequested, nil
+	now, purpose, request := sc.host.Now(), scanCompare, m.requested
+	if m.requested = nil; request != nil && request.full {
+		purpose = scanRequested
 	}
-	now := sc.host.Now()
-	if m.Scans.Early = request == nil && m.awaited > m.scanBegan && now-m.regular < int64(m.ScansEvery()); !m.Scans.Early {
+	brought := purpose == scanCompare && (request != nil || m.awaited > m.scanBegan)
+	if m.Scans.Early = brought && now-m.regular < int64(m.ScansEvery()); !m.Scans.Early {
 		m.regular = now
 	}
-	shortcut := sc.unchanged
-	if m.Refresh > 0 {
-		shortcut = sc.scanUses
-	}
+	full, kind := purpose == scanRequested || sc.needsFullScan(m, request != nil, now), reconcile.ChangeScan{Horizon: m.fullEvery()}
+	m.reconfigured = false
 	sc.host.Loop.Go(func() {
-		done, err := false, error(nil)
-		if purpose == scanCompare {
-			done, err = shortcut(ctx, m)
-		}
-		if !done && err == nil {
+		var err error
+		if full {
 			err = sc.scan(ctx, m, nil, purpose, request.report())
+		} else {
+			err = sc.scanChanges(ctx, m, kind, request.report())
+		}
+		if err == nil && request != nil {
+			err = sc.pollOnce(ctx, m, purpose)
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
 			sc.host.Log.Warn("cannot scan the map", "map", m.Name, "error", err)
 		}
 		var later []func(context.Context)
 		_ = sc.reading(m).call(ctx, func() {
-			m.running, m.recovering = false, false
+			m.running, m.recovering, m.wanted = false, false, false
 			if err == nil {
 				m.LastScan, m.took = sc.Time(), sc.host.Now()-m.scanBegan
 				if !m.Scans.Early {

@@ -72,15 +72,17 @@ type Hooks struct {
 	// LookingUp runs just before the Node looks up some unsettled keys (keys whose value is
 	// uncertain) in the kernel map.
 	LookingUp Hook[func(m *Map, keys []string)]
+	// NeedsFullScan reports whether a feature must see the unchanged elements, too, in the regular
+	// scan that is about to begin.
+	NeedsFullScan Hook[func(m *Map) bool]
 	// Scanning runs when a full scan begins.
 	Scanning Hook[func(m *Map) ScanHooks]
 	// Scanned runs after each regular or requested scan that has succeeded. If it returns a
 	// function, that function then runs in the background.
 	Scanned Hook[func(m *Map) func(context.Context)]
-	// Flushing runs in the background when the Node needs the stores of the selected maps to be up
-	// to date. A feature that finds changes by itself must put all that programs have changed so
-	// far into those stores before it returns.
-	Flushing Hook[func(ctx context.Context, selected func(*Map) bool) error]
+	// Flushing runs when the Node needs the store of a map to be up to date. A feature that finds
+	// changes by polls returns the hooks for one more read of the map's only kernel map.
+	Flushing Hook[func(ctx context.Context, m Lease) PollHooks]
 	// Polling asks whether a feature wants to see a map's elements each second. A feature that does
 	// returns a Poller; one that returns nil is asked again later. The hook runs only for Live maps
 	// that have a Translation. A Poller serves until the kernel map is replaced, is reopened or
@@ -148,6 +150,11 @@ func (on *Hooks) FirstFault(m *Map) error {
 		}
 	}
 	return nil
+}
+
+// WantsFullScan reports whether any feature needs a full scan, see NeedsFullScan.
+func (on *Hooks) WantsFullScan(m *Map) bool {
+	return slices.ContainsFunc(on.NeedsFullScan, func(needs func(*Map) bool) bool { return needs(m) })
 }
 
 // WantsBarrier reports whether any feature needs the kernel hooks' records requested in each Tick,

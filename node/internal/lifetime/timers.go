@@ -38,6 +38,8 @@ func (f *timers) Subscribe(on *feature.Hooks) {
 		// pending, and they are deleted unless they are in use.
 		f.poll(m, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
+	// A packet can start a timer without changing any byte that a read returns.
+	on.NeedsFullScan.Add(func(m *feature.Map) bool { return m.Translation().ManagedTimers() != nil })
 	on.Scanning.Add(f.scanning)
 	on.Fault.Add(f.fault)
 }

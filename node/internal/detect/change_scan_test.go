@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"errors"
 	"hash/maphash"
 	"testing"
 	"time"
@@ -13,7 +14,7 @@ import (
 )
 
 // TestScanOfDroppedMap covers a reload that drops a map between the start of a scan and the scan's
-// first step. The map then has no kernel map, although the last scan found it equal to the store.
+// first step. The map then has no kernel map.
 func TestScanOfDroppedMap(t *testing.T) {
 	events := loop.New()
 	go events.Run(func() (event func()) {
@@ -28,9 +29,8 @@ func TestScanOfDroppedMap(t *testing.T) {
 	sc := NewScanner(feature.Host{Loop: events, Now: func() int64 { return 1 }, Confine: func(...*feature.Map) {}}, new(feature.Hooks), Config{})
 	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m := sc.Add(&feature.Map{State: state, Stage: feature.Leaving})
-	m.equal = &equality{store: state.Store.Digest()}
 	sc.Remove(m)
-	if same, err := sc.unchanged(t.Context(), m); same || err != nil {
-		t.Errorf("unchanged is %t, %v, want false", same, err)
+	if err := sc.scanChanges(t.Context(), m, reconcile.ChangeScan{}, nil); !errors.Is(err, feature.ErrReplaced) {
+		t.Errorf("the scan has returned %v, want ErrReplaced", err)
 	}
 }

@@ -1,0 +1,88 @@
+package detect
+
+import (
+	"context"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// scanChanges runs a change scan. It compares a kernel map with its previous read, and passes only
+// the elements that differ and the reconcile.Rechecks to the event loop. It fails like scan.
+func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.ChangeScan, report *reconcile.Findings) error {
+	var (
+		s        *reconcile.Scan
+		lease    feature.Lease
+		visit    feature.Lease // Calls that change no entry use visit, which costs less CPU time.
+		changes  *hostmap.Changes
+		began    int64
+		rechecks []byte
+		more     bool
+	)
+	r := sc.reading(m)
+	if err := sc.host.Loop.Visit(ctx, func() {
+		if m.Kernel == nil || m.Stage != feature.Live {
+			return
+		}
+		// m.changes stays nil until this scan is complete, so that a partial read is forgotten.
+		if changes, m.changes = m.changes, nil; changes == nil || !m.State.Rechecks.Tracking() {
+			changes = hostmap.NewChanges(m.Kernel)
+		}
+		began, lease, visit = sc.host.Now(), r.lease(), m.Lease(sc.host.Loop.Visit)
+		if m.changesFrom = began; !kind.Extra {
+			m.scanBegan = began
+		}
+		s = m.State.BeginChangeScan(began, report, kind)
+		rechecks, more = m.State.NextRechecks(s)
+	}); err != nil {
+		return err
+	}
+	if s == nil {
+		return feature.ErrReplaced
+	}
+	for changes.Forget(rechecks); more; changes.Forget(rechecks) {
+		if err := visit.Call(ctx, func() { rechecks, more = m.State.NextRechecks(s) }); err != nil {
+			return err
+		}
+	}
+
+	changes.StateOnly = kind.StateOnly
+	err := r.read(ctx, scan.Reader{Wait: sc.awaitLookups(ctx, m, s)}, changes, func(c scan.Chunk) error {
+		if c.Len == 0 {
+			return nil
+		}
+		return lease.Call(ctx, func() {
+			sc.compare(m, s, c, false)
+			sc.settleSoon(m)
+		})
+	})
+	if err != nil {
+		return readError(ctx, lease, err)
+	}
+	keyBytes := changes.Shape().KeyBytes
+	for keys := range slices.Chunk(changes.Gone, feature.LookupLimit*keyBytes) {
+		if err := visit.Call(ctx, func() {
+			for key := range slices.Chunk(keys, keyBytes) {
+				m.State.Vanished(s, key)
+			}
+		}); err != nil {
+			return err
+		}
+	}
+	if s.EndChanges(changes.All) {
+		if err := sc.findMissing(ctx, m, lease, s); err != nil {
+			return err
+		}
+	}
+	return visit.Call(ctx, func() {
+		if m.changes = changes; kind.Extra {
+			m.extraWork = workTimes{r.work, m.extraWork.Latest()}
+			m.notePass(sc.host.Now())
+		} else {
+			m.noteScanned(began, sc.host.Now(), r.work)
+		}
+	})
+}

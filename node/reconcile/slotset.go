@@ -1,0 +1,43 @@
+package reconcile
+
+import (
+	"math/bits"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// slotSet is a set of slots, with one bit for each slot up to the highest. The zero set is empty.
+type slotSet []uint64
+
+func (s *slotSet) add(slot crdt.Slot) { s.addWord(int(slot/64), 1<<(slot%64)) }
+
+// addWord adds the slots whose bits are set in the word with index i.
+func (s *slotSet) addWord(i int, word uint64) {
+	if i >= len(*s) {
+		*s = append(*s, make(slotSet, i+1-len(*s))...)
+	}
+	(*s)[i] |= word
+}
+
+func (s slotSet) remove(slot crdt.Slot) {
+	if i := int(slot / 64); i < len(s) {
+		s[i] &^= 1 << (slot % 64)
+	}
+}
+
+func (s slotSet) has(slot crdt.Slot) bool { return s.word(int(slot/64))&(1<<(slot%64)) != 0 }
+
+// word returns the bits of the 64 slots from 64*i on.
+func (s slotSet) word(i int) uint64 {
+	if i < len(s) {
+		return s[i]
+	}
+	return 0
+}
+
+func (s slotSet) len() (n int) {
+	for _, word := range s {
+		n += bits.OnesCount64(word)
+	}
+	return n
+}
