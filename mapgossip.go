@@ -29,7 +29,7 @@ import (
 
 // Node keeps the maps of one host equal to those of the other members. All methods are safe for concurrent use.
 //
-//	run and stop          Run, Close, Retire, StateOpened
+//	run and stop          Run, Flush, Close, Retire, StateOpened
 //	configure             Config, Reload, Skipped, Unsaid
 //	check readiness       WaitReady, Ready, ReadyForRollout, Healthy
 //	read the status       Status, StatusWithin, Maps, Members, Address, Ways
@@ -261,7 +261,7 @@ var (
 
 // Client asks a running agent. The zero Client asks the agent of this host, and the field At selects other endpoints.
 //
-//	read the status       Status, StatusWithin, Maps, Map, Members, Config
+//	read the status       Status, StatusWithin, Flush, Maps, Map, Members, Config
 //	read entries          Entry, Entries, Watch, Only
 //	write entries         Put, Delete, Load
 //	compare members       Copies, Diff, Views, Survey

@@ -38,7 +38,8 @@ const (
 // listens by default: at DefaultHTTP, or at the socket of the systemd unit. It prefers the socket
 // if neither root nor the caller owns the listener at DefaultHTTP.
 //
-// Scan, Sync and Load take up to 11 minutes, all other methods that return an Answer up to 15 s.
+// Flush, Leave, Load, Scan and Sync take up to 11 minutes, all other methods that return an Answer
+// up to 15 s.
 // Errors are sentences for people, with a way out. Safe for concurrent use.
 type Client struct {
 	At   []Endpoint // the first one that accepts a connection is asked
@@ -62,6 +63,12 @@ func (c Client) Status(ctx context.Context) (Answer[Status], error) {
 // answers as to Status, and leaves Status.Within at 0.
 func (c Client) StatusWithin(ctx context.Context, age time.Duration) (Answer[Status], error) {
 	return read[Status](ctx, c, "/v1/status?within="+url.QueryEscape(max(age, time.Nanosecond).String()))
+}
+
+// Flush is Status after the agent has read its kernel maps, see node.Node.Flush. An agent before
+// 0.7.0 answers as to Status.
+func (c Client) Flush(ctx context.Context) (Answer[Status], error) {
+	return ask[Status](ctx, c, http.MethodGet, "/v1/status?flush=1", "", workTimeout)
 }
 
 // Members returns the members of the cluster, the agent first.
@@ -155,9 +162,9 @@ func (c Client) Sync(ctx context.Context) (Answer[Synced], error) {
 	return ask[Synced](ctx, c, http.MethodPost, "/v1/sync", "", workTimeout)
 }
 
-// Leave makes the agent leave the cluster in order, and end.
+// Leave makes the agent read its kernel maps, leave the cluster in order, and end.
 func (c Client) Leave(ctx context.Context) (Answer[Leaving], error) {
-	return change[Leaving](ctx, c, "/v1/leave", "")
+	return ask[Leaving](ctx, c, http.MethodPost, "/v1/leave", "", workTimeout)
 }
 
 // Remove makes the cluster count a member that is gone as one that left.

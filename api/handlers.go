@@ -242,13 +242,6 @@ func (s *Server) sync(w http.ResponseWriter, r *http.Request) {
 	answerOr(w, Synced{true, status.InSync}, err)
 }
 
-// leaveNow answers first, because the agent may end right after s.leave.
-func (s *Server) leaveNow(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, Leaving{true})
-	_ = http.NewResponseController(w).Flush()
-	s.leave()
-}
-
 func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	member := r.PathValue("node")
 	if err := s.node.Remove(r.Context(), member); err != nil {

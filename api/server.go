@@ -23,7 +23,8 @@ import (
 //
 // Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
-// ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
+// ReadyForRollout, /readyz?rollout answers as /readyz. Without Flush, /v1/status?flush=1 and /v1/leave read
+// no kernel map. A wrapper that embeds *node.Node has all.
 // Only *node.Node and such wrappers can search entries for the web page. With any other Node, that route answers 501.
 type Node interface {
 	Members() []node.Member
@@ -78,6 +79,7 @@ const index = `mapgossip agent
 /metrics                                 for Prometheus
 /v1/status                               all of it
 /v1/status?within=DURATION               the same by evidence of at most that age; the agent fetches what is older
+/v1/status?flush=1                       the same after the agent has read this host's kernel maps
 /v1/members                              the members of the cluster
 /v1/maps                                 the replicated maps
 /v1/maps/NAME                            one of them, and the types of its keys and values
@@ -221,7 +223,7 @@ func (s *Server) handler() http.Handler {
 		handle(path, only(s.allow(access.Command, profile(h)), http.MethodGet))
 	}
 
-	read("/v1/status", access.Public, s.status)
+	get("/v1/status", access.Public, s.flushing(timed(s.status)))
 	read("/v1/members", access.Public, s.members)
 	read("/v1/maps", access.Public, s.maps)
 	read("/v1/maps/{name}", access.Public, s.oneMap)
@@ -246,7 +248,7 @@ func (s *Server) handler() http.Handler {
 	change("/v1/roles/{role}", access.Command, long(s.setRole))
 	change("/v1/members/{node}/handover", access.Command, long(s.handover))
 	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))
-	change("/v1/leave", access.Command, s.leaveNow)
+	change("/v1/leave", access.Command, long(s.leaveNow))
 	change("/v1/members/{node}/remove", access.Command, timed(s.remove))
 	change("/v1/clusters/{seed}/merge", access.Command, timed(s.merge))
 	change("/v1/keys/install", access.Keys, timed(s.installKey))

@@ -185,7 +185,7 @@ func Sick() node.Status {
 		Maps: []node.MapStatus{
 			{Name: "flows", Members: 4, MembersAlive: 5, Target: "/sys/fs/bpf/flows", ID: 42, Type: "hash", KeyBytes: 16, ValueBytes: 32, MaxEntries: 65536, Capture: "scan", Direction: "both", Events: "all",
 				Entries: 10000, Tombstones: 12, HeldBackBy: "lb-5", Digest: "00112233445566778899aabbccddeeff", Bound: true, LastScan: now.Add(-900 * time.Millisecond), NoticeDelay: 0.012, PointerDelay: 1,
-				Counters: node.Counters{Captured: 11, Own: 12, Failed: 13, Dropped: 14, Missed: 15}},
+				Counters: node.Counters{Captured: 11, Own: 12, Failed: 13, Dropped: 14, Missed: 15, MissedFound: 15}},
 			{Name: "acl", Members: 1, MembersAlive: 5, Similar: "acls", Target: "name:acl", ID: 43, Type: "hash", KeyBytes: 4, ValueBytes: 1, MaxEntries: 8, Capture: "scan", Direction: "receive", Events: "update",
 				Entries: 10, Digest: "ffeeddccbbaa99887766554433221100", PendingApply: 2, Bound: true, Error: "2 entries are not in the kernel map: map is full", LastScan: now.Add(-2 * time.Second), Unsettled: 3},
 		},

@@ -25,7 +25,7 @@ func fitnessOf(s api.Status, maps ...string) fitness {
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
 	maps := c.List("map")
-	a, err := c.status(ctx, false, func(s api.Status) []string {
+	a, err := c.status(ctx, c.agent.Status, func(s api.Status) []string {
 		if f := fitnessOf(s, maps...); !f.Fit {
 			return append(f.WhyNot, "this host is not fit")
 		}

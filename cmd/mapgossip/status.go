@@ -45,7 +45,7 @@ func runStatus(ctx context.Context, c *call) error {
 	if c.flags.Changed("map") {
 		return config.Usage(errors.New("--map restricts the check of this host: add --self"))
 	}
-	a, err := c.status(ctx, c.wait > 0, func(s api.Status) []string {
+	a, err := c.statusOfEarlierWrites(ctx, func(s api.Status) []string {
 		if err := enoughMembers(s.Members, least); err != nil {
 			return []string{err.Error()}
 		}
@@ -371,10 +371,10 @@ func without(texts, others []string) (rest []string) {
 	return rest
 }
 
-// missedRuns returns a count of the whole host, which each map repeats.
+// missedRuns returns how many skipped hooks have hidden a change of one of the maps.
 func missedRuns(maps []node.MapStatus) (missed uint64) {
 	for _, m := range maps {
-		missed = max(missed, m.Counters.Missed)
+		missed += m.Counters.MissedFound
 	}
 	return missed
 }

@@ -19,13 +19,55 @@ import (
 // statusPause.
 const firstPause, statusPause = 20 * time.Millisecond, 500 * time.Millisecond
 
-// status polls the agent until obstacles returns nothing, or --wait is over. A terminal shows the
-// first obstacle meanwhile. With fresh, a member is in sync only by a comparison that began after
-// this call. If ctx ends, status returns the result of the last complete query.
-func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
+// A statusQuery asks the agent for its status once.
+type statusQuery func(context.Context) (api.Answer[api.Status], error)
+
+// fresh returns a query for which a member is in sync only by a comparison that began after this call.
+func (c *call) fresh() statusQuery {
 	began := time.Now()
+	return func(ctx context.Context) (api.Answer[api.Status], error) {
+		return c.agent.StatusWithin(ctx, time.Since(began))
+	}
+}
+
+// statusOfEarlierWrites is status for the command of that name. With --wait, its yes covers all that
+// this host has written before the call, and all that the other members had noticed by then.
+func (c *call) statusOfEarlierWrites(ctx context.Context, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
+	if c.wait == 0 {
+		return c.status(ctx, c.agent.Status, obstacles)
+	}
+	first, unread := c.status(ctx, c.flushed, func(api.Status) []string { return nil })
+	a, err := c.status(ctx, c.fresh(), obstacles)
+	switch {
+	case err != nil && ctx.Err() != nil && unread == nil && len(obstacles(first.Value)) > 0:
+		return first, nil // An interrupted command still shows why it was waiting.
+	case err != nil || len(obstacles(a.Value)) > 0:
+	case unread != nil:
+		err = fmt.Errorf("cannot tell whether the members are in sync, because the agent has not read this host's maps: %w", unread)
+	case len(a.Value.Members) > 2:
+		// The first round of comparisons has brought each member's writes to this host, but perhaps
+		// only after the comparison with a third member.
+		return c.status(ctx, c.fresh(), obstacles)
+	}
+	return a, err
+}
+
+// flushed is a query that has the agent read its maps, for as long as --wait lasts.
+func (c *call) flushed(ctx context.Context) (api.Answer[api.Status], error) {
+	ctx, cancel := context.WithDeadline(ctx, c.deadline)
+	defer cancel()
+	a, err := c.agent.Flush(ctx)
+	if err != nil && ctx.Err() != nil {
+		err = errors.New("the time is up; give --wait more, and see the agent's log")
+	}
+	return a, err
+}
+
+// status repeats a query until obstacles returns nothing, or --wait is over. A terminal shows the
+// first obstacle meanwhile. If ctx ends, status returns the result of the last complete query.
+func (c *call) status(ctx context.Context, ask statusQuery, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
 	if c.deadline.IsZero() {
-		c.deadline = began.Add(c.wait)
+		c.deadline = time.Now().Add(c.wait)
 	}
 	var obstacle atomic.Pointer[string]
 	obstacle.Store(new("the agent has not answered"))
@@ -34,12 +76,6 @@ func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status
 	})()
 	var previous *api.Answer[api.Status] // previous is nil unless the last query was answered.
 	for pause := firstPause; ; pause = min(2*pause, statusPause) {
-		ask := c.agent.Status
-		if fresh {
-			ask = func(ctx context.Context) (api.Answer[api.Status], error) {
-				return c.agent.StatusWithin(ctx, time.Since(began))
-			}
-		}
 		a, err := ask(ctx)
 		if err != nil && ctx.Err() != nil && previous != nil {
 			return *previous, nil
@@ -90,7 +126,7 @@ func (c *call) awaitMap(ctx context.Context, name string) error {
 		}
 		return []string{"map " + name + " is not there"}
 	}
-	a, err := c.status(ctx, false, obstacles)
+	a, err := c.status(ctx, c.agent.Status, obstacles)
 	if err == nil && obstacles(a.Value) == nil {
 		a, err = c.agent.StatusWithin(ctx, time.Hour) // Older agents ignore the age, so any value detects them.
 		if err == nil && a.Value.Within == 0 {
@@ -105,7 +141,7 @@ func (c *call) awaitMembers(ctx context.Context, name string) error {
 	if c.wait == 0 {
 		return nil
 	}
-	a, err := c.status(ctx, true, func(s api.Status) []string { return unconfirmed(s, name) })
+	a, err := c.status(ctx, c.fresh(), func(s api.Status) []string { return unconfirmed(s, name) })
 	if err != nil {
 		return fmt.Errorf("the write was made, but not confirmed: %w", err)
 	}

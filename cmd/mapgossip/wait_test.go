@@ -1,10 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -23,5 +29,45 @@ func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
 	want := []string{"missed is down", "full has a kernel map that is full or refuses writes", "silent has not answered", "unloaded does not have the map"}
 	if got := unconfirmed(s, "bans"); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
+	}
+}
+
+// waitedNode is always in sync, and lists what it is asked to do.
+type waitedNode struct {
+	fake.Node
+	unreadable error
+	asked      []string
+}
+
+func (n *waitedNode) Flush(context.Context) error {
+	n.asked = append(n.asked, "read")
+	return n.unreadable
+}
+
+func (n *waitedNode) StatusWithin(ctx context.Context, _ time.Duration) (node.Status, error) {
+	n.asked = append(n.asked, "compare")
+	return n.Status(ctx)
+}
+
+func (n *waitedNode) wait(t *testing.T, members int, limit string) result {
+	n.State = node.Status{Node: "self", Cluster: "test", InSync: true, Members: make([]node.Member, members)}
+	server := httptest.NewServer(newMux(n))
+	defer server.Close()
+	return invoke(t, nil, "status", "--wait", limit, "--http", server.Listener.Addr().String())
+}
+
+func TestWaitReadsOnceAndThenCompares(t *testing.T) {
+	for members, want := range map[int][]string{2: {"read", "compare"}, 3: {"read", "compare", "compare"}} {
+		n := new(waitedNode)
+		if got := n.wait(t, members, "1m"); got.code != 0 || !slices.Equal(n.asked, want) {
+			t.Errorf("%d members: the agent was asked to %q, want %q: %+v", members, n.asked, want, got)
+		}
+	}
+}
+
+func TestWaitNeedsTheRead(t *testing.T) {
+	n := &waitedNode{unreadable: errors.New("the kernel refuses")}
+	if got := n.wait(t, 2, "10ms"); got.code != 1 || !strings.Contains(got.stderr, "has not read this host's maps") {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -222,13 +222,14 @@ groups:
           description: "For some keys, the agent does not know yet which write came last. Meanwhile deleted entries can remain, and new entries can be missing. Either the host has no spare CPU for the agent, or a writer has stalled in the middle of a write: check the load, the steal time, and the kernel's log for 'rcu'."
 
       - alert: MapgossipCaptureLost
-        expr: rate(mapgossip_capture_dropped_total[5m]) + rate(mapgossip_capture_missed_total[5m]) > 10
+        # The last part is for releases without capture_missed_found_total.
+        expr: rate(mapgossip_capture_dropped_total[5m]) + (rate(mapgossip_capture_missed_found_total[5m]) or rate(mapgossip_capture_missed_total[5m])) > 10
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} changes a second of map {{ $labels.map }} escape capture on {{ $labels.instance }}"
-          description: "A scan finds these changes within seconds, and stamps them later than they were made. Dropped changes found the ring buffer full: give the agent more CPU. Missed changes were skipped by the kernel, as happens on preemptible kernels under load. If the loss continues, a shorter --scan-interval replicates them sooner."
+          description: "A scan finds these changes within seconds, and stamps them later than they were made. Dropped changes found the ring buffer full: give the agent more CPU. Missed changes were skipped by the kernel, as happens on preemptible kernels under load."
 
       - alert: MapgossipScansOnly
         # The last part is for releases without cluster_info.

@@ -24,7 +24,8 @@ tests:
       - {series: 'mapgossip_map_tombstones_held_back{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_load_refused{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_capture_dropped_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
-      - {series: 'mapgossip_capture_missed_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
+      - {series: 'mapgossip_capture_missed_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60000x120"} # These are other programs' maps.
+      - {series: 'mapgossip_capture_missed_found_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
       - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-1",map="flows",capture="fexit"}', values: "1x120"}
       - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-1",map="acl",capture="scan"}', values: "1x120"}
       - {series: 'mapgossip_future_times_refused_total{job="mapgossip",instance="lb-1",map="flows"}', values: "7x120"}

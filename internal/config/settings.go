@@ -218,7 +218,8 @@ periodically) or auto, the best that this host allows (default {default})`,
 				}
 			},
 			help: `between comparisons of the whole map with the kernel, at least 10ms
-(default 30s, or 1s if capture is scan). Setting it turns off the quick scans for new keys`,
+(default 30s, or 1s if capture is scan). Setting it turns off the quick scans for new keys,
+and in maps without fields the scans each second for writes through a pointer`,
 			example: `#scan-interval: 30s`,
 		},
 		{

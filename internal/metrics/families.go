@@ -177,6 +177,8 @@ func captureFamilies() []family {
 			func(c status.Counters) uint64 { return c.Dropped }),
 		mapCounter("capture_missed_total", "Changes that no hook saw because the kernel skipped it, all maps of that type on the host together; a scan finds them.",
 			func(c status.Counters) uint64 { return c.Missed }),
+		mapCounter("capture_missed_found_total", "Skipped hooks after which a scan found a change of this map that no hook had reported.",
+			func(c status.Counters) uint64 { return c.MissedFound }),
 		mapCounter("capture_caught_total", "Of captured: by the second program of a hook, because the first was skipped.",
 			func(c status.Counters) uint64 { return c.Caught }),
 		mapCounter("local_changes_total", "Local changes that became entries.",

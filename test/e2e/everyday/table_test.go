@@ -18,18 +18,18 @@ import (
 // table lists the programs that get right results through each operation, by scan and with hooks.
 // The programs of a row share one cluster, because agents are slow to start in a guest.
 //
-// A missing program is a known fault: with hooks, a stop loses recent writes through a pointer, and
-// copied counters are counted again.
+// A missing program is a known fault: copied counters are counted again.
 var table = []struct {
 	name      string
 	operation operation
 	programs  []*program
 }{
 	{"join", join, []*program{tracker, counter, marker, allowlist}},
-	{"leave", leave, []*program{counter, marker, allowlist}},
+	{"leave", leave, []*program{tracker, counter, marker, allowlist}},
 	{"drained-leave", drained(leave), []*program{tracker, counter, marker, allowlist}},
+	{"wait", wait, []*program{tracker, counter, marker, allowlist}},
 	{"restart", restart, []*program{tracker, counter, marker, allowlist}},
-	{"reboot", reboot, []*program{counter, marker, allowlist}},
+	{"reboot", reboot, []*program{tracker, counter, marker, allowlist}},
 	{"drained-reboot", drained(reboot), []*program{tracker, counter, marker, allowlist}},
 	{"reload", reload, []*program{tracker, counter, marker, allowlist}},
 	{"new-version-reuses-maps", newVersion(reusedMaps), []*program{tracker, counter, marker, allowlist}},
@@ -87,6 +87,15 @@ func leave(c *cluster, h *host) {
 	c.hosts = slices.DeleteFunc(c.hosts, func(other *host) bool { return other == h })
 	c.traffic()
 	h.agent.WantStopped(c.t)
+}
+
+// wait demands equal maps as soon as 'status --wait' has said yes on the only host with traffic.
+func wait(c *cluster, h *host) {
+	c.waitEqual("before the operation")
+	time.Sleep(oldAge)
+	c.traffic(c.hosts[0], c.hosts[1])
+	h.run("status", "--wait", agenttest.Patience.String())
+	c.must(c.compare())
 }
 
 // restart restarts the agent, while the host's programs go on.
