@@ -2,7 +2,7 @@
 
 /*
  * Copies a slice of the memory of a preallocated hash map, in which user space looks for
- * new keys.
+ * new keys and changes.
  *
  * Such a map has all its elements, used or free, in one array. Reading that array in
  * order is many times as fast as following the buckets, which misses the CPU's cache at
@@ -14,6 +14,8 @@
  *
  * User space runs the program (BPF_PROG_TEST_RUN). It is never attached. Since Linux 5.10.
  */
+
+#include <stdbool.h>
 
 #include "fd.h"
 
@@ -40,7 +42,7 @@ struct slice {
 	__u32 element_bytes;
 	__u32 link_at; /* where an element has the pointer that links it into its bucket */
 	__u32 key_at;
-	__u32 unused;
+	__u32 first_in_use; /* not 0 if the first element is in a bucket */
 	char elements[SLICE_BYTES];
 };
 
@@ -51,6 +53,15 @@ struct {
 	__type(key, __u32);
 	__type(value, struct slice);
 } shared SEC(".maps");
+
+/* An element is in a bucket if the pointer that should lead to it does. */
+static __always_inline bool in_use(struct hlist_nulls_node *node)
+{
+	struct hlist_nulls_node **link = BPF_CORE_READ(node, pprev), *linked = NULL;
+
+	bpf_probe_read_kernel(&linked, sizeof(linked), link);
+	return linked == node;
+}
 
 /*
  * The arguments are the map's descriptor and ID, the index of the first element to copy,
@@ -73,11 +84,13 @@ int copy_slice(struct bpf_raw_tracepoint_args *ctx)
 	slice->element_bytes = size;
 	slice->link_at = head + bpf_core_field_offset(struct htab_elem, hash_node.pprev);
 	slice->key_at = head + bpf_core_field_offset(struct htab_elem, key);
+	elements += ctx->args[2] * size;
+	slice->first_in_use = in_use((void *)elements + head + bpf_core_field_offset(struct htab_elem, hash_node));
 	if (count > SLICE_BYTES / size)
 		count = SLICE_BYTES / size;
 	bytes = count * size;
 	barrier_var(bytes); /* The verifier must see the check below. */
-	if (bytes > SLICE_BYTES || bpf_probe_read_kernel(slice->elements, bytes, elements + ctx->args[2] * size))
+	if (bytes > SLICE_BYTES || bpf_probe_read_kernel(slice->elements, bytes, elements))
 		return 0;
 	return count;
 }

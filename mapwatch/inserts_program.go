@@ -86,8 +86,8 @@ func (r *sliceReader) readLocked(t kernelTable, first, limit int, buffer []byte)
 		return Page{}, err
 	}
 	head := func(field int) int { return int(binary.NativeEndian.Uint32(buffer[4*field:])) }
-	p := Page{ElementBytes: head(0), LinkAt: head(1), KeyAt: head(2), ValueAt: head(2) + roundUp(t.keyBytes)}
-	if n == 0 || p.KeyAt < p.LinkAt+8 || p.ValueAt+t.valueBytes > p.ElementBytes {
+	p := Page{First: first, firstInUse: head(3) != 0, ElementBytes: head(0), LinkAt: head(1), KeyAt: head(2), ValueAt: head(2) + roundUp(t.keyBytes)}
+	if n == 0 || p.KeyAt < p.LinkAt+8 || sliceHeadBytes+int(n)*p.ElementBytes > len(buffer) || p.ValueAt+t.valueBytes > p.ElementBytes {
 		return Page{}, errElementsUnreadable
 	}
 	p.Bytes = buffer[sliceHeadBytes:][:int(n)*p.ElementBytes]
@@ -149,7 +149,10 @@ func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 		}
 		for i := range page.Len() {
 			if bytes.HasPrefix(page.Element(i)[page.KeyAt:], key) {
-				return nil
+				if page, err = r.readLocked(table, first+i, 1, buffer); err == nil && !page.firstInUse {
+					err = errElementsUnreadable
+				}
+				return err
 			}
 		}
 		first += page.Len()

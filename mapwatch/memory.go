@@ -35,6 +35,13 @@ func (m *hostMap) ScanMemory(ctx context.Context, fn func(Page) error) error {
 	return nil
 }
 
+// InUse implements MemoryScanner.
+func (m *hostMap) InUse(index int) (bool, error) {
+	var buffer [2 * searchBytes]byte // The kernel's part of an element takes less than searchBytes.
+	page, err := m.readPage(index, 1, buffer[:])
+	return page.firstInUse, err
+}
+
 // readPage copies at most limit elements into buffer, from the index first on.
 func (m *hostMap) readPage(first, limit int, buffer []byte) (Page, error) {
 	m.mu.RLock()

@@ -14,14 +14,20 @@ type MemoryScanner interface {
 	// ScanMemory passes all of the map's memory to fn, cut into the same pages each time. A page is
 	// valid until fn returns. The error wraps ErrUnsupported if the memory cannot be read.
 	ScanMemory(ctx context.Context, fn func(Page) error) error
+	// InUse reports whether the element with this index holds a key of the map, and is not free. It
+	// may return false while a neighbour in the bucket changes, which also changes the element's Link.
+	InUse(index int) (bool, error)
 }
 
 // Page is a copy of adjacent elements of a preallocated hash map. It was made without a lock, so an
 // element may be free or half written: only a lookup shows what the map holds for its key.
 type Page struct {
 	Bytes                  []byte
+	First                  int // First is the index of the first element in the map.
 	ElementBytes           int
 	LinkAt, KeyAt, ValueAt int // These are offsets within an element.
+
+	firstInUse bool
 }
 
 // Len returns the number of elements.

@@ -11,10 +11,10 @@
 // The package knows nothing of the store. A value that changes and returns between two reads looks
 // unchanged, so a caller that has learned of the first change in another way calls Reader.Forget.
 //
-// HAZARD: a change keeps the hash of 32 bits, or a key is deleted and inserted again in the instant
-// between the copy of its memory and its lookup. The change is then missed until the next one, so
-// the caller must compare the whole map now and then.
+// HAZARD: a change keeps the hash of 32 bits, or a key is written during a read of the memory and
+// deleted or inserted again right after that, in a way that leaves its marked element as it was. The
+// change is then missed, so the caller must compare the whole map now and then.
 //
 // HAZARD: during a read of the memory, an update moves a new key to an element that the read has
-// passed. The next read finds the key.
+// passed. A later read finds the key.
 package diff

@@ -18,10 +18,13 @@ type memoryMap interface {
 	Lookup(key []byte) ([]byte, error)
 }
 
-// pages compares the memory of a preallocated hash map with the previous read. The memory does not
-// show which elements are free, so the keys of each changed element are looked up.
+// pages compares the memory of a preallocated hash map with the previous read. A copy does not show
+// which elements are free, so the keys of each changed element are looked up.
 type pages struct {
 	all []page
+	// displaced has the keys whose elements other keys have taken. An update moves a key to another
+	// element, which the read may have passed. The key then has no mark that would show its delete.
+	displaced map[string]struct{}
 	// This is the page's latest lookup, with a nil value for a missing key. It serves a run of
 	// elements that were never used, all of which have the key of zeros.
 	key, value []byte
@@ -59,6 +62,27 @@ func (s *pages) read(ctx context.Context, p *pass) error {
 	}); err != nil {
 		return err
 	}
+	return s.lookUpDisplaced(p)
+}
+
+// lookUpDisplaced ends a read. A key that is present stays displaced until a read finds its element.
+func (s *pages) lookUpDisplaced(p *pass) error {
+	s.key = nil
+	keys := s.displaced
+	s.displaced = make(map[string]struct{}) // A Go map keeps the memory of its peak.
+	for key := range keys {
+		found, err := s.lookUp(p, []byte(key))
+		if err == nil && p.changed%pieceChanges == 0 {
+			err = p.flush()
+		}
+		if err != nil {
+			return err
+		}
+		if found != nil {
+			s.displaced[key] = struct{}{}
+			p.Forget([]byte(key))
+		}
+	}
 	return p.flush()
 }
 
@@ -81,9 +105,7 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		switch {
 		case !known:
 		case !bytes.Equal(key, oldKey):
-			if _, err := s.lookUp(p, oldKey); err != nil {
-				return err
-			}
+			s.displaced[string(oldKey)] = struct{}{}
 		case m.value == p.hash(value)+link:
 			continue
 		case p.hides(*m, value, link):
@@ -94,12 +116,18 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		if err != nil {
 			return err
 		}
-		// The mark must be that of the value that was passed, because the element may return to the
-		// bytes in the copy. So a free element with an earlier value of a present key is looked up
-		// by each read. There are few of those: the kernel reuses freed elements first.
+		delete(s.displaced, string(key))
 		if found != nil && !bytes.Equal(found, value) && !(isZero(key) && isZero(value)) {
-			value, was.sum = found, 0
-			p.unconfirmed++
+			// Either the element is free and has an earlier value of its key, or it has just changed.
+			// It may then return to the bytes in the copy, so its mark must be of what was passed.
+			inUse, err := p.memory.InUse(memory.First + i)
+			if err != nil {
+				return err
+			}
+			if inUse {
+				value, was.sum = found, 0
+				p.unconfirmed++
+			}
 		}
 		*m, used = p.markOf(key, value, link), used || found != nil
 		copy(oldKey, key)

@@ -78,6 +78,19 @@ func TestReadsFollowKernelMaps(t *testing.T) {
 					t.Errorf("a read has passed %d elements", passed)
 				}
 			}
+			// A reload with fewer keys leaves earlier values of present keys in free elements.
+			for key := range uint64(elements / 2) {
+				_ = written.Delete(longKey(elements - key))
+			}
+			for key := range uint64(elements / 4) {
+				must(t, written.Put(longKey(elements-key), longValue(7)))
+			}
+			for range 4 { // So many changes turn the Reader to batches for two reads.
+				r.check(false)
+			}
+			if passed := r.check(false); passed > 0 {
+				t.Errorf("a read of the quiet map has passed %d elements", passed)
+			}
 			if _, hasPages := r.previous.(*pages); hasPages != (spec.Flags == 0) {
 				t.Errorf("the map is read by %T", r.previous)
 			}

@@ -91,7 +91,7 @@ func (r *Reader) selectSource() bool {
 	case r.previous != nil && hasPages == wantsPages:
 		return false
 	case wantsPages:
-		r.previous = new(pages)
+		r.previous = &pages{displaced: make(map[string]struct{})}
 	default:
 		r.previous = &batches{keyBytes: r.shape.KeyBytes}
 	}

@@ -26,6 +26,7 @@ type table struct {
 	free         []int
 	hasMemory    bool
 	memoryErr    error
+	beforePage   func()
 	beforeLookup func()
 	lookups      int
 }
@@ -33,7 +34,7 @@ type table struct {
 type element struct{ Link, Key, Value uint64 }
 
 func newTable(size int, hasMemory bool) *table {
-	m := &table{elements: make([]element, size), at: make(map[uint64]int), hasMemory: hasMemory, beforeLookup: func() {}}
+	m := &table{elements: make([]element, size), at: make(map[uint64]int), hasMemory: hasMemory, beforePage: func() {}, beforeLookup: func() {}}
 	for i := range size {
 		m.free = append(m.free, i)
 	}
@@ -75,14 +76,17 @@ func (m *table) Scan(_ context.Context, fn func(keys, values []byte, n int) erro
 }
 
 func (m *table) ScanMemory(_ context.Context, fn func(mapwatch.Page) error) error {
-	for some := range slices.Chunk(m.elements, 16) {
-		memory, _ := binary.Append(nil, binary.LittleEndian, some)
-		if err := fn(mapwatch.Page{Bytes: memory, ElementBytes: 24, KeyAt: 8, ValueAt: 16}); err != nil {
+	for first := 0; first < len(m.elements); first += 20 {
+		m.beforePage()
+		memory, _ := binary.Append(nil, binary.LittleEndian, m.elements[first:][:20])
+		if err := fn(mapwatch.Page{Bytes: memory, First: first, ElementBytes: 24, KeyAt: 8, ValueAt: 16}); err != nil {
 			return err
 		}
 	}
 	return m.memoryErr
 }
+
+func (m *table) InUse(index int) (bool, error) { return m.elements[index].Link != 0, nil }
 
 func (m *table) Lookup(key []byte) ([]byte, error) {
 	m.lookups++
@@ -202,6 +206,25 @@ func TestValueReturnsAfterItsLookup(t *testing.T) {
 		r.follow(false)
 		m.beforeLookup = func() {}
 		m.poke(7, 2)
+		r.check(false)
+	})
+}
+
+// TestDeleteOfMovingKeys rewrites some keys all the time, so that they can dodge a read.
+func TestDeleteOfMovingKeys(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		random := rand.New(rand.NewPCG(seed.Base(), 0))
+		m.beforePage = func() { m.update(25*random.Uint64N(20), 1) }
+		for range 3 {
+			r.follow(false)
+		}
+		m.beforePage = func() {}
+		for i := range uint64(20) {
+			m.delete(25 * i)
+		}
+		for key := range uint64(25) {
+			m.update(1000+key, 1)
+		}
 		r.check(false)
 	})
 }

@@ -80,6 +80,8 @@ func (sc *Scanner) needsFullScan(m *Map, requested bool, now int64) bool {
 		return true // The use of a key shows only in all of its copies together.
 	case (requested || m.State.NoRecords) && !m.State.ChangeScansFindDeletes():
 		return true
+	case requested && m.State.NoRecords:
+		return true // A new key that programs keep rewriting can dodge one change scan.
 	}
 	// Of the regular scans, the one that starts nearest to the due time becomes the full scan.
 	return time.Duration(now-m.fullFrom)+m.ScansEvery()/2 >= m.fullEvery() || sc.on.WantsFullScan(m.Map)
