@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -39,6 +40,7 @@ func longValue(n uint64) []byte { return slices.Repeat(word(n), 8) }
 // openFull returns a full kernel map that a Scan has read.
 func openFull(t testing.TB, spec ebpf.MapSpec, elements uint64) (*ebpf.Map, mapwatch.Map) {
 	need.Root(t)
+	must(t, rlimit.RemoveMemlock())
 	pin := filepath.Join(need.BPFFS(t), "flows")
 	spec.KeySize, spec.ValueSize, spec.MaxEntries = 13, 64, uint32(elements)
 	written, err := ebpf.NewMap(&spec)
