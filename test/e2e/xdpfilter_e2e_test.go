@@ -163,7 +163,11 @@ func ruleOf(t *testing.T, h *lab.Host, address string) (values []uint64) {
 func startXDPFilter(t *testing.T, h *lab.Host, program, root string) {
 	t.Helper()
 	copyFolder(t, h, program, "/lab/xdp-filter")
-	objects, err := filepath.Glob(root + "/usr/lib/*/bpf/*.o")
+	const pattern = "/usr/lib/*/bpf/xdpfilt*.o"
+	objects, err := filepath.Glob(root + pattern)
+	if len(objects) == 0 { // The objects come with a library, which is not unpacked if this machine has it.
+		objects, err = filepath.Glob(pattern)
+	}
 	if err != nil || len(objects) == 0 {
 		t.Fatalf("xdp-tools has %d BPF objects: %v", len(objects), err)
 	}
