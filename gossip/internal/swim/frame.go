@@ -2,7 +2,6 @@ package swim
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"io"
 	"slices"
@@ -52,13 +51,6 @@ func (k *Keyring) WriteFrame(w io.Writer, frame []byte, cluster string) error {
 		_, err = w.Write(b[outer:])
 	}
 	return err
-}
-
-// appendNonce appends n random bytes to b.
-func appendNonce(b []byte, n int) (all, nonce []byte) {
-	all = append(b, make([]byte, n)...)
-	_, _ = rand.Read(all[len(b):]) // Read never fails.
-	return all, all[len(b):]
 }
 
 // streamFrame returns the frame in a decrypted stream message. It returns false if the message holds

@@ -103,6 +103,13 @@ func (k *sealKey) seal(header, message []byte) ([]byte, error) {
 	return aead.Seal(sealed, nonce[12:], message, header), nil
 }
 
+// appendNonce appends n random bytes to b.
+func appendNonce(b []byte, n int) (all, nonce []byte) {
+	all = append(b, make([]byte, n)...)
+	_, _ = rand.Read(all[len(b):]) // Read never fails.
+	return all, all[len(b):]
+}
+
 // open decrypts sealed, which is a nonce followed by the ciphertext, and authenticates header. It appends the
 // result to dst.
 func (k *sealKey) open(dst, header, sealed []byte) ([]byte, error) {
