@@ -172,7 +172,8 @@ func TestRehearseNothing(t *testing.T) {
 func TestRehearseRemoved(t *testing.T) {
 	for deletes, want := range map[node.Deletes]string{node.DeletesAll: "mapgossip scan flows", node.DeletesNewest: "apply=takeover"} {
 		synctest.Test(t, func(t *testing.T) {
-			_, b := rehearsed(t, func(c *node.Config) { c.Maps[0].Deletes = deletes }, mapwatch.Shape{})
+			// With an explicit interval, no extra scan finds the delete during the rehearsal.
+			_, b := rehearsed(t, func(c *node.Config) { c.Maps[0].Deletes, c.ScanInterval = deletes, node.DefaultScanInterval }, mapwatch.Shape{})
 			b.Map.Lose(1, fake.Silent)
 			b.RemoveKeys(t, 3, 4)
 			r := b.RehearseOne(t, "n0")
