@@ -230,7 +230,8 @@ func TestPinsWaitForSearch(t *testing.T) {
 		if _, err := watchPinned(t, mapwatch.ModeScan, dir); !errors.Is(err, mapwatch.ErrInUse) {
 			t.Errorf("while the lock stays, the error is %v", err)
 		}
-		time.AfterFunc(100*time.Millisecond, func() { _ = unix.Flock(int(search.Fd()), unix.LOCK_UN) })
+		fd := int(search.Fd())
+		time.AfterFunc(100*time.Millisecond, func() { _ = unix.Flock(fd, unix.LOCK_UN) })
 		if _, err := watchPinned(t, mapwatch.ModeScan, dir); err != nil {
 			t.Error(err)
 		}
