@@ -48,6 +48,9 @@ type Field struct {
 	// Since is for a Count that programs reset periodically. It names the struct member that holds the start time of the current
 	// window: start is short for value.start. That member is Local. Since is empty if the counter is never reset.
 	Since string
+	// Up states that only a reset lowers a Count. It changes no translation, so members need not
+	// agree on it.
+	Up bool
 	// In, At, By and Where describe the lookup table of a Number: another kernel map, such as one from backend IDs to servers. In
 	// is that map's target. At locates a row's number, by default in the key. By locates the bytes that identify the row on all
 	// hosts, such as the server's address. Where selects the elements that are rows. At and By have the syntax of
@@ -100,7 +103,7 @@ func Effective(text string) string {
 //	time [UNIT] [deadline] | interface | hardware address | number … | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
 //
 // After number comes in TABLE, perhaps at BYTES, then by BYTES, and perhaps where CONDITION.
-// After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be since NAME.
+// After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be up, or since NAME.
 //
 // String is the reverse. The error says what is expected.
 func ParseField(name, text string) (Field, error) {
@@ -138,6 +141,8 @@ func ParseField(name, text string) (Field, error) {
 			words = f.parseTable(words)
 		case f.Kind == Count && len(words) > 1 && words[0] == "since":
 			f.Since, words = words[1], words[2:]
+		case f.Kind == Count && words[0] == "up":
+			f.Up, words = true, words[1:]
 		case f.Kind == Same && words[0] == "confirmed":
 			f.Confirmed, words = true, words[1:]
 		case f.Kind == Local && words[0] == "references":
@@ -155,7 +160,7 @@ func ParseField(name, text string) (Field, error) {
 		}
 	}
 	if len(words) > 0 {
-		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT] [deadline], interface, hardware address, "+numberSyntax+", local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
+		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT] [deadline], interface, hardware address, "+numberSyntax+", local [bits FROM-TO] [initial] [confirmed], local references, count [up | since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
 	}
 	if err := f.Check(); err != nil {
 		return Field{}, err
@@ -227,6 +232,9 @@ func (f Field) String() string {
 	if f.References {
 		text += " references"
 	}
+	if f.Up {
+		text += " up"
+	}
 	if f.Since != "" {
 		text += " since " + f.Since
 	}
@@ -271,6 +279,9 @@ func (f Field) Check() error {
 	}
 	if f.Since != "" && f.Kind != Count {
 		return fmt.Errorf("field %s: since is for count fields", f.Name)
+	}
+	if f.Up && (f.Kind != Count || f.Since != "") {
+		return fmt.Errorf("field %s: up is for count fields without since", f.Name)
 	}
 	if f.Kind == Count && len(f.When) > 0 {
 		return fmt.Errorf("field %s: all elements need the same count fields, so there is no when: make it local", f.Name)

@@ -34,6 +34,7 @@ type field struct {
 	unit      unit
 	initial   bool
 	deadline  bool
+	up        bool
 	since     Counter       // the start time of a Count's window; zero if the counter is never reset
 	at, bytes int           // the offset and size in host form
 	number    layout.Layout // the type of the field's bytes

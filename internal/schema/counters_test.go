@@ -1,0 +1,45 @@
+package schema
+
+import "testing"
+
+func compileCounters(t *testing.T, text string) *Schema {
+	t.Helper()
+	fields, err := ParseFields(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := Compile(fields, Type{Bytes: 4}, Type{Bytes: 32})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// Members exchange a map only if its description is the same, and older ones know no "count up".
+func TestCountUpHasTheLayoutOfCount(t *testing.T) {
+	plain := compileCounters(t, "value[0:8]: local\nvalue[8:16]: count\nvalue[16:20]: count")
+	up := compileCounters(t, "value[16:20]: count up\nvalue[0:8]: local\nvalue[8:16]: count")
+	if up.String() != plain.String() {
+		t.Errorf("the layout is %q, want %q", up, plain)
+	}
+	if Rising(&plain.Value) != 0 || Rising(&up.Value) != 0b10 {
+		t.Errorf("rising are %b and %b, want none and the second", Rising(&plain.Value), Rising(&up.Value))
+	}
+	if f, err := ParseField("value", "count up"); err != nil || f.String() != "count up" {
+		t.Errorf("count up is read as %q (%v)", f, err)
+	}
+	for _, text := range []string{"count up since start", "count since start up", "local up"} {
+		if _, err := ParseField("value", text); err == nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}
+
+func TestWasLocal(t *testing.T) {
+	described := compileCounters(t, "key[0:4]: interface\nvalue[8:24]: local initial\nvalue[24:32]: count").String()
+	for c, want := range map[Counter]bool{{0, 8}: false, {8, 4}: true, {16, 8}: true, {24, 8}: false} {
+		if got := WasLocal(described, c); got != want {
+			t.Errorf("WasLocal(%q, %v) is %v", described, c, got)
+		}
+	}
+}
