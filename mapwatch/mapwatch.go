@@ -276,8 +276,30 @@ type TallyOp struct {
 	// Own is what programs of this host have added in all, after Exchange. Before, it is what they
 	// had added to an earlier element of this key; an element without a note gets that, too.
 	Own []uint64
-	Err error // nil, or wraps ErrNotFound, ErrFrozen, ErrGone, ErrBusy
+	Err error // nil, a *TallyMismatch, or wraps ErrNotFound, ErrFrozen, ErrGone, ErrBusy
+
+	// Mark is noted with the element. Unless it is 0 or Found is set, Exchange first checks that
+	// the element has this mark, and that no Rising counter is below Own plus what it has from
+	// other hosts. Otherwise nothing changes, and Err is a *TallyMismatch. 0 is noted as 1.
+	Mark uint32
+	// Rising has a bit for each counter that only a reset lowers.
+	Rising uint16
+	// ReadOnly leaves the counters as they are, and ignores Others. All that a counter has
+	// besides Own is noted as being from other hosts.
+	ReadOnly bool
+	// Found resolves a TallyMismatch, and is its field of that name. The counters become Others
+	// plus Own, plus what programs have added since the mismatch.
+	Found []uint64
 }
+
+// TallyMismatch is the error of a TallyOp whose element is not as expected.
+type TallyMismatch struct {
+	Mark   uint32   // Mark is that of the element's note, or 0 if there is no note.
+	Others []uint64 // Others is how much the note says to be from other hosts.
+	Found  []uint64 // Found is what the counters have.
+}
+
+func (*TallyMismatch) Error() string { return "the counters are not as expected" }
 
 // Window adds to counters that programs begin again. It is safe for concurrent use. The first
 // HAZARD of Tally holds for it, too.

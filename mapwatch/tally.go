@@ -20,9 +20,23 @@ import (
 
 // ABI with bpf/tally.bpf.c.
 const (
-	tallyAbsent = 1 // RESULT_ABSENT
-	tallyNoNote = 2 // RESULT_NO_NOTE
-	tallyDone   = 3 // RESULT_DONE
+	tallyAbsent   = 1 // RESULT_ABSENT
+	tallyNoNote   = 2 // RESULT_NO_NOTE
+	tallyDone     = 3 // RESULT_DONE
+	tallyMismatch = 4 // RESULT_MISMATCH
+
+	tallyCheck    = 1 // FLAG_CHECK
+	tallyFound    = 2 // FLAG_FOUND
+	tallyReadOnly = 4 // FLAG_READ_ONLY
+
+	tallyHeadBytes    = 16 // struct head
+	tallyNumbersBytes = 32 // struct numbers
+)
+
+// The offsets in struct head and in struct numbers.
+const (
+	tallyMarkAt, tallyRisingAt, tallyFlagsAt            = 8, 12, 14
+	tallyOthersAt, tallyOwnAt, tallyFoundAt, tallyNowAt = 0, 8, 16, 24
 )
 
 // The notes about a map are pinned as tally_ID_AUTHOR_PLACES: the map's ID, Tally.Author, and the
@@ -38,6 +52,12 @@ type hostTally struct {
 
 	*operations
 }
+
+// tallyRefusal is an ErrUnsupported for which another kernel would be no remedy.
+type tallyRefusal string
+
+func (r tallyRefusal) Error() string { return string(r) }
+func (tallyRefusal) Unwrap() error   { return ErrUnsupported }
 
 // Tally implements Map.
 func (m *hostMap) Tally(counters []Counter, value layout.Layout) (Tally, error) {
@@ -57,9 +77,10 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	s := m.shape
 	switch {
 	case s.Type == TypeLPMTrie:
-		return nil, fmt.Errorf("%w: in an LPM trie, a program that looks a prefix up may find a shorter one", ErrUnsupported)
+		return nil, tallyRefusal("in an LPM trie, a program that looks a prefix up may find a shorter one: declare the counter local")
 	case s.Evicts():
-		return nil, fmt.Errorf("%w: an LRU map evicts elements, and nothing tells that from a program that sets the counter to zero: use a hash map", ErrUnsupported)
+		return nil, tallyRefusal("an LRU map evicts elements, and the agent cannot tell an eviction from a reset: " +
+			"use a hash map with expire and refresh, 'count since' for a rate limit in windows, or 'local' for each host's own count")
 	}
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
@@ -91,7 +112,7 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	}
 	defer notes.Close()
 	c.author = author
-	c.operations, err = openOperations(m, spec, tallyProgExchange, 8+keyRoom+16*len(counters), map[string]*ebpf.Map{tallyMapTally: notes})
+	c.operations, err = openOperations(m, spec, tallyProgExchange, tallyHeadBytes+keyRoom+tallyNumbersBytes*len(counters), map[string]*ebpf.Map{tallyMapTally: notes})
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
@@ -146,7 +167,7 @@ func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf
 		}
 		path := filepath.Join(dir, file.Name())
 		if its != places {
-			return nil, 0, fmt.Errorf("%w: until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (%s has what is from other hosts)", ErrUnsupported, path)
+			return nil, 0, tallyRefusal("until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (" + path + " has what is from other hosts)")
 		}
 		if notes, err = ebpf.LoadPinnedMap(path, nil); err != nil {
 			return nil, 0, failed(err)
@@ -220,14 +241,8 @@ func (c *hostTally) exchange(ops []TallyOp) error {
 // runNoted runs the program and returns the indexes of the operations whose elements have no
 // note.
 func (c *hostTally) runNoted(ops []TallyOp) (unnoted []int, err error) {
-	numbers := len(c.op) - 16*c.counters
-	for i, op := range ops {
-		clear(c.op)
-		copy(c.op[8:], op.Key)
-		for j := range c.counters {
-			binary.NativeEndian.PutUint64(c.op[numbers+16*j:], op.Others[j])
-			binary.NativeEndian.PutUint64(c.op[numbers+16*j+8:], op.Own[j])
-		}
+	for i := range ops {
+		c.encode(&ops[i])
 		if err := c.put(i); err != nil {
 			return nil, err
 		}
@@ -246,14 +261,56 @@ func (c *hostTally) runNoted(ops []TallyOp) (unnoted []int, err error) {
 		case tallyNoNote:
 			unnoted = append(unnoted, i)
 		case tallyDone:
-			for j := range c.counters {
-				ops[i].Own[j] = binary.NativeEndian.Uint64(c.op[numbers+16*j+8:])
+			c.decode(ops[i].Own, tallyOwnAt)
+		case tallyMismatch:
+			ops[i].Err = &TallyMismatch{
+				Mark:   binary.NativeEndian.Uint32(c.op[tallyMarkAt:]),
+				Others: c.decode(make([]uint64, c.counters), tallyOthersAt),
+				Found:  c.decode(make([]uint64, c.counters), tallyNowAt),
 			}
 		default:
 			return nil, c.m.explain("count in", unix.EINTR) // it did not run
 		}
 	}
 	return unnoted, nil
+}
+
+// numbers returns the struct numbers of a counter in c.op.
+func (c *hostTally) numbers(counter int) []byte {
+	return c.op[len(c.op)-tallyNumbersBytes*(c.counters-counter):]
+}
+
+// encode writes op into c.op.
+func (c *hostTally) encode(op *TallyOp) {
+	var flags uint16
+	if op.Found != nil {
+		flags = tallyFound
+	} else if op.Mark != 0 {
+		flags = tallyCheck
+	}
+	if op.ReadOnly {
+		flags |= tallyReadOnly
+	}
+	clear(c.op)
+	binary.NativeEndian.PutUint32(c.op[tallyMarkAt:], max(op.Mark, 1))
+	binary.NativeEndian.PutUint16(c.op[tallyRisingAt:], op.Rising)
+	binary.NativeEndian.PutUint16(c.op[tallyFlagsAt:], flags)
+	copy(c.op[tallyHeadBytes:], op.Key)
+	for i := range c.counters {
+		binary.NativeEndian.PutUint64(c.numbers(i)[tallyOthersAt:], op.Others[i])
+		binary.NativeEndian.PutUint64(c.numbers(i)[tallyOwnAt:], op.Own[i])
+		if op.Found != nil {
+			binary.NativeEndian.PutUint64(c.numbers(i)[tallyFoundAt:], op.Found[i])
+		}
+	}
+}
+
+// decode copies one member of each counter's struct numbers from c.op into to, and returns to.
+func (c *hostTally) decode(to []uint64, member int) []uint64 {
+	for i := range c.counters {
+		to[i] = binary.NativeEndian.Uint64(c.numbers(i)[member:])
+	}
+	return to
 }
 
 // Forget implements Tally.

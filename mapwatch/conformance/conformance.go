@@ -134,6 +134,8 @@ func mapTests() []test {
 		{"ApplyFromManyGoroutines", applyFromManyGoroutines, all},
 		{"ApplyEvicts", applyEvicts, lru},
 		{"TallyFollowsTwin", tallyFollowsTwin, all},
+		{"TallyChecks", tallyChecks, all},
+		{"TallyOfMostCounters", tallyOfMostCounters, all},
 		{"WindowFollowsTwin", windowFollowsTwin, all},
 		{"FreeListKeepsItsOrder", freeListKeepsItsOrder, nil},
 		{"SizesUpToTheLimits", sizesUpToTheLimits, all},

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
+	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -106,4 +108,80 @@ func tallyFollowsTwin(t *testing.T, s Subject) {
 	op := []mapwatch.TallyOp{{Key: s.key(4, 1), Others: make([]uint64, 2), Own: make([]uint64, 2)}}
 	tally.Exchange(op)
 	wantError(t, "in a frozen map", op[0].Err, mapwatch.ErrFrozen)
+}
+
+// tallyChecks follows one element with a rising counter of each size through the mismatches of a
+// TallyOp with a mark.
+func tallyChecks(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 16, 8)
+	m = unwrap(m)
+	tally, err := m.Tally([]mapwatch.Counter{{At: 0, Bytes: 8}, {At: 12, Bytes: 4}}, layout.Layout{})
+	if s.evicts() || m.InPlace(layout.Layout{}) != nil {
+		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
+		return
+	}
+	must(t, err)
+	defer tally.Close()
+	key, cpus := s.key(4, 1), uint64(max(m.Shape().CPUs, 1))
+	write := func(each uint64) {
+		value := binary.NativeEndian.AppendUint64(nil, each)
+		must(t, p.Update(key, binary.NativeEndian.AppendUint32(append(value, 7, 7, 7, 7), uint32(each))))
+	}
+	both := func(n uint64) []uint64 { return []uint64{n, n} }
+	exchange := func(what string, op mapwatch.TallyOp, own uint64, want *mapwatch.TallyMismatch) {
+		t.Helper()
+		op.Key, op.Rising = key, 0b11
+		ops := []mapwatch.TallyOp{op}
+		tally.Exchange(ops)
+		got, _ := errors.AsType[*mapwatch.TallyMismatch](ops[0].Err)
+		if !reflect.DeepEqual(got, want) || want == nil && (ops[0].Err != nil || !slices.Equal(ops[0].Own, both(own))) {
+			t.Fatalf("%s: own is %d, the mismatch %#v, the error %v; want %d and %#v", what, ops[0].Own, got, ops[0].Err, own, want)
+		}
+	}
+	holds := func(what string, mark uint32, others, found uint64) {
+		t.Helper()
+		exchange(what, mapwatch.TallyOp{Mark: 99, Others: both(1), Own: both(0)}, 0, &mapwatch.TallyMismatch{Mark: mark, Others: both(others), Found: both(found)})
+	}
+
+	write(5)
+	holds("a new element", 0, 0, 5*cpus)
+	write(6)
+	exchange("a resolution", mapwatch.TallyOp{Mark: 2, Others: both(1000), Own: both(0), Found: both(5 * cpus)}, cpus, nil)
+	holds("after the resolution", 2, 1000, 1000+cpus)
+	exchange("the same mark", mapwatch.TallyOp{Mark: 2, Others: both(2000), Own: both(cpus)}, cpus, nil)
+	write(1)
+	exchange("a reset", mapwatch.TallyOp{Mark: 2, Others: both(3000), Own: both(cpus)}, 0, &mapwatch.TallyMismatch{Mark: 2, Others: both(2000), Found: both(cpus)})
+	exchange("a reset since the mismatch", mapwatch.TallyOp{Mark: 3, Others: both(0), Own: both(0), Found: both(2000)}, 0, nil)
+	holds("after both resets", 3, 0, 0)
+	write(4)
+	exchange("read only", mapwatch.TallyOp{Mark: 4, ReadOnly: true, Others: both(500), Own: both(0), Found: both(4 * cpus)}, 0, nil)
+	holds("after the read", 4, 4*cpus, 4*cpus)
+	exchange("no mark", mapwatch.TallyOp{Others: both(9), Own: both(0)}, 0, nil)
+	holds("without a mark", 1, 9, 9)
+}
+
+// tallyOfMostCounters has a real kernel verify the largest program.
+func tallyOfMostCounters(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 8*mapwatch.CountersLimit, 8)
+	m = unwrap(m)
+	op := mapwatch.TallyOp{Key: s.key(4, 1), Own: make([]uint64, mapwatch.CountersLimit)}
+	var counters []mapwatch.Counter
+	for i := range mapwatch.CountersLimit {
+		counters, op.Others = append(counters, mapwatch.Counter{At: 8 * i, Bytes: 4 << (i % 2)}), append(op.Others, uint64(i+1))
+	}
+	tally, err := m.Tally(counters, layout.Layout{})
+	if s.evicts() || m.InPlace(layout.Layout{}) != nil {
+		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
+		return
+	}
+	must(t, err)
+	defer tally.Close()
+	must(t, p.Update(op.Key, make([]byte, 8*mapwatch.CountersLimit)))
+	ops := []mapwatch.TallyOp{op, op}
+	ops[1].Mark = 2
+	tally.Exchange(ops[:1])
+	tally.Exchange(ops[1:])
+	if got, is := errors.AsType[*mapwatch.TallyMismatch](ops[1].Err); !is || !slices.Equal(got.Found, op.Others) {
+		t.Errorf("the element has %#v (%v, %v), want %d", got, ops[0].Err, ops[1].Err, op.Others)
+	}
 }

@@ -2,7 +2,9 @@ package fake
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -11,7 +13,13 @@ import (
 // notes are those of a map's Tally. They live as long as the map.
 type notes struct {
 	author uint64
-	others map[string][]uint64 // what is from other hosts
+	byKey  map[string]note
+}
+
+// note is about one element. Its mark is 0 if there is none.
+type note struct {
+	mark   uint32
+	others []uint64 // what is from other hosts
 }
 
 type tally struct {
@@ -30,7 +38,7 @@ func (h *handle) Tally(counters []mapwatch.Counter, _ layout.Layout) (mapwatch.T
 		return nil, fmt.Errorf("count in map %s: %w", h.shape.Target, mapwatch.ErrUnsupported)
 	}
 	if h.m.notes == nil {
-		h.m.notes = &notes{rand.Uint64(), make(map[string][]uint64)}
+		h.m.notes = &notes{rand.Uint64(), make(map[string]note)}
 	}
 	return &tally{h, counters}, nil
 }
@@ -41,7 +49,7 @@ func (c *tally) Close() error   { return nil }
 func (c *tally) Forget(key []byte) error {
 	c.h.k.mu.Lock()
 	defer c.h.k.mu.Unlock()
-	delete(c.h.m.notes.others, string(key))
+	delete(c.h.m.notes.byKey, string(key))
 	return nil
 }
 
@@ -59,29 +67,42 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 	if err != nil {
 		return err
 	}
-	note, old := m.notes.others[string(op.Key)]
-	if !old {
-		note = make([]uint64, len(c.counters))
-		m.notes.others[string(op.Key)] = note
+	was := m.notes.byKey[string(op.Key)]
+	if was.mark == 0 {
+		was.others = make([]uint64, len(c.counters))
 	}
+	now, had, fallen := make([]uint64, len(c.counters)), make([]uint64, len(c.counters)), false
 	for i, counter := range c.counters {
-		add := op.Others[i] - note[i]
-		if !old {
-			add += op.Own[i]
-		}
-		note[i] = op.Others[i]
-		addTo(m.shape.Slot(value, 0)[counter.At:][:counter.Bytes], add)
-		op.Own[i] = -note[i]
 		for cpu := range max(m.shape.CPUs, 1) {
-			op.Own[i] += addTo(m.shape.Slot(value, cpu)[counter.At:][:counter.Bytes], 0)
+			now[i] = fit(now[i]+addTo(m.shape.Slot(value, cpu)[counter.At:][:counter.Bytes], 0), counter)
 		}
-		if counter.Bytes == 4 {
-			op.Own[i] = uint64(uint32(op.Own[i]))
+		if op.Found != nil {
+			had[i] = op.Found[i]
+		} else if was.mark != 0 {
+			had[i] = fit(was.others[i]+op.Own[i], counter)
+		}
+		if op.Rising>>i&1 != 0 && now[i] < had[i] {
+			had[i], fallen = now[i], true
 		}
 	}
+	if op.Mark != 0 && op.Found == nil && (fallen || was.mark != op.Mark) {
+		return &mapwatch.TallyMismatch{Mark: was.mark, Others: was.others, Found: now}
+	}
+	others := slices.Clone(op.Others)
+	for i, counter := range c.counters {
+		if op.ReadOnly {
+			others[i] = had[i] - op.Own[i]
+		}
+		addTo(m.shape.Slot(value, 0)[counter.At:][:counter.Bytes], others[i]+op.Own[i]-had[i])
+		op.Own[i] = fit(op.Own[i]+now[i]-had[i], counter)
+	}
+	m.notes.byKey[string(op.Key)] = note{max(op.Mark, 1), others}
 	m.storeLocked(string(op.Key), value)
 	return nil
 }
+
+// fit cuts a number to the size of a counter.
+func fit(n uint64, c mapwatch.Counter) uint64 { return n & (math.MaxUint64 >> (64 - 8*c.Bytes)) }
 
 // countedLocked returns a copy of the element that a Tally or a Window is about to change.
 func (h *handle) countedLocked(key []byte) ([]byte, error) {
