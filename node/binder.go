@@ -54,6 +54,8 @@ type binder struct {
 	seed   maphash.Seed // shared by all maps
 	random *rand.Rand
 
+	predecessors []predecessor // These maps were forgotten since bindDue last opened all targets.
+
 	fault func(*binding) string // fault returns why the agent cannot serve a map as configured, or "".
 }
 
@@ -205,7 +207,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 		a.why = fmt.Errorf("%w; %w", err, errWaiting)
 		absent = append(absent, a)
 	}
-	bd.maps.absent = absent
+	bd.maps.absent, bd.predecessors = absent, nil
 	for _, b := range bd.maps.all {
 		if b.Stage == feature.Leaving {
 			continue

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -25,15 +27,25 @@ import (
 // exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
 const exchangeLimit = 4096
 
+// A counter that goes down by design does so all day. So the warning about that is given once in
+// fallRepeated, and the status shows it for fallShown.
+const (
+	fallRepeated = 24 * time.Hour
+	fallShown    = time.Hour
+)
+
 // counts holds the replicated counters of one map. A nil *counts stands for a map without counters, and may be queried.
 type counts struct {
 	of    *binding          // the map
 	store *binding          // what the cluster and the state directory know
 	sums  *reconcile.Counts // of store
 
-	known bool  // store has what others had counted when this member last ran, or when it joined
-	only  int   // elements with counts and no entry, when they were last read
-	err   error // why the kernel map does not have all counts; nil: it has
+	known  bool  // store has what others had counted when this member last ran, or when it joined
+	synced bool  // This member has been ready since store was known.
+	only   int   // elements with counts and no entry, when they were last read
+	err    error // why the kernel map does not have all counts; nil: it has
+
+	fellAt int64 // fellAt is the boot time of the last warning that a counter has fallen, or 0.
 
 	clocks clock.Members // for windows
 }
@@ -69,10 +81,17 @@ func (c *counts) numbers() int {
 	return c.store.Shape.ValueBytes / 8
 }
 
+// hasFallen reports whether the status must show that a counter has fallen. now is the boot time.
+func (c *counts) hasFallen(now int64) bool {
+	return c != nil && c.fellAt != 0 && time.Duration(now-c.fellAt) < fallShown
+}
+
 // countsFeature keeps the sums in the kernel maps.
 type countsFeature struct {
 	host    feature.Host
 	maps    *table
+	self    string
+	ready   func() bool          // ready reports whether this member has exchanged with another one, or is alone.
 	clocks  func() clock.Members // safe for concurrent use
 	execute func(store *binding) // saves and sends the changes of a store
 }
@@ -85,7 +104,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 			}
 		}
 	}
-	on.Saved.Add(ready((*counts).end))
+	on.Saved.Add(ready(x.end))
 	on.Writing.Add(ready(x.prepare))
 	on.Executed.Add(ready((*counts).touch))
 	on.Flushed.Add(func(m *feature.Map) {
@@ -119,38 +138,45 @@ func (x *countsFeature) exchange(c *counts) {
 	if c.known = c.known || x.host.Filled(c.store.Name); !c.known {
 		return
 	}
-	for ops := c.sums.Due(exchangeLimit); len(ops) > 0; ops = c.sums.Due(exchangeLimit) {
+	how := x.counting(c)
+	for ops := c.sums.Due(exchangeLimit, &how); len(ops) > 0; ops = c.sums.Due(exchangeLimit, &how) {
 		x.host.Loop.Step()
-		if b.Direction == DirectionSend { // the kernel map has what this host counts, and nothing else
-			for i := range ops {
-				clear(ops[i].Others)
-			}
-		}
 		// The clock is read before the counters, so that whatever an entry omits was counted after the entry's time.
 		wall := x.host.Wall(x.host.Now())
 		t.Exchange(ops)
 		c.err = nil
-		idle := b.State.Conns.Stale.Applies() && t.Windows() == nil && x.isIdle()
-		for i := range ops {
-			switch op := &ops[i]; {
-			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
+		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
+		for _, op := range ops {
+			if errors.Is(op.Err, mapwatch.ErrNotFound) { // it gets its sum once it is there
 				t.Forget(op.Key)
-			case op.Err != nil:
+			} else if _, resolvable := errors.AsType[*mapwatch.TallyMismatch](op.Err); op.Err != nil && !resolvable {
 				c.err = op.Err
-			case b.Direction == DirectionReceive:
-				op.Err = errKept
 			}
-			sent := c.sums.Exchanged(ops[i], idle, wall)
-			if slot, known := b.State.Store.Find(ops[i].Key); known && (c.sums.NoneOwn(ops[i]) || !sent) {
+			sent := c.sums.Exchanged(op, &how, wall)
+			if slot, known := b.State.Store.Find(op.Key); known && (c.sums.NoneOwn(op) && !how.ReceiveOnly || !sent) {
 				b.State.Conns.Uses.Altered(slot)
 			}
 		}
 		x.execute(c.store)
 	}
-	if c.sums.FellBelowZero() {
-		x.host.Log.Warn("programs on several hosts set a counter to zero at the same time, and each reset subtracts the counts of all hosts: if the programs count in windows, name the window's start, such as value.packets: count since start",
-			"map", b.Name)
+	if c.sums.Fell() {
+		if now := x.host.Now(); c.fellAt == 0 || time.Duration(now-c.fellAt) >= fallRepeated {
+			c.fellAt = now
+			x.host.Log.Warn(finding.CounterFell(b.Name, x.self).String(), "map", b.Name, "member", x.self)
+		}
 	}
+}
+
+// counting describes a map's counters, and this host's part in them.
+func (x *countsFeature) counting(c *counts) reconcile.Counting {
+	var how reconcile.Counting
+	if t := c.of.Translation(); t != nil {
+		how = t.Counting()
+	}
+	c.synced = c.synced || c.known && x.ready()
+	how.Elements, how.Synced = c.of.State, c.synced
+	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
+	return how
 }
 
 // isIdle reports whether this host's programs have neither written nor used any element of any map.
@@ -163,22 +189,20 @@ func (x *countsFeature) isIdle() bool {
 	return true
 }
 
-// errKept marks counts of this host's programs that are not published, because the map only receives.
-var errKept = errors.New("direction=receive")
-
 // end deletes the counts of elements whose entry is a tombstone now. If a program has deleted
 // an element, a new one may be there already.
-func (c *counts) end(r reconcile.Ready) {
+func (x *countsFeature) end(c *counts, r reconcile.Ready) {
 	b, t := c.of, c.of.Translation()
-	if b.Shape.IsArray() {
+	if b.Shape.IsArray() || len(r.Save) == 0 {
 		return
 	}
+	how, wall := x.counting(c), x.host.Wall(x.host.Now())
 	for _, slot := range r.Save {
 		e, known := b.State.Store.At(slot)
 		if !known || !e.Deleted {
 			continue
 		}
-		c.sums.End(e.Key)
+		c.sums.Deleted(e, &how, wall)
 		if pending, _ := b.State.Backlog.Lacks(slot); t != nil && !pending {
 			t.Forget(e.Key)
 		}
@@ -192,19 +216,23 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	}
 	t := c.of.Translation()
 	for i := range r.Write {
-		key, gone := r.Write[i].Key, r.Write[i].Delete
 		// No exchange runs yet that would notice a deleted element. With the old element's counts still on record, the new
 		// element would look like a counter that a program has reset.
-		if !gone && !c.known {
-			_, err := t.Lookup(key)
-			gone = errors.Is(err, mapwatch.ErrNotFound)
-		}
-		if gone {
-			t.Forget(key)
+		if op := &r.Write[i]; !op.Delete && !c.known {
+			if _, err := t.Lookup(op.Key); errors.Is(err, mapwatch.ErrNotFound) {
+				t.Forget(op.Key)
+			}
 		}
 	}
 	c.touch(r)
 	x.exchange(c) // forgets elements that a program has deleted, and that come back now
+	// This comes last, so that the exchange does not take a doomed element for a new one.
+	for i := range r.Write {
+		if op := &r.Write[i]; op.Delete {
+			c.sums.End(op.Key)
+			t.Forget(op.Key)
+		}
+	}
 }
 
 // touch makes the elements of r.Write get the counts of all hosts in the next exchange.
@@ -235,6 +263,7 @@ func (x *countsFeature) poll(ctx context.Context, m feature.Lease) feature.Polle
 func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 	t := m.Kernel.Fields()
 	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
+	synced := c.synced
 	var keys []byte
 	var known []int                   // elements of the chunk whose key means something on other hosts
 	seen := make(map[string]struct{}) // of an array: a scan leaves out elements of zeros
@@ -258,22 +287,29 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 		})
 	}
 	done := func() error {
-		if !isArray {
-			return nil
-		}
 		return m.Call(ctx, func() {
-			c.only = 0
-			for element := range c.sums.Elements() {
-				if _, is := seen[element]; !is {
-					c.sums.Read([]byte(element))
-				}
-				if c.hasNoEntry([]byte(element)) {
-					c.only++
-				}
+			if c.sums.ReadDeferred(); synced {
+				c.sums.SetProvenance(nil) // Each element has been judged.
+			}
+			if isArray {
+				c.readZeros(seen)
 			}
 		})
 	}
 	return feature.PollHooks{Read: read, Done: done}
+}
+
+// readZeros queues the elements of an array that have counts, and that a poll has not seen.
+func (c *counts) readZeros(seen map[string]struct{}) {
+	c.only = 0
+	for element := range c.sums.Elements() {
+		if _, is := seen[element]; !is {
+			c.sums.Read([]byte(element))
+		}
+		if c.hasNoEntry([]byte(element)) {
+			c.only++
+		}
+	}
 }
 
 // flush has the counters of a map read once more.

@@ -278,7 +278,7 @@ func (b *binding) meta(boot string) mapMeta {
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
-		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.State.Standby.From(),
+		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Provenance: b.counts.provenance(), Standby: b.State.Standby.From(),
 		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
@@ -336,6 +336,9 @@ func (d *stateDir) open(config Config, with restorer) error {
 	d.reviseOutdated(kept.Maps)
 	d.rollout.resume(kept, saved, d.maps)
 	d.rollout.review(d.maps, func(string) bool { return false }, d.log)
+	for _, c := range d.maps.counts {
+		c.inheritSaved(kept, d.boot())
+	}
 	for b := range d.maps.stores() {
 		if was, ok := kept.Maps[b.Name]; ok {
 			entries, known := kept.entriesOf(b.Name)
@@ -350,10 +353,8 @@ func (d *stateDir) open(config Config, with restorer) error {
 			}
 		}
 	}
-	for _, b := range d.maps.all {
-		if c := b.counts; c != nil {
-			c.known = c.store.saved != nil
-		}
+	for _, c := range d.maps.counts {
+		c.resume(kept, d.boot())
 	}
 	return nil
 }

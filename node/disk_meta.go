@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
@@ -54,6 +55,9 @@ type mapMeta struct {
 	Types      string      `json:"types,omitempty"`      // MapOptions.Types, as configured
 	Counters   int         `json:"counters,omitempty"`   // count fields
 	Outline    string      `json:"outline,omitempty"`    // the field layout; releases up to 54675af2 have none
+
+	// Provenance says where the counters' numbers come from, until all elements have been judged.
+	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
 
 	// Tables has the lookup tables by which row numbers in the kernel map were translated.
 	Tables []hostmap.SavedTable `json:"tables,omitempty"`

@@ -25,7 +25,11 @@ func (n *Node) features() []feature.Feature {
 		Refills:    func(m *feature.Map) bool { return n.maps.bindingOf(m).refills },
 	})
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = n.lifetime.Rules, n.lifetime.CheckLinks, n.lifetime.ExpireProblem
-	counts := &countsFeature{host: host, maps: n.maps,
+	counts := &countsFeature{host: host, maps: n.maps, self: n.config.Node,
+		ready: func() bool {
+			ready, _ := n.cluster.Ready()
+			return ready
+		},
 		clocks: func() clock.Members {
 			return clock.NewMembers(n.cluster.ClockBounds(), n.clock.now(), n.clock.time(), n.clock.maxSkew)
 		},

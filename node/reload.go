@@ -348,6 +348,7 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 func (bd *binder) forget(b *binding) {
 	bd.maps.remove(b)
 	bd.scanner.Remove(b.scan)
+	bd.predecessors = append(bd.predecessors, predecessor{b.Name, b.Shape.ID, b.Shape.KeyBytes, b.fields, b.counts})
 	if b.Kernel != nil {
 		if err := b.Kernel.Close(); err != nil {
 			bd.log.Warn("cannot close a map that was dropped", "map", b.Name, "error", err)
@@ -384,6 +385,7 @@ func (bd *binder) forget(b *binding) {
 func (bd *binder) addLate(c option.Parsed, m hostmap.Map) *binding {
 	b := bd.addMap(c, m.Shape(), m)
 	b.announcement = unannounced
+	bd.succeed(b)
 	bd.capture.outdate()
 	bd.assignRole(b)
 	return b

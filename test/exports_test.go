@@ -14,9 +14,14 @@ import (
 // release freezes each of them, even a method of an internal type that an offered signature leads to.
 var newExports = []string{
 	"api.Client.Flush",
+	"mapwatch.TallyOp.Found",
+	"mapwatch.TallyOp.Mark",
+	"mapwatch.TallyOp.ReadOnly",
+	"mapwatch.TallyOp.Rising",
 	"node.Node.Flush",
 	"schema.Field.Up",
 	"status.Counters.MissedFound",
+	"status.MapStatus.CounterFell",
 }
 
 // TestExports: programs can reach and import only the released names and newExports.

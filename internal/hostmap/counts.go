@@ -5,8 +5,10 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // checkCounters returns an error if the number of count fields does not suit the map's type or options.
@@ -50,6 +52,29 @@ func (m *Translated) Numbers() int {
 		return 2 * len(m.counters)
 	}
 	return len(m.counters)
+}
+
+// Counting describes the map's counters. The caller adds this host's part in them.
+func (m *Translated) Counting() reconcile.Counting {
+	how := reconcile.Counting{Rising: schema.Rising(&m.schema.Value), Windows: m.Windows() != nil}
+	for i, c := range m.counters {
+		if c.Bytes == 4 {
+			how.Narrow |= 1 << i
+		}
+	}
+	return how
+}
+
+// ProvenanceAfter returns where the counters' numbers come from, if this host has replicated the map
+// with another layout before. described is the String of that layout's Translated.
+func (m *Translated) ProvenanceAfter(described string) []reconcile.Provenance {
+	provenance := make([]reconcile.Provenance, len(m.counters))
+	for i, c := range m.counters {
+		if provenance[i] = reconcile.FromShared; schema.WasLocal(described, c) {
+			provenance[i] = reconcile.FromPrograms
+		}
+	}
+	return provenance
 }
 
 // HasSum reports whether the count fields of a kernel element hold the totals in sum, one for each

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -19,16 +20,32 @@ func Rising(p *Part) (bits uint16) {
 	return bits
 }
 
-// WasLocal reports whether a counter's bytes were in a Local field of an earlier schema. described
-// is the result of that schema's String, which is all that the state directory keeps of it.
+// The state directory keeps only the String of an earlier schema. The following functions take that
+// text, and call it described.
+
+// WasLocal reports whether a counter's bytes were in a Local field of an earlier schema.
 func WasLocal(described string, c Counter) bool {
 	for text := range strings.SplitSeq(described, ", ") {
-		var from, to int
-		var kind Kind
-		_, err := fmt.Sscanf(text, "value[%d:%d] %s", &from, &to, &kind)
-		if err == nil && kind == Local && Overlap(from, to-from, c.At, c.Bytes) {
+		if from, to, kind := valueField(text); kind == Local && Overlap(from, to-from, c.At, c.Bytes) {
 			return true
 		}
 	}
 	return false
+}
+
+// SameCounters reports whether two schemas have the same Count fields.
+func SameCounters(described, other string) bool {
+	counters := func(described string) []string {
+		return slices.DeleteFunc(strings.Split(described, ", "), func(text string) bool {
+			_, _, kind := valueField(text)
+			return kind != Count
+		})
+	}
+	return slices.Equal(counters(described), counters(other))
+}
+
+// valueField reads the description of a value's field. For any other text, kind is empty.
+func valueField(text string) (from, to int, kind Kind) {
+	_, _ = fmt.Sscanf(text, "value[%d:%d] %s", &from, &to, &kind)
+	return from, to, kind
 }

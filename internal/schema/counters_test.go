@@ -43,3 +43,17 @@ func TestWasLocal(t *testing.T) {
 		}
 	}
 }
+
+func TestSameCounters(t *testing.T) {
+	described := compileCounters(t, "value[8:16]: count").String()
+	for text, want := range map[string]bool{
+		"value[0:8]: time\nvalue[8:16]: count up": true,
+		"value[8:16]: count since value[0:8]":     false,
+		"value[8:12]: count":                      false,
+		"value[8:16]: local":                      false,
+	} {
+		if got := SameCounters(described, compileCounters(t, text).String()); got != want {
+			t.Errorf("SameCounters is %v for %q", got, text)
+		}
+	}
+}

@@ -29,6 +29,7 @@ type countingHost struct {
 	kernel *fake.Map
 	tally  mapwatch.Tally
 	disk   map[string]crdt.Entry
+	how    Counting
 	*Counts
 }
 
@@ -48,6 +49,7 @@ func (h *countingHost) boot(t *rapid.T) {
 // start starts the agent, which knows only what is on disk.
 func (h *countingHost) start(t *rapid.T) {
 	h.Counts = NewCounts(4, len(countedPlaces), h.name, crdt.NewClock(time.Hour), maphash.MakeSeed())
+	h.how = Counting{Narrow: 0b10, Synced: true, Elements: New(h.kernel.Shape(), Options{}, h.name, crdt.NewClock(time.Hour), maphash.MakeSeed())}
 	h.Map.BeginRestore(true, 0)
 	for _, e := range h.disk {
 		if err := h.Map.Restore(e, Standing{}); err != nil {
@@ -75,10 +77,11 @@ func (h *countingHost) save() (entries []crdt.Entry) {
 // if the agent were killed.
 func (h *countingHost) exchange(limit int, wall int64) []crdt.Entry {
 	h.save()
-	ops := h.Due(limit)
-	h.tally.Exchange(ops)
-	for _, op := range ops {
-		h.Exchanged(op, false, wall)
+	for ops := h.Due(limit, &h.how); len(ops) > 0; ops = h.Due(0, &h.how) {
+		h.tally.Exchange(ops)
+		for _, op := range ops {
+			h.Exchanged(op, &h.how, wall)
+		}
 	}
 	return h.save()
 }

@@ -58,7 +58,7 @@
 //	scan_*.go    change scans, the pace of a scan, and reads of recently inserted keys
 //	copies*.go   a key with several copies, or with a value for each CPU
 //	host_*.go    times and numbers that are valid on one host only
-//	count*.go    Counts and Window: counters that all hosts add to
+//	count*.go    Counts and Window: counters that all hosts add to, and their resets
 //	operator.go  Map.Edit: an operator writes or deletes a key
 //	private.go   elements that are replicated only while an entry refers to them
 //	list.go      List: warnings for blocklists

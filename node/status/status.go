@@ -171,6 +171,9 @@ type MapStatus struct {
 	MissesRenewals bool `json:"misses_renewals,omitempty"`
 	// LoadRefused is when this agent last refused a load, unless a load has succeeded since.
 	LoadRefused time.Time `json:"load_refused,omitzero"`
+	// CounterFell means that a program of this host has lowered a count field without "up". It is
+	// set for an hour, at most once a day.
+	CounterFell bool `json:"counter_fell,omitempty"`
 }
 
 // Counters of one map since the agent started. They never decrease.

@@ -43,6 +43,9 @@ var counter = &program{mapName: "packets", fields: "value: count", visit: func(h
 	}
 }}
 
+// quota is a counter that only a reset lowers.
+var quota = &program{mapName: "packets", fields: "value: count up", visit: counter.visit}
+
 // marker writes the same value for every packet.
 var marker = &program{mapName: "seen", visit: func(h *host, client uint32, want elements) {
 	for _, from := range []uint32{client, regular} {

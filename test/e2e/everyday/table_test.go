@@ -17,8 +17,6 @@ import (
 
 // table lists the programs that get right results through each operation, by scan and with hooks.
 // The programs of a row share one cluster, because agents are slow to start in a guest.
-//
-// A missing program is a known fault: copied counters are counted again.
 var table = []struct {
 	name      string
 	operation operation
@@ -34,7 +32,9 @@ var table = []struct {
 	{"reload", reload, []*program{tracker, counter, marker, allowlist}},
 	{"new-version-reuses-maps", newVersion(reusedMaps), []*program{tracker, counter, marker, allowlist}},
 	{"new-version-replaces-maps", drained(newVersion(emptyMaps)), []*program{tracker, counter, marker, allowlist}},
-	{"new-version-copies-maps", drained(newVersion(copiedMaps)), []*program{tracker, marker, allowlist}},
+	{"new-version-copies-maps", drained(newVersion(copiedMaps)), []*program{tracker, counter, marker, allowlist}},
+	{"monthly-reset", monthlyReset, []*program{quota}},
+	{"delete-during-restart", deleteDuringRestart, []*program{counter}},
 }
 
 func TestMain(m *testing.M) { agenttest.Main(m) }
@@ -142,4 +142,29 @@ func newVersion(how migration) operation {
 		h.load(how)
 		c.traffic(h)
 	}
+}
+
+// monthlyReset is a job that zeroes one quota on all hosts at once.
+func monthlyReset(c *cluster, _ *host) {
+	c.waitEqual("before the operation")
+	for _, h := range c.hosts {
+		c.must(h.loaded.Maps[quota.mapName].Put(uint32(regular), uint64(0)))
+	}
+	c.want[quota][regular] = 0
+	c.waitInSync()
+}
+
+// deleteDuringRestart deletes a counter while an agent is down. The client is back before the agent.
+func deleteDuringRestart(c *cluster, h *host) {
+	c.waitEqual("before the operation")
+	h.agent.Stop(c.t)
+	first, second := c.hosts[0], c.hosts[1]
+	c.must(first.loaded.Maps[counter.mapName].Delete(uint32(regular)))
+	delete(c.want[counter], regular)
+	poll.Eventually(c.t, agenttest.Patience, "the delete is replicated", func() error {
+		_, found := second.read(second.loaded.Maps[counter.mapName])[regular]
+		return poll.Want(!found, "the element is still there")
+	})
+	c.traffic(h)
+	h.start()
 }

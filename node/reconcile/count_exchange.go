@@ -1,0 +1,234 @@
+package reconcile
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// An exchange adds the other hosts' counts to a kernel element, and reads this host's share. The
+// kernel notes with each element the generation that its numbers belong to (mapwatch.TallyOp.Mark).
+// It changes nothing if the element is new, is of another generation, or has a rising counter that
+// has fallen. resolve then decides what the element's numbers mean, and a second operation follows.
+//
+// HAZARD: a program deletes an element and creates it again before the agent has seen the delete.
+// That counts like writing a lower number: a reset of a rising counter, and a subtraction otherwise.
+
+// The marks of elements in the kernel.
+const (
+	markNone       = iota // No agent has counted in the element.
+	markReleased          // Release 0.6.0 has counted in the element, and knows no generation.
+	markGeneration        // This mark is that of generation 0, and later ones follow.
+)
+
+func (g generation) mark() uint32 { return markGeneration + uint32(g) }
+
+// Counting describes the counters of a map, and this host's part in them.
+type Counting struct {
+	Narrow uint16 // Narrow has a bit for each counter of 4 bytes.
+	Rising uint16 // Rising has a bit for each counter that only a reset lowers.
+	// Windows is set if programs reset the counters all the time, see Window. Such counters have no
+	// generations.
+	Windows     bool
+	SendOnly    bool // The kernel map has only what this host counts.
+	ReceiveOnly bool // What this host's programs do to counters is not published.
+	Synced      bool // The store has what a running member had, if there is any.
+	// Idle says that the map holds connections, and that this host has shown no traffic. See Exchanged.
+	Idle bool
+	// Elements is the Map of the other fields, whose entries say which elements exist.
+	Elements *Map
+}
+
+// fit cuts a number to the size of a counter.
+func (how *Counting) fit(counter int, n uint64) uint64 {
+	if how.Narrow>>counter&1 != 0 {
+		return uint64(uint32(n))
+	}
+	return n
+}
+
+func (how *Counting) rises(counter int) bool { return how.Rising>>counter&1 != 0 }
+
+// Read queues an element (see Due) because programs of this host have changed its counters. Exchanged then publishes this
+// host's totals. Call Read only now and then, so that a busy counter is not sent all the time.
+func (c *Counts) Read(element []byte) {
+	c.Touch(element)
+	c.sums[string(element)].read = true
+}
+
+// Touch queues an element (see Due) because its counters in the kernel map may differ from the sum over all authors.
+func (c *Counts) Touch(element []byte) {
+	if s := c.sumOf(element); !s.due {
+		s.due = true
+		c.due = append(c.due, string(element))
+	}
+}
+
+// ReadDeferred is Read for the elements whose numbers Exchanged could not judge yet. Call it now
+// and then.
+func (c *Counts) ReadDeferred() {
+	for element := range c.deferred {
+		c.Read([]byte(element))
+	}
+	clear(c.deferred)
+}
+
+// Due returns the operations for at most limit queued elements. The caller passes them to
+// mapwatch.Tally.Exchange, and each result to Exchanged. It repeats that until nothing is due, and
+// saves the store before each call. No other event may come in between.
+func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
+	if len(c.retries) > 0 {
+		ops, c.retries = c.retries, nil
+		return ops
+	}
+	ops = make([]mapwatch.TallyOp, min(limit, len(c.due)))
+	for i, element := range c.due[:len(ops)] {
+		c.sums[element].due = false
+		ops[i] = c.operation([]byte(element), how)
+	}
+	if c.due = c.due[len(ops):]; len(c.due) == 0 {
+		c.due = nil
+	}
+	return ops
+}
+
+// operation returns the operation that gives an element its sums.
+func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
+	s := c.sums[string(element)]
+	op := mapwatch.TallyOp{Key: element, Others: slices.Clone(s.totals), Own: c.totals(element, c.author), Rising: how.Rising, ReadOnly: how.SendOnly}
+	for i, total := range op.Others {
+		if belowZero(total) {
+			total = 0
+		}
+		op.Others[i] = total - op.Own[i]
+	}
+	if !how.Windows {
+		op.Mark = s.generation.mark()
+	}
+	return op
+}
+
+// NoneOwn reports whether programs of this host have counted nothing in an element, so that only the agent's addition of other
+// hosts' totals can have changed its counters.
+func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
+	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
+}
+
+func isCounted(n uint64) bool { return n != 0 }
+
+// Exchanged takes the result of one operation of Due, and publishes this host's totals if Read has
+// asked for that. wall is the present wall time.
+//
+// With Counting.Idle, the element may be left over from an ended connection, whose counts must not be
+// added to a live connection with the same key on another host. So Exchanged holds back an element's
+// first totals, and returns false. That ends for all elements once any held-back total changes, which
+// proves traffic.
+func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent bool) {
+	s, sent := c.sums[string(op.Key)], true
+	if found, is := errors.AsType[*mapwatch.TallyMismatch](op.Err); is {
+		if c.resolve(op, found, how, wall) {
+			return true
+		}
+		c.deferred[string(op.Key)] = struct{}{}
+	}
+	if op.Err == nil && s.unsent != nil && !slices.Equal(s.unsent, op.Own) {
+		c.counting = true
+	}
+	share, known := c.entry(op.Key, c.author)
+	published := known && !share.Deleted
+	_, named := generationOf(share.Version)
+	upgrades := published && !named && op.Mark >= markGeneration
+	switch s.unsent = nil; {
+	case op.Err != nil || how.ReceiveOnly:
+	case how.Idle && !c.counting && slices.ContainsFunc(op.Own, isCounted) && !published:
+		s.unsent, sent = op.Own, false
+	case upgrades || s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author)):
+		c.put(op, how, wall)
+	}
+	s.read = false
+	if s.live == 0 && !s.due && sent {
+		delete(c.sums, string(op.Key))
+	}
+	return sent
+}
+
+// resolve decides what the numbers of an element mean that is not as op has expected, and queues a
+// second operation. It returns false if the element must stay as it is for now.
+func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, how *Counting, wall int64) bool {
+	added := make([]uint64, c.counters) // Programs have added this much that no share has yet.
+	var reset []uint64
+	switch {
+	case element.Mark == markNone:
+		// The element is new, or is about to be deleted. Its entry will tell.
+		if e, known := how.Elements.Store.Get(op.Key); known && e.Deleted && !how.Elements.array {
+			return false
+		}
+		if reset = c.adopt(op.Key, element.Found, added, how); reset != nil && !how.Synced {
+			return false
+		}
+		c.provenance.forget(op.Key)
+	case element.Mark == markReleased && !how.Synced:
+		// A reset that this member has missed may have subtracted its share, which must then get
+		// the generation of that reset.
+		c.deferred[string(op.Key)] = struct{}{}
+		op.Mark, op.Rising = markReleased, 0
+		c.retries = append(c.retries, op)
+		return true
+	case element.Mark >= markGeneration && element.Mark < op.Mark:
+		// A reset has ended all that the element holds. It also overrules a reset on this host.
+		op.Rising = math.MaxUint16
+	default:
+		for i, found := range element.Found {
+			had := how.fit(i, element.Others[i]+op.Own[i])
+			if added[i] = found - had; how.rises(i) && found < had {
+				reset = element.Found
+			}
+		}
+	}
+	if reset != nil {
+		if clear(added); !how.ReceiveOnly {
+			if share, known := c.entry(op.Key, c.author); known && !share.Deleted {
+				c.drop(share, true) // Set would keep a share of release 0.6.0.
+			}
+			c.Set(op.Key, reset, wall)
+		}
+		op = c.operation(op.Key, how)
+		op.Rising = math.MaxUint16
+	}
+	for i, n := range added {
+		op.Own[i] += n
+	}
+	op.Found, op.Err = element.Found, nil
+	c.retries = append(c.retries, op)
+	return true
+}
+
+// put publishes this host's share, which op has read.
+func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
+	for i, before := range c.totals(op.Key, c.author) {
+		// A difference in the upper half of the counter's range is a negative one.
+		fell := how.fit(i, op.Own[i]-before) > how.fit(i, math.MaxUint64)/2
+		c.fell = c.fell || fell && !how.rises(i) && !how.Windows
+	}
+	g := c.sums[string(op.Key)].generation
+	e := crdt.Entry{Key: keyOf(op.Key, c.author), Version: c.stamp(op.Key, c.author, wall)}
+	if op.Mark >= markGeneration {
+		e.Version = g.name(e.Version)
+	}
+	// A share of 0 becomes a tombstone, so that it is collected eventually. After a delete it stays,
+	// because it may be the last entry that has the element's generation.
+	if e.Deleted = g == 0 && !slices.ContainsFunc(op.Own, isCounted); !e.Deleted {
+		e.Value = valueOf(op.Own)
+	}
+	c.publish(e)
+}
+
+// Fell reports whether programs of this host have lowered a counter that is not rising, since the
+// last call.
+func (c *Counts) Fell() (fell bool) {
+	fell, c.fell = c.fell, false
+	return fell
+}

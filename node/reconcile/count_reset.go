@@ -1,0 +1,204 @@
+package reconcile
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// A reset gives an element's counters new numbers, and ends all its shares. It writes one entry, the
+// base, which has the new numbers and begins the element's next generation. A delete is a reset whose
+// base is a tombstone.
+//
+//   - Each share names its generation, and only those of the element's latest generation count. So
+//     a share that a reset has ended cannot return, however late its author learns of the reset.
+//   - All members write the base under one key, so the last writer wins.
+//   - Resets that do not know of each other begin the same generation, so they take effect once.
+//
+// The law is that a sum never exceeds the base plus the additions that no known reset had seen. The
+// price is that a host loses what it adds between a reset elsewhere and the arrival of that reset.
+//
+// Release 0.6.0 knows no generations, and adds up all entries. Its shares name no generation, and
+// it would publish them again after a reset. So a base subtracts those that its writer knows, and
+// otherwise ends the older ones. An upgraded member publishes its shares again, with a generation.
+//
+// HAZARD: a reset subtracts a share of release 0.6.0 while that share is dropped elsewhere, by a
+// delete or by its member's upgrade. The counter is then too low by the share, until the next reset.
+
+// baseAuthor is in the key of an element's base.
+var baseAuthor = Author{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+
+// generation counts the resets and deletes of an element. It is stored in the logical part of a
+// version's time, because the keys and values of entries must stay as release 0.6.0 has them.
+type generation uint32
+
+// These bits of a logical part lie above the generation.
+const (
+	hasGeneration     = 1 << 31 // The logical part is a generation. No clock counts that far.
+	subtractsReleased = 1 << 30 // The entry is a base that subtracts shares of release 0.6.0.
+)
+
+// generationOf returns the generation that a version names. ok is false if it names none.
+func generationOf(v crdt.Version) (g generation, ok bool) {
+	if v.Time.Logical&hasGeneration == 0 {
+		return 0, false
+	}
+	return generation(v.Time.Logical &^ (hasGeneration | subtractsReleased)), true
+}
+
+// name returns v with the generation in it. The result is not earlier than v if v names no later
+// generation.
+func (g generation) name(v crdt.Version) crdt.Version {
+	v.Time.Logical = hasGeneration | v.Time.Logical&subtractsReleased | uint32(g)
+	return v
+}
+
+// hasEnded reports whether e is a share that no longer counts, if its element's generation is latest.
+func (c *Counts) hasEnded(e crdt.Entry, latest generation) bool {
+	if e.Deleted || authorOf(e.Key) == baseAuthor {
+		return false
+	}
+	if g, ok := generationOf(e.Version); ok {
+		return g < latest
+	}
+	base, _ := c.entry(elementOf(e.Key), baseAuthor)
+	isSubtracted := !base.Deleted && base.Version.Time.Logical&subtractsReleased != 0
+	return !isSubtracted && e.Version.Time.Wall < base.Version.Time.Wall
+}
+
+// baseGeneration returns the generation of an element's base, or 0 without one.
+func (c *Counts) baseGeneration(element []byte) generation {
+	base, _ := c.entry(element, baseAuthor)
+	g, _ := generationOf(base.Version)
+	return g
+}
+
+// merge merges an entry into the store, and turns the shares that have ended into tombstones.
+func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
+	if len(e.Key) != len(c.key) {
+		return c.Map.Store.Merge(e) // The store refuses the entry.
+	}
+	element, isBase := elementOf(e.Key), authorOf(e.Key) == baseAuthor
+	var latest generation
+	if s := c.sums[string(element)]; s != nil {
+		latest = s.generation
+	} else {
+		latest = c.baseGeneration(element)
+	}
+	before := latest
+	if g, _ := generationOf(e.Version); isBase || !e.Deleted {
+		latest = max(latest, g)
+	}
+	if isBase {
+		// After a partition, the last writer need not have the latest generation. The base keeps
+		// both, and every member derives the same entry.
+		if base, known := c.entry(element, baseAuthor); known && e.Compare(base) < 0 {
+			e.Value, e.Deleted, e.Version = slices.Clone(base.Value), base.Deleted, base.Version
+		}
+		e.Version = latest.name(e.Version)
+	} else if c.hasEnded(e, latest) {
+		e.Value, e.Deleted = nil, true
+	}
+	slot, won, err := c.store(e)
+	if !won {
+		return slot, false, err
+	}
+	if c.sums[string(element)].generation = latest; isBase || latest > before {
+		// Release 0.6.0 learns of a reset only by these tombstones.
+		ownReset := isBase && !e.Deleted && e.Version.Member == c.Map.member
+		for share := range c.entries(element) {
+			if c.hasEnded(share, latest) {
+				c.drop(share, ownReset)
+			}
+		}
+	}
+	return slot, true, nil
+}
+
+// drop replaces an entry by a tombstone of the same version, so that all members make the same one.
+// It sends the tombstone if send is set, or if the entry is this host's share.
+func (c *Counts) drop(e crdt.Entry, send bool) {
+	key := slices.Clone(e.Key)
+	slot, won, _ := c.store(crdt.Entry{Key: key, Version: e.Version, Deleted: true})
+	c.note(slot, won, send || authorOf(key) == c.author)
+}
+
+// note queues an entry that has won to be saved, and perhaps to be sent.
+func (c *Counts) note(slot crdt.Slot, won, send bool) {
+	switch {
+	case !won:
+	case send:
+		c.Map.out.changed(slot, "")
+	default:
+		c.Map.out.Save = append(c.Map.out.Save, slot)
+	}
+}
+
+// stamp returns a new version for an author's entry. Its wall time is later than that of the
+// present entry, so that the logical part is free for a generation.
+func (c *Counts) stamp(element []byte, a Author, wall int64) crdt.Version {
+	cur, _ := c.entry(element, a)
+	return c.Map.Stamps.version(max(wall, cur.Version.Time.Wall+1), crdt.Timestamp{})
+}
+
+// Set resets an element's counters to the given numbers, one for each counter, and queues the
+// element (see Due). wall is the present wall time.
+func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
+	base, v := slices.Clone(numbers), c.stamp(element, baseAuthor, wall)
+	for e := range c.entries(element) {
+		if _, ends := generationOf(e.Version); !ends {
+			addNumbers(base, e.Value, -1)
+			v.Time.Logical = subtractsReleased
+		}
+	}
+	next := c.sumOf(element).generation + 1
+	c.publish(crdt.Entry{Key: keyOf(element, baseAuthor), Value: valueOf(base), Version: next.name(v)})
+	c.Touch(element)
+}
+
+// Deleted drops the counts of an element that has got a tombstone in Counting.Elements. wall is the
+// present wall time.
+//
+// An expiry, or the end of a connection, begins no generation. A member that was cut off ends
+// elements that other hosts still use, and these hosts must then publish their shares again.
+func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
+	expire := how.Elements.options.Expire
+	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire
+	if !how.Windows && !how.Elements.HasOwners() && !expired {
+		c.resetByDelete(tombstone.Key, tombstone.Version)
+	}
+	c.End(tombstone.Key)
+}
+
+// resetByDelete begins the next generation of an element. deleted is the version of the element's
+// tombstone. Each member that learns of the delete in time makes the same base, and a repeated call
+// begins no further generation.
+func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
+	s, own := c.sums[string(element)], deleted.Member == c.Map.member
+	base, _ := c.entry(element, baseAuthor)
+	isNew := !base.Deleted || base.Version.Time.Wall < deleted.Time.Wall
+	if !isNew || !own && (s == nil || s.live == 0) || deleted.Time.Wall < c.Map.Stamps.Watermark() {
+		return
+	}
+	deleted.Time = crdt.Timestamp{Wall: max(deleted.Time.Wall, base.Version.Time.Wall+1)}
+	next := c.sumOf(element).generation + 1
+	slot, won, _ := c.merge(crdt.Entry{Key: keyOf(element, baseAuthor), Deleted: true, Version: next.name(deleted)})
+	c.note(slot, won, own)
+	c.Touch(element)
+}
+
+// End drops the counts that an element has now. Each member does that by itself.
+func (c *Counts) End(element []byte) {
+	s := c.sums[string(element)]
+	if s == nil {
+		return
+	}
+	if s.live > 0 {
+		for e := range c.entries(element) {
+			c.drop(e, false)
+		}
+	}
+	if s.unsent = nil; !s.due {
+		delete(c.sums, string(element))
+	}
+}
