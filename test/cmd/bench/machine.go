@@ -104,9 +104,10 @@ func processCPU() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// residentBytes returns a size from /proc/self/status, such as VmRSS.
-func residentBytes(field string) (int64, error) {
-	text, err := os.ReadFile("/proc/self/status")
+// residentBytes returns a size from the status of a process, such as VmRSS.
+func residentBytes(pid int, field string) (int64, error) {
+	path := fmt.Sprintf("/proc/%d/status", pid)
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return 0, fmt.Errorf("read resident memory: %w", err)
 	}
@@ -116,7 +117,7 @@ func residentBytes(field string) (int64, error) {
 			return kib << 10, err
 		}
 	}
-	return 0, fmt.Errorf("read resident memory: /proc/self/status does not tell it")
+	return 0, fmt.Errorf("read resident memory: %s does not tell it", path)
 }
 
 // cpuOf returns the CPU time that another process has used so far.

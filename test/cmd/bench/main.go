@@ -132,6 +132,11 @@ func fetch(ctx context.Context, o options) error {
 			return err
 		}
 	}
+	if o.run.MatchString("counters") { // The release may need modules that this tree does not.
+		if err := withPrograms(ctx, func(string, [2]string) error { return nil }); err != nil {
+			return err
+		}
+	}
 	if o.run.MatchString("redis") {
 		if err := lab.Install(ctx, os.Stderr, redisProgram); err != nil {
 			return err

@@ -57,15 +57,15 @@ type Usage struct {
 // Usage returns what the process has used so far.
 func (*Process) Usage(_ None, u *Usage) (err error) {
 	u.CPU = processCPU()
-	if u.Resident, err = residentBytes("VmRSS"); err == nil {
-		u.Private, err = residentBytes("RssAnon")
+	if u.Resident, err = residentBytes(os.Getpid(), "VmRSS"); err == nil {
+		u.Private, err = residentBytes(os.Getpid(), "RssAnon")
 	}
 	return err
 }
 
 // Peak returns the most memory that the process has had resident.
 func (*Process) Peak(_ None, bytes *int64) (err error) {
-	*bytes, err = residentBytes("VmHWM")
+	*bytes, err = residentBytes(os.Getpid(), "VmHWM")
 	return err
 }
 
