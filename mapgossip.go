@@ -36,7 +36,7 @@ import (
 //	monitor               Collector, Observe, UntilBeat
 //	read entries          Entry, Entries, Follow, Read
 //	parse keys            ParseKey, Layouts
-//	write entries         Put, Delete, Load
+//	write entries         Put, PutCounters, Delete, Load
 //	compare members       Copies, Diff, Views, Survey
 //	repair at once        Scan, Sync
 //	fail over             SetRole, Handover, Rehearse
@@ -263,7 +263,7 @@ var (
 //
 //	read the status       Status, StatusWithin, Flush, Maps, Map, Members, Config
 //	read entries          Entry, Entries, Watch, Only
-//	write entries         Put, Delete, Load
+//	write entries         Put, PutCounters, Delete, Load
 //	compare members       Copies, Diff, Views, Survey
 //	repair at once        Scan, Sync
 //	fail over             SetRole, Handover, Rehearse

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
@@ -26,7 +27,23 @@ type editor interface {
 	Load(ctx context.Context, mapName string, file io.Reader, o node.LoadOptions) (node.WriteReport, error)
 }
 
-var _ editor = (*node.Node)(nil)
+// counterEditor is an editor that can also set counters.
+type counterEditor interface {
+	editor
+	PutCounters(ctx context.Context, mapName, key, value string) (node.WriteReport, error)
+}
+
+var _ counterEditor = (*node.Node)(nil)
+
+// settingCounters returns n as a counterEditor, or answers 501 and returns nil. A load needs the
+// check, too, because a Node without PutCounters may ignore LoadOptions.Counters.
+func settingCounters(n editor, w http.ResponseWriter) counterEditor {
+	setter, can := n.(counterEditor)
+	if !can {
+		answer(w, http.StatusNotImplemented, Error{"this agent sets no counters: its program must give api.NewServer a Node with the method PutCounters"})
+	}
+	return setter
+}
 
 // editing passes the Node to h, or answers 501 if the Node is no editor.
 func (s *Server) editing(h func(editor, http.ResponseWriter, *http.Request)) http.HandlerFunc {
@@ -41,10 +58,20 @@ func (s *Server) editing(h func(editor, http.ResponseWriter, *http.Request)) htt
 
 func putEntry(n editor, w http.ResponseWriter, r *http.Request) {
 	var key, value string
-	if readQuery(w, r, map[string]*string{"key": &key, "value": &value}, nil) {
-		report, err := n.Put(r.Context(), r.PathValue("name"), key, value)
-		answerWrite(w, report, err)
+	var counters bool
+	if !readQuery(w, r, map[string]*string{"key": &key, "value": &value}, map[string]*bool{"counters": &counters}) {
+		return
 	}
+	put := n.Put
+	if counters {
+		setter := settingCounters(n, w)
+		if setter == nil {
+			return
+		}
+		put = setter.PutCounters
+	}
+	report, err := put(r.Context(), r.PathValue("name"), key, value)
+	answerWrite(w, report, err)
 }
 
 func deleteEntry(n editor, w http.ResponseWriter, r *http.Request) {
@@ -67,7 +94,10 @@ func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	var o node.LoadOptions
 	var progress bool
 	if !readQuery(w, r, map[string]*string{"value": &o.Value, "except": &o.Except, "column": &o.Column},
-		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "progress": &progress}) {
+		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "counters": &o.Counters, "progress": &progress}) {
+		return
+	}
+	if o.Counters && settingCounters(n, w) == nil {
 		return
 	}
 	if r.ContentLength > edit.MaxBytes {
@@ -145,6 +175,21 @@ func (c Client) Put(ctx context.Context, mapName, key, value string) (Answer[nod
 	return change[node.WriteReport](ctx, c, withQuery(mapPath(mapName, "put"), url.Values{"key": {key}, "value": {value}}), "")
 }
 
+// PutCounters writes one entry and sets its counters: see node.Node.PutCounters. An agent before
+// 0.7.0 refuses that, and writes nothing.
+func (c Client) PutCounters(ctx context.Context, mapName, key, value string) (Answer[node.WriteReport], error) {
+	a, err := change[node.WriteReport](ctx, c, withQuery(mapPath(mapName, "put"), url.Values{"key": {key}, "value": {value}, "counters": {"1"}}), "")
+	return a, explainNoCounters(err)
+}
+
+// explainNoCounters replaces the error by which an older agent refuses the parameter counters.
+func explainNoCounters(err error) error {
+	if err != nil && strings.HasPrefix(err.Error(), `unknown parameter "counters"`) {
+		return errors.New("the agent is of a release before 0.7.0, and cannot set counters: upgrade and restart it; nothing was written")
+	}
+	return err
+}
+
 // Delete deletes one key through the agent: see node.Node.Delete.
 func (c Client) Delete(ctx context.Context, mapName, key string) (Answer[node.WriteReport], error) {
 	return change[node.WriteReport](ctx, c, withQuery(mapPath(mapName, "delete"), url.Values{"key": {key}}), "")
@@ -156,7 +201,7 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	query := url.Values{"progress": {"1"}, "value": {o.Value}}
-	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun} {
+	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun, "counters": o.Counters} {
 		if on {
 			query.Set(name, "1")
 		}
@@ -171,7 +216,7 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 	}
 	r, err := c.upload(ctx, withQuery(mapPath(mapName, "load"), query), file)
 	if err != nil {
-		return a, err
+		return a, explainNoCounters(err)
 	}
 	defer r.Body.Close()
 	for decoder := json.NewDecoder(io.LimitReader(r.Body, maxAnswerBytes)); ; {

@@ -24,7 +24,7 @@ import (
 // Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. Without Flush, /v1/status?flush=1 and /v1/leave read
-// no kernel map. A wrapper that embeds *node.Node has all.
+// no kernel map. Without PutCounters, a write with counters=1 answers 501. A wrapper that embeds *node.Node has all.
 // Only *node.Node and such wrappers can search entries for the web page. With any other Node, that route answers 501.
 type Node interface {
 	Members() []node.Member
@@ -111,10 +111,10 @@ POST /v1/keys/FINGERPRINT/use            all members encrypt with it
 POST /v1/keys/FINGERPRINT/remove         all members forget it
 
 From this host, and only for root, the agent's user and operators:
-POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts
+POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts; &counters=1: also set its count fields
 POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
 POST /v1/maps/NAME/load?value=V          write the list or dump in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
-                                         &strict=1, &except=A,B, &column=N: likewise, but except takes no file;
+                                         &strict=1, &counters=1, &except=A,B, &column=N: likewise, but except takes no file;
                                          &progress=1: partial reports first, one JSON object a line
 
 Each path that begins with /v1/ can also begin with /debug/, as in early versions.

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -22,9 +23,10 @@ type LoadOptions struct {
 	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
 	DryRun   bool              // DryRun checks and counts, and writes nothing.
 	Progress func(WriteReport) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
-	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings.
+	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings, except for the warning about ignored counters.
 	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
+	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
@@ -37,18 +39,30 @@ var ErrInput = edit.ErrInput
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKeys.
 // The key must be complete and unambiguous; fields that the value omits are zero. An empty value
-// stands for the default of the map's profile, and is an error without one.
+// stands for the default of the map's profile, and is an error without one. Put leaves count fields
+// alone, and names a nonzero one in WriteReport.Warnings.
 //
 // Put returns when the entry is in this host's kernel map, unless the host is on standby or
 // WriteReport.Pending is set. It does not wait for other members. Errors: ErrUnknownMap, ErrInput,
 // ErrStopped, the cause of the end of ctx, or why the map takes no such write, such as one of its
 // options.
 func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport, error) {
+	return n.put(ctx, mapName, key, value, edit.Options{})
+}
+
+// PutCounters is like Put, but also sets all count fields of the element, on every host. The numbers
+// replace the cluster's sums, so a repeated call adds nothing. PutCounters fails for a map without
+// count fields or with 'count since', and while this member's initial sync is not done.
+func (n *Node) PutCounters(ctx context.Context, mapName, key, value string) (WriteReport, error) {
+	return n.put(ctx, mapName, key, value, edit.Options{Counters: true})
+}
+
+func (n *Node) put(ctx context.Context, mapName, key, value string, o edit.Options) (WriteReport, error) {
 	m, err := n.editable(ctx, mapName)
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return n.noteWrite(m.Put(ctx, key, value))
+	return n.noteWrite(m.Put(ctx, key, value, o))
 }
 
 // Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A
@@ -124,6 +138,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	rp, m := n.replicator, &edit.Map{Name: mapName}
 	var leased feature.Lease
 	var config MapConfig
+	var sums *reconcile.Counts
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		switch {
 		case b.Kernel == nil || b.Stage != feature.Live:
@@ -143,6 +158,12 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		if filled, why := n.cluster.Filled(mapName); !filled {
 			m.Unfilled = why
 		}
+		if b.counts != nil {
+			sums = b.counts.sums
+			if filled, why := n.cluster.Filled(b.counts.store.Name); !filled {
+				m.CountsUnfilled = why
+			}
+		}
 		leased = b.Lease(func(ctx context.Context, f func()) error { return n.loop.CallSoon(ctx, rp.catchUp, f) })
 		return nil
 	}); err != nil {
@@ -154,7 +175,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {
 		m.Format.Members = n.memberAddrs()
 	}
-	m.Call = func(ctx context.Context, f func(edit.Iteration)) error { return rp.edit(ctx, leased, f) }
+	m.Call = func(ctx context.Context, f func(edit.Iteration)) error { return rp.edit(ctx, leased, sums, f) }
 	return m, nil
 }
 
@@ -174,13 +195,13 @@ func profilePut(c MapConfig) profile.Put {
 
 // edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if
 // the map is no longer live. It implements edit.Map.Call.
-func (rp *replicator) edit(ctx context.Context, m feature.Lease, f func(edit.Iteration)) error {
+func (rp *replicator) edit(ctx context.Context, m feature.Lease, sums *reconcile.Counts, f func(edit.Iteration)) error {
 	isLive := false
 	err := m.Call(ctx, func() {
 		if isLive = m.Map.Stage == feature.Live; isLive {
 			rp.clock.read()
 			now := rp.clock.now()
-			f(edit.Iteration{State: m.Map.State, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
+			f(edit.Iteration{State: m.Map.State, Counts: sums, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
 		}
 	})
 	if err == nil && !isLive {

@@ -14,11 +14,14 @@ import (
 // release freezes each of them, even a method of an internal type that an offered signature leads to.
 var newExports = []string{
 	"api.Client.Flush",
+	"api.Client.PutCounters",
 	"mapwatch.TallyOp.Found",
 	"mapwatch.TallyOp.Mark",
 	"mapwatch.TallyOp.ReadOnly",
 	"mapwatch.TallyOp.Rising",
+	"node.LoadOptions.Counters",
 	"node.Node.Flush",
+	"node.Node.PutCounters",
 	"schema.Field.Up",
 	"status.Counters.MissedFound",
 	"status.MapStatus.CounterFell",

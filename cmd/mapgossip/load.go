@@ -20,7 +20,7 @@ import (
 
 func loadCommand() command {
 	return command{name: "load", run: runLoad, takes: []string{"NAME", "FILE"}, flags: func(flags *pflag.FlagSet) {
-		writeFlags(flags)
+		valueFlags(flags)
 		flags.Bool("strict", false, "")
 		flags.StringArray("except", nil, "")
 		flags.String("column", "", "")
@@ -50,7 +50,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	var latest atomic.Pointer[node.WriteReport]
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
-		Strict: c.Text("strict") == "true", Column: c.Text("column"),
+		Strict: c.Text("strict") == "true", Column: c.Text("column"), Counters: c.Text("counters") == "true",
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
 	}
 	if o.Except, err = c.exceptions(); err != nil {

@@ -16,7 +16,13 @@ import (
 )
 
 func putCommand() command {
-	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, optionalLast: true, flags: writeFlags}
+	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, optionalLast: true, flags: valueFlags}
+}
+
+// valueFlags defines the flags of a command that writes values.
+func valueFlags(flags *pflag.FlagSet) {
+	writeFlags(flags)
+	flags.Bool("counters", false, "")
 }
 
 // writeFlags defines the flags of a command that writes to a map.
@@ -58,6 +64,9 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 	value, err := t.valueForAgent(ctx, c.flags.Arg(2))
 	if err != nil {
 		return a, err
+	}
+	if c.Text("counters") == "true" {
+		return c.agent.PutCounters(ctx, t.mapName, key, value)
 	}
 	return c.agent.Put(ctx, t.mapName, key, value)
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // dumpedEntry is the part of an inspect.Entry that a restore needs.
@@ -31,14 +30,16 @@ func isDump(head string) bool {
 
 // readDump reads the output of 'dump -o json', even if jq has indented it or turned it into an array.
 func (l *list) readDump(in *lines, array bool) error {
-	fields := l.format.Fields
-	if fields != nil && fields.Schema().Value.HasKind(schema.Count) {
-		return errors.New("the map has count fields, and a dump does not say what each member has counted: load a list of its keys instead")
+	switch {
+	case l.format.hasWindows():
+		return errors.New("the map has 'count since' fields, which a dump does not hold: load a list of its keys instead")
+	case len(l.counters) > 0 && !l.setsCounters:
+		return errors.New("the map has count fields: add --counters to set them to the dump's numbers, or load a list of its keys")
 	}
 	malformed := func(err error) error {
 		return fmt.Errorf("the dump is damaged or incomplete (%w): want the output of 'mapgossip dump -o json'", err)
 	}
-	decoder, fingerprint := json.NewDecoder(in), fields.Fingerprint()
+	decoder, fingerprint := json.NewDecoder(in), l.format.Fields.Fingerprint()
 	if array {
 		_, _ = decoder.Token() // The caller has seen the bracket.
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -28,6 +29,7 @@ type Options struct {
 	Progress               func(Report)
 	Strict                 bool
 	Except, Column         string
+	Counters               bool
 }
 
 // Report is the result of a write. It is defined in a public package, so that go doc shows its fields.
@@ -57,6 +59,8 @@ type Map struct {
 	// not let a whole list expire.
 	Renews   bool
 	Unfilled string // Unfilled says why this member may still lack entries of other members, or is empty.
+	// CountsUnfilled is Unfilled for what other members have counted.
+	CountsUnfilled string
 
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since
 	// the operation began.
@@ -66,21 +70,34 @@ type Map struct {
 // Iteration gives access to a map during one iteration of the event loop.
 type Iteration struct {
 	State     *reconcile.Map
-	Wall, Now int64  // Wall and Now are the current time, on the wall clock and on the boot clock.
-	CarryOut  func() // CarryOut saves, sends and applies the writes so far.
+	Counts    *reconcile.Counts // Counts is nil unless the map has count fields.
+	Wall, Now int64             // Wall and Now are the current time, on the wall clock and on the boot clock.
+	CarryOut  func()            // CarryOut saves, sends and applies the writes so far.
 }
 
-// Put writes one entry.
-func (m *Map) Put(ctx context.Context, key, value string) (Report, error) {
+// Put writes one entry. Of the options, it takes only Counters.
+func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, error) {
+	l, err := m.listFor(o)
+	if err != nil {
+		return Report{}, err
+	}
 	if value = cmp.Or(value, m.Format.DefaultValue); value == "" {
 		return Report{}, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
 	}
-	l := newList(&m.Format)
 	parsed, err := l.value(value)
 	if err != nil {
 		return Report{}, m.badInput(err)
 	}
 	return m.writeOne(ctx, l, key, parsed)
+}
+
+// listFor returns an empty list for a write with these options.
+func (m *Map) listFor(o Options) (*list, error) {
+	l := newList(&m.Format)
+	if l.setsCounters = o.Counters; o.Counters {
+		return l, m.checkCounters()
+	}
+	return l, nil
 }
 
 // Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on
@@ -102,7 +119,10 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	if o.Replace && m.Unfilled != "" {
 		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
 	}
-	l := newList(&m.Format)
+	l, err := m.listFor(o)
+	if err != nil {
+		return Report{}, err
+	}
 	renewer := writer{Map: m, list: l, onlyRenews: true, report: Report{Map: m.Name}}
 	var renew func() error
 	if m.Renews && !o.DryRun && m.checkOptions(true, false) == nil {
@@ -185,10 +205,12 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 		return Report{}, err
 	}
 	w := writer{Map: m, list: l, progress: o.Progress,
-		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: l.doubts.String(), DryRun: o.DryRun, Partial: true}}
+		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: slices.Concat(l.doubts, l.ignored).String(), DryRun: o.DryRun, Partial: true}}
 	var err error
 	if o.Replace {
-		err = w.deleteUnlisted(ctx)
+		if err = w.deleteUnlisted(ctx); err == nil {
+			err = w.zeroUnlisted(ctx)
+		}
 	} else if err = m.checkCapacity(ctx, l); err != nil {
 		return Report{}, err
 	}

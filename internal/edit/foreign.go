@@ -64,6 +64,13 @@ func (l *list) readBpftool(in *lines) error {
 			element.Value = element.Values[0].Value
 		}
 		key, value, err := l.decode(digits(element.Key), digits(element.Value), l.format.Shape.KeyBytes, l.format.Shape.ValueBytes)
+		// A counter stands for the sum over all CPUs.
+		for cpu := 1; cpu < len(element.Values) && len(l.counters) > 0 && err == nil; cpu++ {
+			var other []byte
+			if _, other, err = l.decode(digits(element.Key), digits(element.Values[cpu].Value), len(key), len(value)); err == nil {
+				l.addCounters(value, other)
+			}
+		}
 		if err == nil {
 			err = l.addHost(key, value, 0)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -38,6 +39,10 @@ type list struct {
 	members, except prefixSet
 	doubts          doubts
 
+	counters     []schema.Counter
+	setsCounters bool   // setsCounters is Options.Counters.
+	ignored      doubts // ignored names the counters that the write leaves alone.
+
 	hostKey, shared []byte // These buffers are reused for each line.
 }
 
@@ -45,7 +50,7 @@ type list struct {
 type cell struct{ hash, number uint32 }
 
 func newList(f *Format) *list {
-	l := &list{format: f, index: make([]cell, 16), seed: maphash.MakeSeed(), members: newPrefixSet(f.memberPrefixes())}
+	l := &list{format: f, index: make([]cell, 16), seed: maphash.MakeSeed(), members: newPrefixSet(f.memberPrefixes()), counters: f.counters()}
 	shared := f.Shape
 	if f.Fields != nil {
 		shared = f.Fields.Shape()
@@ -64,11 +69,28 @@ func (l *list) len() int { return len(l.lines) }
 
 func (l *list) key(i int) []byte { return l.keys[i*l.keyBytes:][:l.keyBytes] }
 
-func (l *list) content(i int) reconcile.Content {
+// valueAt returns the value of a key, or nil for a delete.
+func (l *list) valueAt(i int) []byte {
 	if l.valueOf[i] == 0 {
+		return nil
+	}
+	return l.values[int(l.valueOf[i]-1)*l.valueBytes:][:l.valueBytes]
+}
+
+func (l *list) content(i int) reconcile.Content { return l.contentOf(l.valueAt(i)) }
+
+// contentOf returns what the entry of a key holds after the write of a value from valueAt.
+func (l *list) contentOf(value []byte) reconcile.Content {
+	if value == nil || l.setsCounters && l.isDelete(value) {
 		return reconcile.Content{}
 	}
-	return reconcile.Content{Present: true, Value: l.values[int(l.valueOf[i]-1)*l.valueBytes:][:l.valueBytes]}
+	return reconcile.Content{Present: true, Value: value}
+}
+
+// isDelete reports whether a value deletes its entry. In an array map, an all-zero value does,
+// whatever its counters are.
+func (l *list) isDelete(value []byte) bool {
+	return len(value) == 0 || l.format.Shape.IsArray() && l.format.Fields.IsZero(value)
 }
 
 func (l *list) has(key []byte) bool {
@@ -130,6 +152,7 @@ func (l *list) addHost(key, value []byte, line int) (err error) {
 // add adds an entry in shared form. An empty value is a delete. If a key is repeated, the last
 // value wins.
 func (l *list) add(key, value []byte, line int) error {
+	l.noteIgnored(value, line)
 	c, hash := l.find(key)
 	if c.number != 0 {
 		l.valueOf[c.number-1] = l.addValue(value)
@@ -146,12 +169,13 @@ func (l *list) add(key, value []byte, line int) error {
 	return nil
 }
 
-// addValue stores a value, and returns its index for valueOf. In an array map, an all-zero value is
-// a delete.
+// addValue stores a value, and returns its index for valueOf.
 func (l *list) addValue(value []byte) uint32 {
-	if len(value) == 0 || l.format.Shape.IsArray() && l.format.Fields.IsZero(value) {
+	if l.isDelete(value) {
 		l.hasDeletes = true
-		return 0
+		if len(value) == 0 || !l.setsCounters { // Otherwise the value's counters are still needed.
+			return 0
+		}
 	}
 	l.hasValues = true
 	if !bytes.HasSuffix(l.values, value) {

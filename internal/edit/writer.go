@@ -30,7 +30,7 @@ func (w *writer) deleteUnlisted(ctx context.Context) error {
 	}
 	return w.each(ctx, int(slots), func(it Iteration, slot int) {
 		if e, known := it.State.Store.At(crdt.Slot(slot)); known && !e.Deleted && !w.list.has(e.Key) {
-			w.writeKey(it, bytes.Clone(e.Key), reconcile.Content{})
+			w.writeKey(it, bytes.Clone(e.Key), nil)
 		}
 	})
 }
@@ -38,7 +38,7 @@ func (w *writer) deleteUnlisted(ctx context.Context) error {
 func (w *writer) writeListed(ctx context.Context) error {
 	return w.each(ctx, w.list.len(), func(it Iteration, i int) {
 		w.list.prefetch(it.State, i)
-		w.writeKey(it, w.list.key(i), w.list.content(i))
+		w.writeKey(it, w.list.key(i), w.list.valueAt(i))
 	})
 }
 
@@ -71,9 +71,20 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 	return nil
 }
 
-func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
+// writeKey writes one key, and counts the effect. A nil value is a delete.
+func (w *writer) writeKey(it Iteration, key, value []byte) {
+	c, numbers := w.list.contentOf(value), w.list.numbers(value)
+	if w.onlyRenews {
+		numbers = nil
+	}
+	note := func(effect reconcile.Effect) {
+		if numbers != nil {
+			effect = w.list.effectOnElement(effect, it.Counts.Sum(key), numbers)
+		}
+		count(&w.report, effect)
+	}
 	if w.report.DryRun {
-		count(&w.report, it.State.PreviewEdit(key, c))
+		note(it.State.PreviewEdit(key, c))
 		return
 	}
 	if w.onlyRenews && it.State.PreviewEdit(key, c) != reconcile.EffectRenewed {
@@ -84,6 +95,9 @@ func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
 		w.err = err
 		return
 	}
-	count(&w.report, effect)
+	note(effect)
+	if numbers != nil {
+		it.Counts.Set(key, numbers, it.Wall)
+	}
 	w.written = append(w.written, slot)
 }

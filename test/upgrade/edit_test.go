@@ -3,6 +3,7 @@ package upgrade
 import (
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/agenttest"
@@ -97,5 +98,50 @@ func TestEditBesideRelease(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestCountersNeedNewAgent: --counters sets the sums through this tree's agent, and --wait covers them.
+// The agent of 0.6.0 refuses the flag before it writes anything.
+func TestCountersNeedNewAgent(t *testing.T) {
+	need.Long(t)
+	need.BPF(t)
+	const lastWithoutCounters = 5 // the index of 0.6.0
+	newer, older := agenttest.Program(t), agenttest.Release(t, Releases()[lastWithoutCounters])
+	c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl", counts}}
+	a, b := c.add("a"), c.add("b")
+	const seven = "0700000000000000"
+	writes := [][]string{{"put", counts, "01000000", seven}, {"load", counts, "-", "--value", seven}}
+	run := func(args []string) (string, error) {
+		command := exec.Command(newer, append(args, "--counters", "--wait", patience.String(), "--http", "unix:"+a.socket())...)
+		command.Stdin = strings.NewReader("02000000\n")
+		out, err := command.CombinedOutput()
+		return string(out), err
+	}
+	a.start(older, a)
+	a.wantMembers(1)
+	for _, args := range writes {
+		if out, err := run(args); err == nil || !strings.Contains(out, "cannot set counters") {
+			t.Errorf("%s through the release's agent: %v\n%s", args, err, out)
+		}
+	}
+	if err := a.holds(counts, nil); err != nil {
+		t.Error(err)
+	}
+
+	a.stop(syscall.SIGTERM)
+	a.start(newer, a)
+	b.start(newer, a)
+	a.wantMembers(2)
+	b.wantMembers(2)
+	want := make(map[uint32]uint64)
+	for i, args := range writes {
+		if out, err := run(args); err != nil {
+			t.Fatalf("%s: %v\n%s", args, err, out)
+		}
+		want[uint32(i+1)] = 7
+		if err := b.holds(counts, want); err != nil {
+			t.Errorf("after %s: %v", args, err)
+		}
 	}
 }

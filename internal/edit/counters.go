@@ -1,0 +1,141 @@
+package edit
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// The sums of count fields are kept apart from the entries (reconcile.Counts), so a write leaves
+// them alone unless it has Options.Counters. In an array, an element whose only nonzero bytes are
+// counters has sums but no live entry.
+
+// These warnings name a number that a write ignores. Releases have ignored it under --strict, too,
+// so they are no reason for a refusal.
+const (
+	ignoredCounter keytext.Doubt = "a write ignores count fields: add --counters to set them"
+	ignoredWindow  keytext.Doubt = "a write ignores 'count since' fields, because each host's program starts its own windows"
+)
+
+// counters returns the places of the map's count fields.
+func (f *Format) counters() []schema.Counter {
+	if f.Fields == nil {
+		return nil
+	}
+	return f.Fields.Schema().Value.Counters()
+}
+
+// hasWindows reports whether the map's counters are of the kind 'count since'.
+func (f *Format) hasWindows() bool {
+	return f.Fields != nil && f.Fields.Schema().Value.Since().Bytes > 0
+}
+
+// counterName returns a name that the option "fields" accepts for a counter.
+func (f *Format) counterName(c schema.Counter) string {
+	for _, member := range f.Value.Fields {
+		if member.Offset == 8*c.At && member.Layout.Bytes == c.Bytes && member.Name != "" {
+			return "value." + member.Name
+		}
+	}
+	return fmt.Sprintf("value[%d:%d]", c.At, c.At+c.Bytes)
+}
+
+// checkCounters returns an error if this member cannot set the map's counters.
+func (m *Map) checkCounters() error {
+	switch unfilled := cmp.Or(m.Unfilled, m.CountsUnfilled); {
+	case len(m.Format.counters()) == 0:
+		return fmt.Errorf("map %s has no count fields: leave out --counters, or declare the counters in the map's option 'fields'", m.Name)
+	case m.Format.hasWindows():
+		return fmt.Errorf("map %s has 'count since' fields, which cannot be set, because each host's program starts its own windows: leave out --counters", m.Name)
+	case unfilled != "":
+		return fmt.Errorf("map %s: this member cannot tell yet which counts --counters must replace (%s): run 'mapgossip status --wait 5m' first", m.Name, unfilled)
+	}
+	return nil
+}
+
+// noteIgnored records a warning if the write ignores a nonzero counter of a value.
+func (l *list) noteIgnored(value []byte, line int) {
+	if l.setsCounters || len(value) == 0 {
+		return
+	}
+	i := slices.IndexFunc(l.counters, func(c schema.Counter) bool { return c.Load(value) != 0 })
+	if i < 0 {
+		return
+	}
+	why, c := ignoredCounter, l.counters[i]
+	if l.format.hasWindows() {
+		why = ignoredWindow
+	}
+	l.ignored.add(why, line, func() string {
+		return fmt.Sprintf("the number %d for the counter %s", c.Load(value), l.format.counterName(c))
+	})
+}
+
+// addCounters adds the counters of another CPU's value to those of sum.
+func (l *list) addCounters(sum, value []byte) {
+	for _, c := range l.counters {
+		c.Store(sum, c.Load(sum)+c.Load(value))
+	}
+}
+
+// numbers returns the counters of a value, or nil if the write leaves the element's sums alone. A
+// nil value is a delete, which drops the sums by itself, except in an array.
+func (l *list) numbers(value []byte) []uint64 {
+	if !l.setsCounters || value == nil && !l.format.Shape.IsArray() {
+		return nil
+	}
+	numbers := make([]uint64, len(l.counters))
+	if value != nil {
+		for i, c := range l.counters {
+			numbers[i] = c.Load(value)
+		}
+	}
+	return numbers
+}
+
+// effectOnElement returns the effect of a write on the whole element. onEntry is its effect on the
+// other fields, and the write replaces sum by numbers. A nil sum stands for zeros.
+func (l *list) effectOnElement(onEntry reconcile.Effect, sum, numbers []uint64) reconcile.Effect {
+	had, has, differs := false, false, false
+	for i, c := range l.counters {
+		var was uint64
+		if sum != nil {
+			was = sum[i] << (64 - 8*c.Bytes) >> (64 - 8*c.Bytes) // A counter of 4 bytes wraps.
+		}
+		had, has, differs = had || was != 0, has || numbers[i] != 0, differs || was != numbers[i]
+	}
+	existed := onEntry != reconcile.EffectAbsent && onEntry != reconcile.EffectAdded || had && l.format.Shape.IsArray()
+	exists := onEntry != reconcile.EffectAbsent && onEntry != reconcile.EffectDeleted || has
+	switch {
+	case !existed && !exists:
+		return reconcile.EffectAbsent
+	case !existed:
+		return reconcile.EffectAdded
+	case !exists:
+		return reconcile.EffectDeleted
+	case !differs && (onEntry == reconcile.EffectRenewed || onEntry == reconcile.EffectAbsent):
+		return reconcile.EffectRenewed
+	}
+	return reconcile.EffectChanged
+}
+
+// zeroUnlisted sets the counters to zero in those elements of an array that the list lacks, and
+// that deleteUnlisted does not find because they have no live entry.
+func (w *writer) zeroUnlisted(ctx context.Context) error {
+	if !w.list.setsCounters || !w.Format.Shape.IsArray() {
+		return nil
+	}
+	return w.each(ctx, w.Format.Shape.MaxEntries, func(it Iteration, index int) {
+		key := binary.NativeEndian.AppendUint32(nil, uint32(index))
+		counted := slices.ContainsFunc(it.Counts.Sum(key), func(n uint64) bool { return n != 0 })
+		if counted && !w.list.has(key) && it.State.PreviewEdit(key, reconcile.Content{}) == reconcile.EffectAbsent {
+			w.writeKey(it, key, nil)
+		}
+	})
+}
