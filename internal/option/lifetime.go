@@ -205,10 +205,12 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 	s := ParseAll(maps).withProfiles().Inherit()
 	warnings = s.profileWarnings()
 	for _, m := range s {
-		if m.Expire > 0 && !s.showsActivity(m) {
-			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {
-				warnings = append(warnings, Warning{m.Name, ExpireRefused(&m, evidence), false})
-			}
+		if evidence := s.expiryRefusal(m); evidence != "" {
+			warnings = append(warnings, Warning{m.Name, ExpireRefused(&m, evidence), false})
+		} else if s.expiresCounters(m) {
+			refresh := max(MinRefresh, (m.Expire / 4).Truncate(time.Second))
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("counting does not renew an entry, so expire=%s also deletes counters that are in use: "+
+				"add refresh=%s, unless entries must end despite traffic, as bans do", m.Expire, refresh), false})
 		}
 		switch {
 		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0 && m.IdleTimeout == 0:
@@ -225,6 +227,24 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 		}
 	}
 	return warnings
+}
+
+// expiryRefusal returns the ConnectionEvidence for which the options alone make the agent refuse
+// Expire in m, or "".
+func (s Set) expiryRefusal(m Parsed) string {
+	if m.Expire == 0 || s.showsActivity(m) {
+		return ""
+	}
+	return s.ConnectionEvidence(&m, func(string) bool { return false })
+}
+
+// expiresCounters reports whether Expire deletes elements of m in which programs still count, and
+// Refresh would prevent that. Expire never implies Refresh, because a ban that counts its hits would
+// then last as long as its client sends.
+func (s Set) expiresCounters(m Parsed) bool {
+	counts := slices.ContainsFunc(m.FieldList, func(f schema.Field) bool { return f.Kind == schema.Count })
+	sends := m.Direction != DirectionReceive && m.Events != EventsDelete
+	return counts && sends && m.Expire > 0 && m.Refresh == 0 && !s.IsKept(m.Name)
 }
 
 // risksSplitBrain reports whether m could lose connections if two hosts are active at once: the
