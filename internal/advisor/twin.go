@@ -83,7 +83,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	}
 	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
 	c.used, c.Unconfirmed = busy.used, false
-	c.Shared, c.Why, c.Questions = true, "state, as in "+busy.Name, nil
+	c.Shared, c.Why = true, "state, as in "+busy.Name
+	c.Questions = slices.DeleteFunc(slices.Clone(busy.Questions), func(q string) bool { return !sample.IsAboutBucket(q) })
 	if len(lost) > 0 {
 		c.ask("it has no member like %s of %s: run this again with such traffic", strings.Join(lost, ", "), busy.Name)
 	}

@@ -7,14 +7,15 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a
 // timestamp in the same value stays constant, and is reset when the timestamp changes. In the
 // advice, the timestamp's Time field is replaced by a Count field that names the timestamp as the
-// start of its window (Since). A number that goes both up and down when the timestamp changes gets
-// a question instead, because it may be the tokens of a token bucket.
+// start of its window (Since). A number that may be the tokens of a token bucket gets a question
+// instead.
 func (w *Watched) inferWindows(a *Advice) {
 	all := words("value", w.Value)
 	typed := w.Value.Layout.Known()
@@ -67,15 +68,57 @@ func (w *Watched) inferWindows(a *Advice) {
 			return
 		}
 	}
+	// The tokens of a client below its limit are the same in each sample, so the code comes first.
+	for _, of := range all {
+		if of.number.Kind == layout.Int && !slices.ContainsFunc(times, func(t word) bool { return t.name == of.name }) && w.mayBeTokens(of, times) {
+			a.questionBucket(of, "may be the tokens of a rate limit", times)
+			return
+		}
+	}
 	if len(times) == 0 {
 		return
 	}
 	for _, of := range counters {
 		if _, next := w.movesBeside(of, times[0]); min(next.grew, next.fell) >= significant {
-			a.Doubts = append(a.Doubts, fmt.Sprintf("%s goes up and down: if a limit decides by it, make it and %s local, because hosts cannot share that", of.name, times[0].name))
+			a.questionBucket(of, "goes up and down", times)
 		}
 	}
 }
+
+// mayBeTokens reports whether the name of a number or the programs' code suggests a token bucket.
+// The code seldom shows the subtraction, because compilers merge it with the refill into one store.
+// So it suffices that programs rewrite the number beside a time and decide by it, in a map of which
+// nothing goes into packets.
+func (w *Watched) mayBeTokens(of word, times []word) bool {
+	t, name := w.evidence(of), memberName(of.name)
+	switch {
+	case HasWord(name, "tokens"):
+		return true
+	case !t.reads || t.sent || !w.Value.Layout.Known() && !slices.ContainsFunc(w.Uses, func(u code.Use) bool { return !u.Key && u.At == of.at && u.Bytes == of.bytes }):
+		return false
+	case t.subtracts:
+		return t.resets || !t.adds // Otherwise it is a reference count.
+	case len(times) == 0 || of.bytes < 4 || !t.others || t.index || Does(w.Uses, code.Sends) || HasWord(name, "state", "status", "flags"):
+		return false
+	}
+	return t.resets || w.changes > 0 && !w.ChangesInPlace() // Some programs replace the whole element.
+}
+
+const noBuckets = "Hosts cannot share a token bucket"
+
+// questionBucket asks about a number that may be the tokens of a token bucket. times are the Time
+// fields, of which the first is taken for the time of the latest refill.
+func (a *Advice) questionBucket(of word, evidence string, times []word) {
+	local := "it"
+	if len(times) > 0 {
+		local += " and " + times[0].name
+	}
+	a.Doubts = append(a.Doubts, fmt.Sprintf("%s %s. %s, because they overwrite each other's tokens: if a limit decides by it, make %s local, and divide the rate among the hosts",
+		of.name, evidence, noBuckets, local))
+}
+
+// IsAboutBucket reports whether one of Advice.Doubts is about a token bucket.
+func IsAboutBucket(doubt string) bool { return strings.Contains(doubt, noBuckets) }
 
 // isReset reports whether programs both increment and reset a number. Without BTF, the word may be
 // half of an 8-byte counter.
