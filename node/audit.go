@@ -37,7 +37,7 @@ type auditor struct {
 	constants audit.Constants
 	// unshared describes what the programs need and the configuration omits, such as unreplicated
 	// maps. It is nil if unknown.
-	unshared atomic.Pointer[[]string]
+	unshared atomic.Pointer[finding.List]
 }
 
 func (au *auditor) Subscribe(on *feature.Hooks) {
@@ -48,7 +48,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(func(ctx context.Context) {
-		if au.unshared.Swap(new([]string)) != nil { // The new configuration may replicate a map that the audit has named.
+		if au.unshared.Swap(new(finding.List)) != nil { // The new configuration may replicate a map that the audit has named.
 			ctx = context.WithoutCancel(ctx)
 			au.loop.Go(func() {
 				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
@@ -59,13 +59,13 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// unsharedMaps returns what the latest audit says about maps that no member replicates. It does not
-// block.
-func (au *auditor) unsharedMaps() []string {
+// findings returns what the latest audit says that the configuration omits, such as maps that no
+// member replicates. It does not block.
+func (au *auditor) findings() finding.List {
 	if unshared := au.unshared.Load(); unshared != nil {
-		return append([]string{}, *unshared...)
+		return slices.Clone(*unshared)
 	}
-	return []string{}
+	return nil
 }
 
 // setup returns the input of an audit. It runs on the event loop, or before Run.
@@ -114,7 +114,7 @@ func (au *auditor) auditPrograms(ctx context.Context) {
 func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 	for {
 		var setup audit.Setup
-		var was *[]string
+		var was *finding.List
 		if au.loop.Call(ctx, func() { setup, was = au.setup(), au.unshared.Load() }) != nil {
 			return nil
 		}
@@ -124,7 +124,7 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable)
 		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
 			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
-		}).Lines()
+		})
 		if au.unshared.CompareAndSwap(was, &unshared) { // If the swap fails, Reload may have changed the configuration.
 			return list
 		}

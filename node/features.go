@@ -13,6 +13,7 @@ import (
 func (n *Node) features() []feature.Feature {
 	host := n.featureHost()
 	n.sampling = newSampling(n.kernel, n.log, n.config)
+	n.undeclared = &undeclaredCounters{log: n.log, self: n.config.Node, newSampler: n.sampling.newSampler}
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.Mode}
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
@@ -37,6 +38,7 @@ func (n *Node) features() []feature.Feature {
 
 	all := []feature.Feature{
 		n.sampling,
+		n.undeclared,
 		n.auditor,
 		&stalePins{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
 	}

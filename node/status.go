@@ -82,7 +82,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.HostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, OtherID: b.staleBy, Type: shape.Type,
-		Fields: b.fields, NeedsFields: n.sampling.missing(&b.Map), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
+		Fields: b.fields, NeedsFields: n.undeclared.without(&b.Map, n.sampling.missing(&b.Map)), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
 		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.Translation().TimerIdle().Seconds(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
@@ -253,8 +253,8 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 		delete(s.Network.Differences, m.Name+option.CountsSuffix)
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
-	s.Unshared = n.auditor.unsharedMaps()
 	if err := n.loop.Call(ctx, func() {
+		s.Unshared = append([]string{}, n.undeclared.addFindings(n.auditor.findings(), n.maps.views).Lines()...)
 		s.Capture, s.CaptureReason = n.capture.describe()
 		s.HandoverTo, s.HandoverFrom = n.maps.roles.To, n.maps.roles.From
 	}); err != nil {

@@ -234,7 +234,9 @@ func mapSection(p advisor.Proposal) string {
 	}
 	text := wrapped("  ", fmt.Sprintf("%s %s (%s).", p.Name, verdict, p.Why))
 	for _, q := range p.Questions {
-		if name := strings.TrimSpace(bytesName.FindString(q)); name != "" && !strings.Contains(q, ": same") {
+		// Counters and tokens do mean the same on all hosts, and yet the kind same loses their changes.
+		counts := strings.Contains(q, "count up") || sample.IsAboutBucket(q)
+		if name := strings.TrimSpace(bytesName.FindString(q)); name != "" && !counts && !strings.Contains(q, ": same") {
 			q += fmt.Sprintf(". If these bytes mean the same on all hosts, add the field '%s: same'", name)
 		}
 		text += comment("  ", "Question: "+q)
@@ -260,7 +262,7 @@ func mapItem(p advisor.Proposal) string {
 		text += "    name: " + yamlValue(p.Name) + "\n"
 	}
 	if len(p.Advice.Fields) > 0 {
-		text += "    fields:\n"
+		text += comment("    ", p.Because["fields"]) + "    fields:\n"
 	}
 	for _, f := range p.Advice.Fields {
 		text += comment("      ", fieldComment(f)) + "      " + yamlValue(f.Name) + ": " + yamlValue(f.String()) + "\n"

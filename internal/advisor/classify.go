@@ -132,12 +132,12 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	return "state: elements change", true
 }
 
-// countEverywhere changes the advised fields to the kind count, which sums them over all hosts, if
-// the map supports it.
+// countEverywhere changes the advised fields to the kind count up, which sums them over all hosts,
+// if the map supports it.
 func (c *candidate) countEverywhere() {
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
-		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count}, "programs count there, so each host has the sum of all"
+		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}, "programs count there, so each host has the sum of all"
 	}
 	if !c.samples.NoCounts && c.shape.Type == mapwatch.TypePerCPUHash && sample.Fits(c.samples, counts...) {
 		c.Advice.Fields = counts
@@ -187,7 +187,7 @@ func (c *candidate) proposePerCPU() {
 		c.explain("percpu", "each CPU counts a part")
 	case option.PerCPUAny:
 		c.explain("percpu", "CPUs have different values, and the value that changed last is right for all CPUs")
-		c.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count, and write percpu: sum")
+		c.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count up, and write percpu: sum")
 	}
 }
 

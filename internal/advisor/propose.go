@@ -101,6 +101,7 @@ func propose(observed []observation) []Proposal {
 	proposeNumbers(all)
 	askUnshared(all)
 	askSuspects(all)
+	askCounters(all)
 	askUnkept(all)
 	askLists(all)
 	var proposals []Proposal
@@ -226,7 +227,7 @@ func askSuspects(all []*candidate) {
 		var causes []string
 		lines := make(map[string][]string)
 		for _, f := range suspects {
-			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") })
+			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") && !sample.IsAboutBucket(q) })
 			if lines[f.Reason] == nil {
 				causes = append(causes, f.Reason)
 			}

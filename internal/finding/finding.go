@@ -85,7 +85,7 @@ const (
 	UnusedMap                                     // No program uses a replicated map.
 	Expiry                                        // The option expire does not suit the other options.
 	Unwritable                                    // A map is frozen, or the agent may only read it.
-	Question                                      // The samples of suggest leave a question open. Package advisor computes this kind.
+	Question                                      // Samples leave a question open, such as the kind of a counter. Package advisor computes this kind.
 	Unreadable                                    // The programs cannot be read, so findings may be missing.
 	Unanswered                                    // A member does not report what its maps hold.
 )

@@ -33,7 +33,7 @@ type Status struct {
 	Splits        []string     `json:"splits"`                   // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
 	Skipped       []string     `json:"skipped"`                  // pins that a pattern matches and that are not replicated, and why
 	Unmatched     []string     `json:"unmatched,omitempty"`      // patterns that match no replicated map
-	Unshared      []string     `json:"unshared"`                 // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
+	Unshared      []string     `json:"unshared"`                 // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know all of it
 	Refused       []string     `json:"refused"`                  // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
 	StateError    string       `json:"state_error"`              // why the state directory does not keep the state
 	Stateless     bool         `json:"stateless,omitempty"`      // the agent has no state directory

@@ -319,6 +319,9 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	if m.HasBuiltInProfile() || !readCode {
 		return list
 	}
+	if names := m.sampler.Counters(); len(names) > 0 {
+		list = append(list, advisor.UndeclaredCounters(m.MapConfig, m.shape, names))
+	}
 	// The option timer makes the agent delete an element when its bpf_timer fires. That is right
 	// only if the program's own timer deletes the element too, and no parent element links to it.
 	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)

@@ -6,6 +6,7 @@
 //
 //   - Which fields a map needs: [Watched.Advise]. Start reading there.
 //   - Whether sampled values refute what the code suggests: [Examine], [Weigh].
+//   - Which numbers are counters of packets or bytes: [Counters].
 //   - How elements are used and when they expire: [Watched.Life].
 //   - Which elements refer to elements of another map: [Watched.RefersTo], [Watched.CountsReferences].
 //   - Where ports come from: [Watched.Takes] for a queue or set, [Watched.HandsOut] for the port

@@ -226,7 +226,7 @@ func (c column) asInterface() Opinion {
 // asTime tests whether a number is a time of the monotonic clock. Only recent times count in units
 // other than the expected one.
 func (c column) asTime(expected string) Opinion {
-	const hours, year = int64(2 * time.Hour), int64(365 * 24 * time.Hour)
+	const hours = int64(2 * time.Hour)
 	numbers, now := c.latest(), c.w.until
 	between := func(unit string, from, to int64) Support {
 		clock := schema.Monotonic(c.w.host, unit)
@@ -265,15 +265,21 @@ func (c column) asTime(expected string) Opinion {
 		o.Support = Plausible
 		return o
 	}
-	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		// A wall-clock time cannot be a stale monotonic time, so one element is enough to refute
-		// the kind.
-		from, to := uint64(c.w.host.Booted-year)/ns, uint64(c.w.host.Booted+now+year)/ns
-		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
-			o.Support = Refuted
-		}
+	// A wall-clock time cannot be a stale monotonic time, so one element is enough to refute the kind.
+	if c.w.nearWallTime(numbers) {
+		o.Support = Refuted
 	}
 	return o
+}
+
+const year = int64(365 * 24 * time.Hour)
+
+// nearWallTime reports whether all numbers are within a year of the wall clock, in one unit. There
+// must be at least one number.
+func (w *Watched) nearWallTime(numbers []uint64) bool {
+	return slices.ContainsFunc([]uint64{1, 1e3, 1e6, 1e9}, func(ns uint64) bool {
+		return slices.Min(numbers) >= uint64(w.host.Booted-year)/ns && slices.Max(numbers) <= uint64(w.host.Booted+w.until+year)/ns
+	})
 }
 
 // motion decides whether the values that were written during sampling follow the clock. A value is

@@ -22,6 +22,7 @@ type Watched struct {
 	changes           int
 	inserted, deleted int // inserted and deleted count the elements that appeared or vanished between two reads.
 	host              *schema.Host
+	shared            *Watched // shared has the samples of AddShared, or is nil.
 
 	// Times are nanoseconds of the monotonic clock.
 	until int64 // until is when the read of the latest Add ended.
@@ -57,7 +58,8 @@ func (e *element) last() []byte { return e.values[len(e.values)-1].value }
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte
-	from, to int64 // from is 0 if unknown, because the value may be older than the sampling.
+	replaced []byte // replaced is the value that the write replaced, if it is known; see AddChange.
+	from, to int64  // from is 0 if unknown, because the value may be older than the sampling.
 }
 
 // MostWatched is the number of elements that a Watched remembers. It ignores further elements.
@@ -97,7 +99,7 @@ func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h 
 			w.elements[string(key)] = e
 			w.fresh = append(w.fresh, e)
 		case !bytes.Equal(e.last(), value):
-			e.values = append(e.values, reading{bytes.Clone(value), e.seen, int64(ended)})
+			e.values = append(e.values, reading{value: bytes.Clone(value), from: e.seen, to: int64(ended)})
 			w.changes++
 		}
 		if e.read >= 0 && e.read == w.reads-1 {

@@ -1,0 +1,120 @@
+package sample
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// AddChange records that this host's programs have lately changed an element from before to after.
+// Unlike the difference between two reads, such a change is never the write of another host.
+// AddChange retains none of the slices, and w must not be of a per-CPU map.
+func AddChange(w *Watched, key, before, after []byte, now time.Duration, h *schema.Host) {
+	w.Add(key, after, 1, now, now, h)
+	if e := w.elements[string(key)]; e != nil {
+		e.values[len(e.values)-1].replaced = bytes.Clone(before)
+	}
+}
+
+// AddShared records the value that an element has after the changes of all hosts. These values only
+// confirm what AddChange has recorded, because another host's timestamps look like a counter.
+func AddShared(w *Watched, key, value []byte, now time.Duration, h *schema.Host) {
+	if w.shared == nil {
+		w.shared = &Watched{Key: w.Key, Value: w.Value}
+	}
+	w.shared.Add(key, value, 1, now, now, h)
+}
+
+// Counters returns the names of the numbers in the value that programs seem only to raise, such as
+// counters of packets, and that none of the fields covers. The samples of one element suffice,
+// because the result is only shown to the user, and never becomes a field.
+func Counters(w *Watched, fields []schema.Field) (names []string) {
+	has, err := schema.Compile(fields, w.Key, w.Value)
+	if err != nil || w.host == nil {
+		return nil
+	}
+	taken, typed := make([]bool, w.Value.Bytes), w.Value.Layout.Known()
+	mark(taken, has.Value.Since().At, has.Value.Since().Bytes)
+	for _, f := range fields {
+		if m := w.locate(f); !m.Key {
+			mark(taken, m.At, m.Bytes)
+		}
+	}
+	for _, of := range words("value", w.Value) {
+		if of.number.Kind != layout.Int || of.shared || of.bytes < 4 || of.at%of.bytes != 0 ||
+			slices.Contains(taken[of.at:][:of.bytes], true) || !typed && w.inParts(of) {
+			continue
+		}
+		found := Advised{Field: schema.Field{Name: of.name}}
+		switch t := w.evidence(of); {
+		case w.refutesCounter(of, t):
+			found.Name = ""
+		case t.adds && !t.resets:
+		case !w.isRaised(of):
+			continue
+		case (column{w, of}).isAnyClock():
+			found.Name = ""
+		case !typed && of.bytes == 8 && !t.adds: // Only one half may count, and widen finds out whether both do.
+			continue
+		case !typed:
+			w.widen(&found, of)
+		}
+		if mark(taken, of.at, of.bytes); found.Name != "" {
+			names = append(names, found.Name)
+		}
+	}
+	return names
+}
+
+// refutesCounter reports whether the name of a number or the programs' code shows another purpose: a
+// time, a reference count, a sequence number, a port counter, or the window of a rate limit.
+func (w *Watched) refutesCounter(of word, t evidence) bool {
+	other := func(u code.Use) bool {
+		return !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (isClock(u) || u.Does == code.GoesRound || u.Does == code.GoesBetween || u.Does == code.MakesKeys)
+	}
+	return t.subtracts || t.sent || t.resets && (!t.counts || slices.ContainsFunc(w.Uses, isClock)) || slices.ContainsFunc(w.Uses, other) ||
+		namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
+}
+
+// manyRises is how often a number must rise in one element to be taken for a counter. The state of
+// a protocol has fewer steps, and random numbers hardly ever rise that often in a row.
+const manyRises = 8
+
+// isRaised reports whether the samples show that programs keep raising a number. It allows for the
+// rare falls that a reset causes.
+func (w *Watched) isRaised(of word) bool {
+	rises, falls, most := 0, 0, 0
+	for _, e := range w.elements {
+		own := 0
+		for i, r := range e.values {
+			before := r.replaced
+			if before == nil {
+				before = e.values[max(i-1, 0)].value
+			}
+			if from, to := of.load(before), of.load(r.value); to > from {
+				own++
+			} else if to < from {
+				falls++
+			}
+		}
+		rises, most = rises+own, max(most, own)
+	}
+	if most < 2 || falls*manyRises > rises {
+		return false
+	}
+	// If several hosts count, most changes of one host can be overwritten before its agent sees them.
+	return most >= manyRises || w.inferCounter(of, w.series(of, nil)) != nil || w.shared != nil && w.shared.isRaised(of)
+}
+
+// isAnyClock reports whether a number may be a time of the monotonic clock or of the wall clock.
+func (c column) isAnyClock() bool {
+	if latest := c.latest(); c.asTime("").Support == Agreed || len(latest) > 0 && c.w.nearWallTime(latest) {
+		return true
+	}
+	return slices.ContainsFunc(clockUnits(), func(unit string) bool { return c.motion(unit) == WithClock })
+}
