@@ -32,7 +32,9 @@ var table = []struct {
 	{"reload", reload, []*program{tracker, counter, marker, allowlist}},
 	{"new-version-reuses-maps", newVersion(reusedMaps), []*program{tracker, counter, marker, allowlist}},
 	{"new-version-replaces-maps", drained(newVersion(emptyMaps)), []*program{tracker, counter, marker, allowlist}},
-	{"new-version-copies-maps", drained(newVersion(copiedMaps)), []*program{tracker, counter, marker, allowlist}},
+	// Under traffic, a copy is behind the sum. A plain count then takes it for new traffic.
+	{"new-version-copies-maps", drained(newVersion(copiedMaps)), []*program{tracker, quota, marker, allowlist}},
+	{"new-version-copies-quiet-maps", copyQuietMaps, []*program{counter}},
 	{"monthly-reset", monthlyReset, []*program{quota}},
 	{"delete-during-restart", deleteDuringRestart, []*program{counter}},
 }
@@ -167,4 +169,11 @@ func deleteDuringRestart(c *cluster, h *host) {
 	})
 	c.traffic(h)
 	h.start()
+}
+
+// copyQuietMaps runs a loader that copies its maps, while no host has traffic.
+func copyQuietMaps(c *cluster, h *host) {
+	c.waitEqual("before the operation")
+	h.load(copiedMaps)
+	time.Sleep(oldAge)
 }
