@@ -277,7 +277,7 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 		return m.Call(ctx, func() {
 			for i, at := range known {
 				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
-				if w != nil && !w.Has(chunk.Key(at), value) || w == nil && !t.HasSum(value, c.sums.Sum(key)) {
+				if w != nil && !w.Has(chunk.Key(at), value) || w == nil && !t.HasSum(value, c.sums.Sum(key)) && !c.awaitsDelete(key) {
 					c.sums.Read(key)
 				}
 				if isArray {
@@ -297,6 +297,19 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 		})
 	}
 	return feature.PollHooks{Read: read, Done: done}
+}
+
+// awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
+// use. Lowering the counters meanwhile would look like one.
+func (c *counts) awaitsDelete(element []byte) bool {
+	state := c.of.State
+	slot, known := state.Store.Find(element)
+	if !known || c.of.Direction == DirectionSend || c.of.Shape.IsArray() || state.HasOwners() {
+		return false
+	}
+	e, _ := state.Store.At(slot)
+	pending, _ := state.Backlog.Lacks(slot)
+	return e.Deleted && pending
 }
 
 // readZeros queues the elements of an array that have counts, and that a poll has not seen.

@@ -164,6 +164,37 @@ func TestExpiryOnOneSideKeepsCounts(t *testing.T) {
 	})
 }
 
+// One host expires an element first. The others must not take the loss of its share for a use.
+func TestIdleCounterExpiresOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const expire = 12 * time.Second
+		var ahead time.Duration
+		hosts := startQuota(t, 1, quotaFields, func(c *node.Config) {
+			c.Capture, c.Maps[0].Expire, c.Maps[0].Refresh = mapwatch.ModeScan, expire, expire/4
+			ahead += 330 * time.Millisecond // Each host scans at another moment.
+			offset := ahead
+			c.Now = func() time.Time { return time.Now().Add(offset) }
+		})
+		hosts[0].Rig.Net.SetLink(simnet.Link{Delay: time.Millisecond, Reorder: 0.5, Hold: 50 * time.Millisecond})
+		for round := range 12 {
+			for i := range hosts {
+				addQuota(t, hosts[(round+i)%3], 5)
+				nodetest.Pass(time.Duration(round) * 70 * time.Millisecond)
+			}
+			nodetest.Pass(expire / 2)
+			for range 3 * expire / time.Second {
+				nodetest.Pass(time.Second)
+				for _, l := range hosts {
+					if got := quotaOf(l); got != 15 && got != 0 {
+						t.Fatalf("round %d: %s counts %d of 15", round, l.Config.Node, got)
+					}
+				}
+			}
+			hosts.want(t, "after the expiry", 0)
+		}
+	})
+}
+
 func TestCopiedCountsAreNoTraffic(t *testing.T) {
 	for _, c := range []struct {
 		fields      string

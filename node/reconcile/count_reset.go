@@ -108,7 +108,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 		ownReset := isBase && !e.Deleted && e.Version.Member == c.Map.member
 		for share := range c.entries(element) {
 			if c.hasEnded(share, latest) {
-				c.drop(share, ownReset)
+				c.drop(share, ownReset || authorOf(share.Key) == c.author)
 			}
 		}
 	}
@@ -116,11 +116,10 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 }
 
 // drop replaces an entry by a tombstone of the same version, so that all members make the same one.
-// It sends the tombstone if send is set, or if the entry is this host's share.
 func (c *Counts) drop(e crdt.Entry, send bool) {
 	key := slices.Clone(e.Key)
 	slot, won, _ := c.store(crdt.Entry{Key: key, Version: e.Version, Deleted: true})
-	c.note(slot, won, send || authorOf(key) == c.author)
+	c.note(slot, won, send)
 }
 
 // note queues an entry that has won to be saved, and perhaps to be sent.
@@ -162,12 +161,15 @@ func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
 // An expiry, or the end of a connection, begins no generation. A member that was cut off ends
 // elements that other hosts still use, and these hosts must then publish their shares again.
 func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
+	// The tombstone of an expiry has the entry's old version. Half the time allows for other clocks.
 	expire := how.Elements.options.Expire
-	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire
+	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
 	if !how.Windows && !how.Elements.HasOwners() && !expired {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
-	c.End(tombstone.Key)
+	// If a share's tombstone overtook that of an expired element, the falling counter would look
+	// like a use on other hosts.
+	c.end(tombstone.Key, !expired || how.Elements.HasOwners())
 }
 
 // resetByDelete begins the next generation of an element. deleted is the version of the element's
@@ -188,14 +190,17 @@ func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
 }
 
 // End drops the counts that an element has now. Each member does that by itself.
-func (c *Counts) End(element []byte) {
+func (c *Counts) End(element []byte) { c.end(element, true) }
+
+// end is End, but sends the tombstone of this host's share only if sendOwn is set.
+func (c *Counts) end(element []byte, sendOwn bool) {
 	s := c.sums[string(element)]
 	if s == nil {
 		return
 	}
 	if s.live > 0 {
 		for e := range c.entries(element) {
-			c.drop(e, false)
+			c.drop(e, sendOwn && authorOf(e.Key) == c.author)
 		}
 	}
 	if s.unsent = nil; !s.due {
