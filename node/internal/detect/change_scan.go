@@ -79,7 +79,11 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 	}
 	return visit.Call(ctx, func() {
 		if m.changes = changes; kind.Extra {
-			m.extraWork = workTimes{r.work, m.extraWork.Latest()}
+			// A read of all elements is a one-off, as when a quiet map becomes busy. Its cost would
+			// hold the next scan back for many seconds.
+			if !changes.All {
+				m.extraWork = workTimes{r.work, m.extraWork.Latest()}
+			}
 			m.notePass(sc.host.Now())
 		} else {
 			m.noteScanned(began, sc.host.Now(), r.work)
