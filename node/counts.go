@@ -147,8 +147,10 @@ func (x *countsFeature) exchange(c *counts) {
 		c.err = nil
 		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
 		for _, op := range ops {
-			if errors.Is(op.Err, mapwatch.ErrNotFound) { // it gets its sum once it is there
-				t.Forget(op.Key)
+			if errors.Is(op.Err, mapwatch.ErrNotFound) {
+				if !how.IsUnseenDelete(op.Key) { // The element gets its sum once it is there.
+					t.Forget(op.Key)
+				}
 			} else if _, resolvable := errors.AsType[*mapwatch.TallyMismatch](op.Err); op.Err != nil && !resolvable {
 				c.err = op.Err
 			}

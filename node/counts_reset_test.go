@@ -147,6 +147,32 @@ func TestDeletedCountsStayDeleted(t *testing.T) {
 	})
 }
 
+// The element is back before a scan has seen its delete. Only another host's counts have made the
+// agent look at it meanwhile.
+func TestDeleteBetweenTwoScans(t *testing.T) {
+	for _, fields := range []string{plainFields, quotaFields} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := startQuota(t, 1, fields, func(c *node.Config) { c.Capture = mapwatch.ModeScan })
+			hosts.add(t, 1000)
+			hosts.want(t, "at first", 3000)
+			hosts[0].Down(false)
+			hosts[0].Config.ScanInterval = time.Hour
+			hosts[0].Up()
+			hosts.want(t, "with rare scans", 3000)
+			deleteQuota(t, hosts[0])
+			addQuota(t, hosts[1], 5)
+			for quotaOf(hosts[2]) == 3000 {
+				nodetest.Pass(time.Millisecond)
+			}
+			nodetest.Pass(5 * time.Millisecond)
+			addQuota(t, hosts[0], 1)
+			if got := hosts.settle(t); got == 0 || got > 6 {
+				t.Errorf("%s: the hosts count %d, after 6 packets since the delete", fields, got)
+			}
+		})
+	}
+}
+
 // A host that is cut off expires a client who is busy elsewhere. That must not reset the quota.
 func TestExpiryOnOneSideKeepsCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -52,6 +52,19 @@ func (how *Counting) fit(counter int, n uint64) uint64 {
 
 func (how *Counting) rises(counter int) bool { return how.Rising>>counter&1 != 0 }
 
+// IsUnseenDelete reports whether an element that the kernel map lacks was deleted by a program whose
+// deletes count, and the store does not know that yet. The element's note must then stay: a program
+// may create the element again before a scan, and only the note shows that its counters have fallen.
+func (how *Counting) IsUnseenDelete(element []byte) bool {
+	m := how.Elements
+	slot, known := m.Store.Find(element)
+	if !known || m.options.Deletes != FateSpread || m.HasOwners() || !m.Standby.TrustsRemovals() {
+		return false
+	}
+	e, _ := m.Store.At(slot)
+	return !e.Deleted && !m.keys.waits(slot)
+}
+
 // Read queues an element (see Due) because programs of this host have changed its counters. Exchanged then publishes this
 // host's totals. Call Read only now and then, so that a busy counter is not sent all the time.
 func (c *Counts) Read(element []byte) {
