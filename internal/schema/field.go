@@ -103,7 +103,8 @@ func Effective(text string) string {
 //	time [UNIT] [deadline] | interface | hardware address | number … | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
 //
 // After number comes in TABLE, perhaps at BYTES, then by BYTES, and perhaps where CONDITION.
-// After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be up, or since NAME.
+// After local there may be bits FROM-TO, then initial, and then confirmed; or references.
+// After count there may be up, or since NAME.
 //
 // String is the reverse. The error says what is expected.
 func ParseField(name, text string) (Field, error) {

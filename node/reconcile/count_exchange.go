@@ -65,14 +65,14 @@ func (how *Counting) IsUnseenDelete(element []byte) bool {
 	return !e.Deleted && !m.keys.waits(slot)
 }
 
-// Read queues an element (see Due) because programs of this host have changed its counters. Exchanged then publishes this
-// host's totals. Call Read only now and then, so that a busy counter is not sent all the time.
+// Read queues an element (see Due) whose counters programs have changed, so that Exchanged publishes
+// this host's share. Call it only now and then, or a busy counter is sent all the time.
 func (c *Counts) Read(element []byte) {
 	c.Touch(element)
 	c.sums[string(element)].read = true
 }
 
-// Touch queues an element (see Due) because its counters in the kernel map may differ from the sum over all authors.
+// Touch queues an element (see Due) whose counters in the kernel map may differ from their sums.
 func (c *Counts) Touch(element []byte) {
 	if s := c.sumOf(element); !s.due {
 		s.due = true
@@ -124,8 +124,8 @@ func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
 	return op
 }
 
-// NoneOwn reports whether programs of this host have counted nothing in an element, so that only the agent's addition of other
-// hosts' totals can have changed its counters.
+// NoneOwn reports whether programs of this host have counted nothing in an element, so that only
+// the agent can have changed its counters.
 func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
 	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
 }
