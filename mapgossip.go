@@ -170,6 +170,9 @@ type (
 	// MapStatus is the state of one map.
 	// See [github.com/mapgossip/mapgossip/node/status.MapStatus].
 	MapStatus = node.MapStatus
+	// FirstRead says what happened to the elements that a kernel map held when the agent first read it.
+	// See [github.com/mapgossip/mapgossip/node/status.FirstRead].
+	FirstRead = node.FirstRead
 	// Counters are the counters of one map since the agent started.
 	// See [github.com/mapgossip/mapgossip/node/status.Counters].
 	Counters = node.Counters

@@ -24,7 +24,8 @@ type (
 	// Status answers /v1/status.
 	Status struct {
 		node.Status
-		Advice []string `json:"advice"` // what to do, most urgent first
+		Advice  []string `json:"advice"`            // what to do, most urgent first
+		Notices []string `json:"notices,omitempty"` // the items of Advice that report no fault
 	}
 	// Members answers /v1/members.
 	Members struct {

@@ -55,7 +55,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	}
 	status, err := query(r.Context())
 	advice := append([]string{}, finding.Advice(status, s.now())...)
-	answerOr(w, Status{status, append(advice, s.settingsAdvice()...)}, err)
+	answerOr(w, Status{status, append(advice, s.settingsAdvice()...), finding.Notices(status)}, err)
 }
 
 func (s *Server) members(w http.ResponseWriter, _ *http.Request) {

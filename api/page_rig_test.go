@@ -106,7 +106,7 @@ func (a *agentFake) tell() Status {
 		c.Local += uint64(300*a.ticks + 40*(a.ticks%7) + 25*(a.ticks%3))
 		c.Applied += uint64(180*a.ticks + 30*(a.ticks%5))
 	}
-	return Status{s, finding.Advice(s, fake.Now())}
+	return Status{s, finding.Advice(s, fake.Now()), finding.Notices(s)}
 }
 
 // metrics returns lags of mostly up to 4 ms, some up to 250 ms.

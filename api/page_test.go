@@ -128,6 +128,18 @@ func TestPageWell(t *testing.T) {
 	}
 }
 
+// TestPageShowsFirstReadAsNotice: what a first read did is no fault, so no verdict box has it.
+func TestPageShowsFirstReadAsNotice(t *testing.T) {
+	a := sickFake()
+	a.status.Maps[0].FirstRead = &node.FirstRead{At: fake.Now(), Replaced: 3, Example: "192.0.2.1"}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2")
+	p.says("#notices li", "replaced 3 of this host's values")
+	if todo := strings.Join(p.text("#todo li"), "\n"); todo == "" || strings.Contains(todo, "replaced 3") {
+		t.Errorf("what to do:\n%s", todo)
+	}
+}
+
 // TestPageShowsTextOnly: names and values come from other hosts. The page shows markup in
 // them as text.
 func TestPageShowsTextOnly(t *testing.T) {

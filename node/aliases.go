@@ -95,6 +95,9 @@ type (
 	// MapStatus is the state of one map on this member.
 	// See [github.com/mapgossip/mapgossip/node/status.MapStatus].
 	MapStatus = status.MapStatus
+	// FirstRead says what happened to the elements that a kernel map held when the agent first read it.
+	// See [github.com/mapgossip/mapgossip/node/status.FirstRead].
+	FirstRead = status.FirstRead
 	// Counters of one map since the agent started. They never decrease.
 	// See [github.com/mapgossip/mapgossip/node/status.Counters].
 	Counters = status.Counters

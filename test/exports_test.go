@@ -15,16 +15,26 @@ import (
 var newExports = []string{
 	"api.Client.Flush",
 	"api.Client.PutCounters",
+	"api.Status.Notices",
+	"mapgossip.FirstRead",
 	"mapwatch.TallyOp.Found",
 	"mapwatch.TallyOp.Mark",
 	"mapwatch.TallyOp.ReadOnly",
 	"mapwatch.TallyOp.Rising",
+	"node.FirstRead",
 	"node.LoadOptions.Counters",
 	"node.Node.Flush",
 	"node.Node.PutCounters",
 	"schema.Field.Up",
 	"status.Counters.MissedFound",
+	"status.FirstRead",
+	"status.FirstRead.Added",
+	"status.FirstRead.At",
+	"status.FirstRead.Deleted",
+	"status.FirstRead.Example",
+	"status.FirstRead.Replaced",
 	"status.MapStatus.CounterFell",
+	"status.MapStatus.FirstRead",
 }
 
 // TestExports: programs can reach and import only the released names and newExports.

@@ -4,6 +4,7 @@ import {mentions} from './groups.js';
 import {link, memberCell} from './route.js';
 import {stateCell} from './tables.js';
 import {ago, byID, define, fill, list, never, rounded, short, signed, thousands, write} from './text.js';
+import {remedies} from './verdict.js';
 import {byName, standing} from './zones.js';
 
 const tones = {alive: 'good', late: 'worry', missed: 'bad', left: ''};
@@ -17,7 +18,7 @@ export function showMember(node, status, views, now) {
   const own = m?.self ? [...status.not_ready ?? [], ...status.unhealthy ?? []] : [];
   list(byID('member-why'), m ? [...new Set([...(m.why_not ?? []).map(why => `${node} ${why}`), ...own])] : ['It may have left the cluster, or been removed.']);
   const ways = (status.ways ?? []).filter(w => w.member === node).map(w => w.advice);
-  const todo = m ? [...new Set([...(status.advice ?? []).filter(line => m.self || mentions(line, node)), ...ways])] : [];
+  const todo = m ? [...new Set([...remedies(status).filter(line => m.self || mentions(line, node)), ...ways])] : [];
   list(byID('member-todo'), todo);
   byID('member-todo-title').hidden = todo.length === 0;
   if (!m) return;

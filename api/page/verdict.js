@@ -15,7 +15,7 @@ export function verdict(s, now) {
     if (text && !seen.has(text)) because.push(text);
     seen.add(text);
   }
-  const todo = groupByCause(s.advice ?? [], s.members);
+  const todo = groupByCause(remedies(s), s.members);
   const living = 1 + others.filter(m => m.state === 'alive' || m.state === 'suspect').length;
   let headline = living === 2 ? 'Both members are in sync' : `All ${living} members are in sync`, tone = s.healthy ? 'good' : 'worry';
   if (s.splits?.length) {
@@ -40,9 +40,14 @@ export function verdict(s, now) {
   return {tone, headline, because, todo};
 }
 
+// remedies returns the advice of a status without the notices, which report no fault.
+export function remedies(s) {
+  return (s.advice ?? []).filter(line => !s.notices?.includes(line));
+}
+
 // notices returns the facts of a status that are worth knowing, but do not decide the verdict.
 export function notices(s) {
-  const texts = [];
+  const texts = [...s.notices ?? []];
   if (s.encrypted === false) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
   if (s.capture_reason) {
     const cause = s.capture ? captureCause(s.capture_reason) : s.capture_reason;

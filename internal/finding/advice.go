@@ -17,7 +17,7 @@ func Advice(s status.Status, now time.Time) []string {
 	for _, f := range list {
 		switch {
 		case f.Remedy == "":
-		case f.Kind == Encryption || f.Kind == LossRisk || f.Kind == Redundancy || f.Kind == EmptyPattern && f.Severity == Suspect:
+		case f.Kind == Encryption || f.Kind == LossRisk || f.Kind == notice || f.Kind == Redundancy || f.Kind == EmptyPattern && f.Severity == Suspect:
 			later = append(later, f.String())
 		case f.Kind == EmptyPattern && !s.Ready:
 			later = append(later, f.Remedy)

@@ -101,6 +101,7 @@ func Of(facts Facts) List {
 	c.roles()
 	c.redundancy()
 	c.lossRisks()
+	c.notices()
 	return c.list
 }
 

@@ -174,6 +174,19 @@ type MapStatus struct {
 	// CounterFell means that a program of this host has lowered a count field without "up". It is
 	// set for an hour, at most once a day.
 	CounterFell bool `json:"counter_fell,omitempty"`
+	// FirstRead is set for a while after the first read of the kernel map, if that read has changed
+	// this host's values or the cluster's keys.
+	FirstRead *FirstRead `json:"first_read,omitempty"`
+}
+
+// FirstRead says what happened to the elements that a kernel map held when the agent first read it.
+// It is no fault, and changes no verdict. The JSON names are a contract.
+type FirstRead struct {
+	At       time.Time `json:"at"`
+	Replaced int       `json:"replaced"` // values of this host that the cluster's entries replaced
+	Deleted  int       `json:"deleted"`  // values of this host that the cluster's deletes removed
+	Added    int       `json:"added"`    // keys that this host added to a running cluster
+	Example  string    `json:"example"`  // one of these keys, as people read it
 }
 
 // Counters of one map since the agent started. They never decrease.

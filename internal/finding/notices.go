@@ -1,0 +1,48 @@
+package finding
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/status"
+)
+
+// Notices returns the lines of Advice that report no fault, because ordinary operations cause them.
+func Notices(s status.Status) []string { return OfStatus(s, time.Time{}).OfKind(notice).Lines() }
+
+// notices adds the findings about results that may surprise the operator although nothing has
+// failed. These findings have no severity.
+func (c *collector) notices() {
+	for _, m := range c.Maps {
+		if m.FirstRead != nil {
+			c.add(FirstRead(m.Name, *m.FirstRead))
+		}
+	}
+}
+
+// FirstRead returns the finding that says what the first read of a kernel map has changed, on this
+// host and in the cluster. At least one count of r must be above zero.
+func FirstRead(mapName string, r status.FirstRead) Finding {
+	var lost, effects, remedies []string
+	if r.Replaced > 0 {
+		lost = append(lost, fmt.Sprintf("replaced %d", r.Replaced))
+	}
+	if r.Deleted > 0 {
+		lost = append(lost, fmt.Sprintf("deleted %d", r.Deleted))
+	}
+	if len(lost) > 0 {
+		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values")
+		remedies = append(remedies, "the cluster wins over what a loader writes at its start, so write settings after /fitz?map="+mapName+" answers 200, or use 'mapgossip put'")
+	}
+	if r.Added > 0 {
+		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster")
+		remedies = append(remedies, "an old image or file can bring back keys that the cluster deleted long ago, so check the added keys, and empty the map before a host joins")
+	}
+	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ")
+	if r.Example != "" {
+		evidence += " (for example, key " + r.Example + ")"
+	}
+	return Finding{Map: mapName, Kind: notice, Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
+}

@@ -1,0 +1,62 @@
+package finding
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/node/status"
+)
+
+// onlyNotice returns the one line of advice for a healthy member with the map m, and checks that
+// the line is a notice and changes no verdict.
+func onlyNotice(t *testing.T, m status.MapStatus) string {
+	t.Helper()
+	m.Name, m.Bound = "limits", true
+	s := status.Status{Ready: true, Healthy: true, InSync: true, Encrypted: true, Maps: []status.MapStatus{m}}
+	advice := Advice(s, now)
+	if len(advice) != 1 || !slices.Equal(Notices(s), advice) {
+		t.Fatalf("the advice is %q and the notices are %q, want the same single line", advice, Notices(s))
+	}
+	if severe := OfStatus(s, now).With(^Severity(0)); len(severe) > 0 {
+		t.Errorf("a notice has a severity: %+v", severe)
+	}
+	return advice[0]
+}
+
+// TestFirstReadNamesOnlyWhatHappened checks that each count comes with its own remedy, and that a
+// count of zero is left out.
+func TestFirstReadNamesOnlyWhatHappened(t *testing.T) {
+	const loader, image = "/fitz?map=limits", "empty the map before a host joins"
+	for _, test := range []struct {
+		read      status.FirstRead
+		want, not []string
+	}{
+		{status.FirstRead{Replaced: 1, Example: "7"}, []string{"replaced 1 of this host's values", "key 7", loader}, []string{"deleted", "added", image}},
+		{status.FirstRead{Deleted: 2}, []string{"deleted 2 of this host's values", loader}, []string{"replaced", "example", image}},
+		{status.FirstRead{Added: 20, Example: "192.0.2.1"}, []string{"added 20 keys", "key 192.0.2.1", image}, []string{"replaced", loader}},
+		{status.FirstRead{Replaced: 3, Deleted: 2, Added: 1}, []string{"replaced 3 and deleted 2 of", "added 1 key ", loader, image}, nil},
+	} {
+		test.read.At = now
+		line := onlyNotice(t, status.MapStatus{FirstRead: &test.read})
+		for _, text := range append(test.want, "map limits: ", "2026-01-01T12:00:00Z") {
+			if !strings.Contains(line, text) {
+				t.Errorf("%q is missing in: %s", text, line)
+			}
+		}
+		for _, text := range test.not {
+			if strings.Contains(line, text) {
+				t.Errorf("%q is in: %s", text, line)
+			}
+		}
+	}
+}
+
+// TestNoticeDoesNotExplainWaiting checks that a notice does not displace the advice for a member
+// that is not in sync.
+func TestNoticeDoesNotExplainWaiting(t *testing.T) {
+	s := status.Status{Ready: true, Encrypted: true, Maps: []status.MapStatus{{Name: "limits", Bound: true, FirstRead: &status.FirstRead{Added: 1}}}}
+	if advice := Advice(s, now); len(advice) != 2 || !strings.HasPrefix(advice[0], "nothing yet") {
+		t.Errorf("the advice is %q", advice)
+	}
+}
