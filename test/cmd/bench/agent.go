@@ -47,7 +47,7 @@ type AgentArgs struct {
 	Keyring      [][]byte
 }
 
-// installed adds what the README's recipe sets: a keyring, and a state directory below folder.
+// installed adds what the guides set: a keyring, and a state directory below folder.
 func (a AgentArgs) installed(folder string) AgentArgs {
 	a.StateDir, a.Keyring = filepath.Join(folder, a.Node), [][]byte{make([]byte, 32)}
 	return a

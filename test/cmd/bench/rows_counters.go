@@ -160,7 +160,7 @@ type countingHost struct {
 	agent    *exec.Cmd
 }
 
-// start starts an agent as the README does: with state, a keyring and the default scans. The caller
+// start starts an agent as the guides do: with state, a keyring and the default scans. The caller
 // calls close, even after an error.
 func (h *countingHost) start(program, folder, address string, clients uint32) (err error) {
 	if h.counters, err = ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 2 * clients}); err != nil {

@@ -89,7 +89,7 @@ func rollOut(start func(i int) (int, error), formed func(i int) bool) (c rollout
 	return c, nil
 }
 
-// rollOutAgents starts agents as the README does: with state, a keyring and the default scans.
+// rollOutAgents starts agents as the guides do: with state, a keyring and the default scans.
 func rollOutAgents() (_ rolloutCost, err error) {
 	states, err := os.MkdirTemp("", "mapgossip-bench-")
 	if err != nil {

@@ -4,7 +4,7 @@
 //	make soak-everyday          # by scan, on this machine
 //	make soak-everyday HOOKS=1  # with hooks, in a guest
 //
-// The agents have a state directory and a keyring, as in the README, and otherwise the default
+// The agents have a state directory and a keyring, as in the guides, and otherwise the default
 // settings. Only the kernel maps and exit codes decide a test: it believes no report of an agent.
 //
 // Start with the table in table_test.go. A fix of a wrong result adds a program to a row there, or

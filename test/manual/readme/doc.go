@@ -2,5 +2,5 @@
 //
 //	make test-readme
 //
-// The console block is the output of make cluster. The sh blocks are the steps for three hosts.
+// The console block is the output of make cluster. The sh blocks run three agents on one machine.
 package readme

@@ -106,10 +106,34 @@ func TestReadmeInstall(t *testing.T) {
 	run(t, dir+"/usr/local/bin/mapgossip", "version")
 }
 
+func TestReadmeThreeAgents(t *testing.T) {
+	wantHooks(t, 3)
+	t.Log(run(t, "test/manual/readme/testdata/agents.sh", append([]string{"bin/mapgossip"}, blocks(t, "sh", 3)...)...))
+}
+
+// TestReadmeThreeHosts follows the first steps of the guide to which the README sends real hosts,
+// with a third host that no seed names. Package blocklist runs the whole guide, but only in the soak.
 func TestReadmeThreeHosts(t *testing.T) {
 	if _, err := exec.LookPath("xdp-filter"); err != nil {
 		need.Skip(t, "needs xdp-filter, of the package xdp-tools")
 	}
+	guide, err := os.ReadFile(root + "/docs/blocklist.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"bin/mapgossip"}
+	for _, pattern := range []string{
+		"`(\\(umask .*?)`",
+		"(?s)```yaml\n(.*?)```",
+		"(?m)^ExecStart=/usr/sbin/(xdp-filter .*)",
+		"(?m)^lb-1# (mapgossip put .*)",
+	} {
+		found := regexp.MustCompile(pattern).FindSubmatch(guide)
+		if found == nil {
+			t.Fatalf("docs/blocklist.md has nothing like %s", pattern)
+		}
+		args = append(args, string(found[1]))
+	}
 	wantHooks(t, 3)
-	t.Log(run(t, "test/manual/readme/testdata/steps.sh", append([]string{"bin/mapgossip"}, blocks(t, "sh", 3)...)...))
+	t.Log(run(t, "test/manual/readme/testdata/steps.sh", args...))
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# steps.sh MAPGOSSIP KEY START WRITE pastes the README's three blocks into three hosts. It runs in the repository's root.
+# steps.sh MAPGOSSIP KEYGEN CONFIG LOAD PUT sets up three hosts with these parts of docs/blocklist.md.
+# It runs in the repository's root.
 . examples/cluster/hosts.sh
 hosts=(lb-1 lb-2 lb-3)
 
@@ -20,14 +21,18 @@ done
 on lb-1 "$2"
 for host in lb-2 lb-3; do cp -p /run/lb-1/mapgossip/keyring /run/$host/mapgossip; done
 
-for host in "${hosts[@]}"; do on "$host" "$3"; done
+for host in "${hosts[@]}"; do
+	echo "$3" >"/run/$host/mapgossip/agent.yaml"
+	on "$host" "$4; systemctl enable --now mapgossip"
+done
 
-on lb-3 "$4" | tee /run/answer
+on lb-3 "mapgossip status --members 3 --wait 10m" | tee /run/answer
 if grep -q 'what to do' /run/answer; then
 	echo "status has a complaint" >&2
 	exit 1
 fi
+on lb-3 "$5"
 for host in "${hosts[@]}"; do
-	on "$host" "xdp-filter status | grep -wF 203.0.113.7"
-	on "$host" "mapgossip dump filter_ipv4 | grep -wF 203.0.113.7"
+	on "$host" "xdp-filter status | grep -wF 203.0.113.5"
+	on "$host" "mapgossip dump filter_ipv4 | grep -wF 203.0.113.5"
 done
