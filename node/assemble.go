@@ -34,14 +34,15 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
 		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding)}
-	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, view: view, boot: n.kernel.Boot, self: c.Node}
+	dropped := &droppedMaps{clock: n.clock, maps: n.maps, keep: c.ForgetAfter, byName: make(map[string]droppedMap)}
+	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, dropped: dropped, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
 		Capture: n.capture, FixedInterval: c.ScanInterval != 0, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
 	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
-		opener: opener, patterns: n.patterns, disk: n.disk, capture: n.capture, scanner: n.scanner,
+		opener: opener, patterns: n.patterns, dropped: dropped, disk: n.disk, capture: n.capture, scanner: n.scanner,
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}

@@ -37,6 +37,7 @@ type binder struct {
 	kernel   mapwatch.Kernel
 	opener   *hostmap.Opener
 	patterns *matcher
+	dropped  *droppedMaps
 	disk     metaWriter
 	capture  interface {
 		Reopening() bool
@@ -143,6 +144,7 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 	}
 	now := bd.clock.time().UnixNano()
 	b.State.Stamps.SetImportTime(crdt.Found(now))
+	b.State.FirstRead.Begin(now)
 	b.State.Conns.Stale.SetPinned(hostmap.PinnedAt(kernel))
 	bd.maps.add(b)
 	bd.addCounts(b, b.Translation().Numbers())
@@ -343,6 +345,7 @@ func (bd *binder) rebind(b *binding) {
 	b.State.Capacity.SetSize(b.Shape)
 	b.State.Conns.Stale.SetPinned(hostmap.PinnedAt(b.Kernel))
 	b.State.Rebind(importTime)
+	b.State.FirstRead.Begin(bd.clock.wall(now))
 }
 
 // ignoreAll is the value of capture.validFrom that discards all captured changes of a map.
@@ -372,7 +375,7 @@ func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	for _, f := range bd.on.Imported {
 		f(m)
 	}
-	if bd.maps.imported {
+	if bd.maps.imported || len(b.State.FirstRead.Pending()) > 0 {
 		bd.disk.writeMeta()
 	}
 	entries, _ := b.State.Store.Len()

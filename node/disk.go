@@ -39,6 +39,7 @@ type stateDir struct {
 	log     *slog.Logger
 	clock   *clocks
 	maps    *table
+	dropped *droppedMaps
 	cluster *gossip.Cluster
 	view    *host.View
 	boot    func() string // the kernel's boot ID
@@ -124,8 +125,13 @@ func (d *stateDir) snapshotDue(now time.Time) bool {
 
 // copyAll is the disk.Source of a snapshot. It copies some entries in each iteration, and does not run on the event loop.
 func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) bool {
-	var all []*binding
-	var slots []crdt.Slot
+	type source struct {
+		entries  string
+		store    *crdt.Store
+		slots    crdt.Slot
+		standing func(crdt.Slot, crdt.Entry) reconcile.Standing
+	}
+	var all []source
 	var parked []mapMeta
 	var saved *state.Saved
 	if d.loop.Call(ctx, func() {
@@ -133,17 +139,23 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 		d.appendMeta()
 		d.dir.Post()
 		for b := range d.maps.stores() {
-			all, slots = append(all, b), append(slots, b.State.Store.Slots())
+			all = append(all, source{b.entries, b.State.Store, b.State.Store.Slots(), b.standing})
+		}
+		for name, m := range d.dropped.byName {
+			_, isParked := d.rollout.parked[name]
+			if b := d.maps.byName[name]; !isParked && (b == nil || b.entries != m.Entries) { // Otherwise the entries are copied anyway.
+				all = append(all, source{m.Entries, m.store, m.store.Slots(), func(crdt.Slot, crdt.Entry) reconcile.Standing { return reconcile.Standing{} }})
+			}
 		}
 	}) != nil {
 		return false
 	}
-	for i, b := range all {
-		for from := crdt.Slot(0); from < slots[i]; from += snapshotSlots {
+	for _, s := range all {
+		for from := crdt.Slot(0); from < s.slots; from += snapshotSlots {
 			if d.loop.Call(ctx, func() {
-				for slot := from; slot < min(from+snapshotSlots, slots[i]); slot++ {
-					if e, known := b.State.Store.At(slot); known {
-						d.write(part.Add, b.entries, e, b.standing(slot, e))
+				for slot := from; slot < min(from+snapshotSlots, s.slots); slot++ {
+					if e, known := s.store.At(slot); known {
+						d.write(part.Add, s.entries, e, s.standing(slot, e))
 					}
 				}
 			}) != nil {
@@ -242,7 +254,7 @@ func (d *stateDir) appendMeta() {
 	}
 	boot := d.boot()
 	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), NamesAt: d.maps.namesAt, Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
-	kept.Rollout = d.rollout.savedRollout
+	kept.Rollout, kept.Dropped = d.rollout.savedRollout, d.dropped.byName
 	maps.Copy(kept.Maps, d.rollout.parked)
 	for b := range d.maps.stores() {
 		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, option.CountsSuffix)); wanted { // else it is leaving for good
@@ -279,6 +291,7 @@ func (b *binding) meta(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Provenance: b.counts.provenance(), Standby: b.State.Standby.From(),
+		Unstamped:   b.State.FirstRead.Pending(),
 		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
@@ -334,6 +347,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 	}
 	with.expect(kept.Maps)
 	d.reviseOutdated(kept.Maps)
+	d.dropped.resume(kept, saved)
 	d.rollout.resume(kept, saved, d.maps)
 	d.rollout.review(d.maps, func(string) bool { return false }, d.log)
 	for _, c := range d.maps.counts {
@@ -401,6 +415,9 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		}
 	}
 	b.State.EndRestore()
+	if !d.dir.OpenedBehind() {
+		b.State.FirstRead.Resume(was.Unstamped)
+	}
 	if pinned && b.State.ExpectReplay(d.clock.openedAt) {
 		d.replays = true
 	}

@@ -35,6 +35,8 @@ type stateMeta struct {
 	NamesAt int64        `json:"names_at,omitempty"`
 	Roles   roles        `json:"roles,omitzero"`
 	Rollout savedRollout `json:"rollout,omitzero"`
+	// Dropped has the maps that were taken out of the configuration, by name.
+	Dropped map[string]droppedMap `json:"dropped,omitempty"`
 	// Members has the node IDs to which the packed watermarks (mapMeta.Marks) refer by index.
 	Members []string `json:"members,omitempty"`
 }
@@ -58,6 +60,9 @@ type mapMeta struct {
 
 	// Provenance says where the counters' numbers come from, until all elements have been judged.
 	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
+
+	// Unstamped has the times of the new keys that wait for the fill, see reconcile.FirstRead.
+	Unstamped []crdt.Timestamp `json:"unstamped,omitempty"`
 
 	// Tables has the lookup tables by which row numbers in the kernel map were translated.
 	Tables []hostmap.SavedTable `json:"tables,omitempty"`

@@ -16,6 +16,10 @@ func (n *Node) features() []feature.Feature {
 	n.undeclared = &undeclaredCounters{log: n.log, self: n.config.Node, newSampler: n.sampling.newSampler}
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.Mode}
+	n.firstReads = &firstReads{host: host, shared: func(name string) bool {
+		living, _ := n.cluster.Taking(name)
+		return len(living) > 0
+	}}
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
 	n.handover = &handover{n: n}
 	n.lifetime = lifetime.New(host, lifetime.Config{
@@ -54,8 +58,10 @@ func (n *Node) features() []feature.Feature {
 			on.Maintain.Add(retryRefused)
 			on.Maintain.Add(n.health.survey)
 			on.Tick.Add(n.grace.endFinished)
+			on.Tick.Add(func(int64) { n.binder.dropped.expire() })
 		}),
 		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
+		n.firstReads,
 		n.lifetime.Preexisting,
 		n.lists,
 		feature.Func(func(on *feature.Hooks) { on.Maintain.Add(n.capture.attributeMisses) }),

@@ -84,6 +84,7 @@ type Node struct {
 	undeclared *undeclaredCounters
 	auditor    *auditor
 	lists      *listWarnings
+	firstReads *firstReads
 	followers  *followers
 	handover   *handover
 

@@ -138,6 +138,11 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	}
 	bd.maps.configured, bd.maps.local = maps, slices.Clone(c.Local)
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
+	for _, b := range bd.maps.all {
+		if _, wanted := bd.maps.target(b.Name); !wanted {
+			bd.dropped.add(b)
+		}
+	}
 	bd.noteUnloaded()
 	for _, f := range bd.on.Reloaded {
 		f(ctx)
@@ -386,6 +391,7 @@ func (bd *binder) addLate(c option.Parsed, m hostmap.Map) *binding {
 	b := bd.addMap(c, m.Shape(), m)
 	b.announcement = unannounced
 	bd.succeed(b)
+	bd.dropped.recall(b)
 	bd.capture.outdate()
 	bd.assignRole(b)
 	return b

@@ -105,6 +105,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	}
 	s.UndoingFor = b.State.Conns.Undone.Owner(n.clock.now())
 	s.Purged, s.MissesRenewals = n.lists.maps[&b.Map].purged, n.lists.maps[&b.Map].missesRenewals
+	s.FirstRead = n.firstReads.shown[&b.Map]
 	s.CounterFell = b.counts.hasFallen(n.clock.now())
 	if d := b.DeclaredKey(); d.Implied {
 		s.ProfileKey = d.Kind

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"time"
@@ -108,6 +109,14 @@ func (p *printer) absent(key []byte) Entry {
 		e.KeyText = keytext.Format(p.key, key)
 	}
 	return e
+}
+
+// KeyText returns a key of the store as people read it, or in hex if the map has no types.
+func KeyText(kernel hostmap.Map, declared keytext.Declaration, key []byte) string {
+	p := printer{declared: declared}
+	p.use(kernel)
+	e := p.absent(key)
+	return cmp.Or(e.KeyAs, e.KeyText, e.Key)
 }
 
 func (p *printer) entry(c reconcile.Copy) Entry {

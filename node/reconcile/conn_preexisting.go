@@ -204,6 +204,9 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	if !isPreexisting(cur.Version) && !isPreexisting(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
+	if m.FirstRead.ignores(cur, e, from) {
+		return true
+	}
 	here := f.defends(slot, cur)
 	if f.isOwnCopy(slot, cur) && m.options.movesTimers() {
 		f.yieldCopy(cur, e, now)
@@ -514,11 +517,16 @@ func (f *Preexisting) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.
 // importElement makes an entry with a pre-existing version for an element whose age is unknown.
 func (f *Preexisting) importElement(key []byte, kernel Content) {
 	m := f.m
-	// The only error is a wrong size, which cannot happen here.
-	slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: f.versionOf(key)})
+	v, unchanged := m.FirstRead.remembered(key, kernel)
+	if !unchanged {
+		v = f.versionOf(key)
+	}
+	e := crdt.Entry{Key: key, Value: kernel.Value, Version: v}
+	slot, won, _ := m.Store.Merge(e) // The only error is a wrong size, which cannot happen here.
 	if !won {
 		return
 	}
+	m.FirstRead.imported(slot, e)
 	f.imported = true
 	m.Conns.Stale.had(slot, f.watched)
 	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)

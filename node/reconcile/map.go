@@ -22,6 +22,7 @@ type Map struct {
 	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
 	List      List        // detects mass deletes and other dangers to a blocklist
+	FirstRead FirstRead   // what becomes of the elements that a loader has written
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes
 	Counters  Counters
@@ -81,7 +82,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Numbers = Numbers{m: m}
+	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
 	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}

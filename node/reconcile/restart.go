@@ -185,7 +185,7 @@ func (m *Map) EndRestore() {
 // Imported notes that the first scan of the kernel map is over.
 func (m *Map) Imported() {
 	m.Conns.importEnding()
-	m.restored = nil
+	m.restored, m.FirstRead.earlier = nil, nil
 	m.LRU.imported()
 	m.Conns.imported()
 }

@@ -98,6 +98,9 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		if known && s.Extra() && m.options.ages() { // The change may also be a use.
 			m.Rechecks.postpone(slot)
 		}
+		if importing && known && !m.restored.stayed() {
+			m.FirstRead.saw(slot, kernel)
+		}
 		k := m.scanFacts(kernel, slot, known, importing)
 		switch decide(k) {
 		case verdictInSync:

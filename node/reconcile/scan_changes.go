@@ -154,8 +154,9 @@ func (s *Scan) ignoresTimes(m *Map, slot crdt.Slot, kernel Content) bool {
 	return m.Values.steady != nil && m.Values.equalBy(m.Values.steady, kernel, contentOf(e))
 }
 
-// freeing keeps the key of a recheck whose slot the store is about to reuse.
+// freeing keeps what a recheck and the first read need of a slot that the store is about to reuse.
 func (m *Map) freeing(slot crdt.Slot) {
+	m.FirstRead.judge(slot)
 	if r := &m.Rechecks; r.touched.has(slot) || r.listing.has(slot) {
 		e, _ := m.Store.At(slot)
 		r.touchKey(e.Key)

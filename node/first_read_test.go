@@ -1,0 +1,201 @@
+package node_test
+
+import (
+	"encoding/hex"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/node/status"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+const (
+	tombstoneAge = 10 * time.Second
+	forgetAfter  = 2 * time.Minute
+	// The members have collected the tombstones of a delete after pastTombstones, and those that
+	// wait for a dead member after overnight.
+	pastTombstones = 8 * tombstoneAge
+	overnight      = forgetAfter + pastTombstones
+)
+
+// threeHosts starts three hosts that hold the keys 1 and 2.
+func threeHosts(t *testing.T, mode func(*node.Config)) (r *nodetest.Rig, a, b, c *nodetest.Host) {
+	r = nodetest.New(t, 1, nodetest.LAN)
+	a, b, c = r.PrepareHost(0), r.PrepareHost(1), r.PrepareHost(2)
+	for _, h := range []*nodetest.Host{a, b, c} {
+		mode(&h.Config)
+		h.Config.TombstoneMinAge, h.Config.ForgetAfter, h.Config.SyncInterval = tombstoneAge, forgetAfter, 5*time.Second
+		h.Up()
+	}
+	nodetest.Until(t, "all are in sync", nodetest.AllGreen(t, a, b, c))
+	a.Write(t, 1, 10)
+	a.Write(t, 2, 20)
+	r.Converge(t, time.Minute)
+	nodetest.Pass(20 * time.Second)
+	return r, a, b, c
+}
+
+// runLoader gives a host a new kernel map with these elements.
+func runLoader(t *testing.T, h *nodetest.Host, elements map[int]int) {
+	h.ReplaceMap(mapwatch.Shape{})
+	for key, value := range elements {
+		h.Write(t, key, value)
+	}
+}
+
+func wantEverywhere(t *testing.T, want map[int]int, hosts ...*nodetest.Host) {
+	t.Helper()
+	nodetest.Pass(20 * time.Second)
+	for _, h := range hosts {
+		h.WantContent(t, want)
+	}
+}
+
+// The other members have stopped waiting for the host, so they take its pre-existing elements for
+// deleted. Its state knows better.
+func TestLoadersNewKeySurvivesLongAbsence(t *testing.T) {
+	t.Parallel()
+	boots := map[string]func(*testing.T, *nodetest.Rig, *nodetest.Host){
+		"loader first": func(t *testing.T, _ *nodetest.Rig, c *nodetest.Host) {
+			runLoader(t, c, map[int]int{1: 10, 2: 20, 3: 30, 4: 41})
+			c.Up()
+		},
+		"restart before the fill": func(t *testing.T, r *nodetest.Rig, c *nodetest.Host) {
+			runLoader(t, c, map[int]int{1: 10, 2: 20, 3: 30, 4: 41})
+			r.Net.Partition(r.Addrs(0, 1), []string{c.Addr})
+			c.Up()
+			nodetest.Pass(2 * time.Second)
+			c.Down(true)
+			r.Net.Heal()
+			nodetest.Pass(2 * time.Second)
+			c.Up()
+		},
+	}
+	for name, boot := range boots {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				r, a, b, c := threeHosts(t, mode)
+				c.Down(true)
+				a.RemoveKeys(t, 2, 3)
+				a.Write(t, 4, 40)
+				nodetest.Pass(overnight)
+				boot(t, r, c)
+				wantEverywhere(t, map[int]int{1: 10, 3: 30, 4: 40}, a, b, c)
+			})
+		})
+	}
+}
+
+func TestTombstoneWinsOverLoadersKey(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r, a, b, c := threeHosts(t, mode)
+		c.Down(true)
+		a.Write(t, 3, 30)
+		nodetest.Pass(10 * time.Second)
+		a.RemoveKeys(t, 3, 4)
+		r.Converge(t, time.Minute)
+		runLoader(t, c, map[int]int{3: 30})
+		c.Up()
+		wantEverywhere(t, map[int]int{1: 10, 2: 20}, a, b, c)
+	})
+}
+
+// wantFirstRead checks the counts that a host reports, and that the report changes no verdict.
+func wantFirstRead(t *testing.T, h *nodetest.Host, want status.FirstRead) {
+	t.Helper()
+	nodetest.Until(t, "the host is in sync", nodetest.AllGreen(t, h))
+	nodetest.Pass(10 * time.Second)
+	var got status.FirstRead
+	if r := h.MapStatus(t).FirstRead; r != nil {
+		got = *r
+		got.At = time.Time{}
+	}
+	if got != want || !nodetest.Green(t, h) {
+		t.Errorf("%s reports %+v, want %+v and no fault", h.Name, got, want)
+	}
+}
+
+func hexKey(key int) string { return hex.EncodeToString(nodetest.Number(key)) }
+
+func TestFirstReadIsReported(t *testing.T) {
+	t.Parallel()
+	// Each start gives a host these elements, in a cluster that has the keys 1 and 2.
+	starts := map[string]func(*testing.T, *nodetest.Host, map[int]int){
+		"new map": runLoader,
+		"reboot": func(t *testing.T, h *nodetest.Host, elements map[int]int) {
+			h.Down(false)
+			runLoader(t, h, elements)
+			h.Up()
+		},
+		"lost disk": func(t *testing.T, h *nodetest.Host, elements map[int]int) {
+			h.Down(false)
+			h.Disk = fakefs.New()
+			runLoader(t, h, elements)
+			h.Up()
+		},
+	}
+	for name, start := range starts {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				_, a, _, c := threeHosts(t, mode)
+				start(t, c, map[int]int{1: 11, 2: 20, 3: 30, 4: 40})
+				wantFirstRead(t, c, status.FirstRead{Replaced: 1, Added: 2, Example: hexKey(1)})
+				start(t, c, nil)
+				wantFirstRead(t, c, status.FirstRead{})
+				start(t, c, map[int]int{1: 10, 2: 20, 3: 30, 4: 40})
+				wantFirstRead(t, c, status.FirstRead{})
+				c.RemoveKeys(t, 2, 3)
+				nodetest.Until(t, "the delete has arrived", func() bool { return a.At(2) < 0 })
+				start(t, c, map[int]int{2: 20})
+				wantFirstRead(t, c, status.FirstRead{Deleted: 1, Example: hexKey(2)})
+				wantFirstRead(t, a, status.FirstRead{})
+			})
+		})
+	}
+}
+
+// The report compares the loader's values with the cluster's, and not with an outdated state.
+func TestFirstReadIsJudgedAfterFill(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r, a, _, c := threeHosts(t, mode)
+		c.Down(false)
+		a.Write(t, 1, 11)
+		a.Write(t, 2, 21)
+		r.Converge(t, time.Minute)
+		runLoader(t, c, map[int]int{1: 11, 2: 20})
+		c.Up()
+		wantFirstRead(t, c, status.FirstRead{Replaced: 1, Example: hexKey(2)})
+	})
+}
+
+func TestFirstReadReportEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)
+		h.Write(t, 1, 10)
+		h.Up()
+		wantFirstRead(t, h, status.FirstRead{}) // A founder adds nothing to a running cluster.
+		runLoader(t, h, map[int]int{1: 11, 2: 20})
+		wantFirstRead(t, h, status.FirstRead{Replaced: 1, Example: hexKey(1)})
+		nodetest.Pass(time.Hour)
+		wantFirstRead(t, h, status.FirstRead{})
+	})
+}
+
+func TestFirstReadOfConnectionsIsNotReported(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		_, _, _, c := threeHosts(t, func(c *node.Config) {
+			mode(c)
+			c.Maps[0].Deletes = node.DeletesNewest
+		})
+		runLoader(t, c, map[int]int{1: 11, 3: 30})
+		wantFirstRead(t, c, status.FirstRead{})
+	})
+}

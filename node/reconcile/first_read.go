@@ -1,0 +1,180 @@
+package reconcile
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// The first read of a kernel map finds elements of unknown age, such as those that a loader has
+// written. The cluster's entries win over them, and their other keys are added to the cluster.
+//
+// A member that was absent for long may hold keys that the cluster has deleted and forgotten, so
+// other members answer its pre-existing elements with tombstones (Map.Receive). That is a guess. A
+// member with a complete state knows better: each element that it has ever replicated has its old
+// version, so any other key is new. It ignores those answers, and stamps the new keys once the map is
+// filled. An earlier stamp could win over an entry or a tombstone that has not arrived yet.
+//
+// None of this applies to tables of connections, see conn_preexisting.go.
+
+// stampLimit is how many new keys one call of FirstRead.StampNew stamps at most.
+const stampLimit = 64 << 10
+
+// FirstRead follows the elements of unknown age from the first read of a kernel map until the map is
+// filled.
+type FirstRead struct {
+	m       *Map
+	began   int64         // The agent opened the kernel map at this wall time.
+	read    []fingerprint // read has the content of each slot's element, or 0, until Conclude.
+	outcome Outcome
+
+	complete bool             // The store or earlier knows each key that this member has replicated.
+	earlier  *crdt.Store      // See Remember.
+	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
+	next     crdt.Slot        // StampNew continues at this slot.
+}
+
+// Outcome is what the first read of a kernel map has done.
+type Outcome struct {
+	Replaced, Deleted int    // The cluster's entries have replaced or deleted this many elements.
+	Added             int    // The cluster did not know this many keys.
+	Lost, New         []byte // These are the keys of one replaced or deleted element, and of one added element.
+}
+
+func (f *FirstRead) applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
+
+// Begin notes that the agent has opened a kernel map at the given wall time.
+func (f *FirstRead) Begin(wall int64) { f.began, f.read, f.outcome = wall, nil, Outcome{} }
+
+// Began returns the argument of Begin.
+func (f *FirstRead) Began() int64 { return f.began }
+
+// Resume notes that the store has the complete state of an earlier run. pending is that run's Pending.
+func (f *FirstRead) Resume(pending []crdt.Timestamp) { f.complete, f.pending = true, pending }
+
+// Pending returns what the next run must know about the new keys that are not stamped yet.
+func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
+
+// Remember gives the first read the store that the map had when it was last replicated. An element that
+// has not changed since gets its old version, so that the cluster can tell whether it was deleted
+// meanwhile. No other entry is taken over: programs and operators were free to change the kernel map.
+func (f *FirstRead) Remember(earlier *crdt.Store) {
+	if f.applies() {
+		f.complete, f.earlier = true, earlier
+	}
+}
+
+// remembered returns the version that an unchanged element had, see Remember.
+func (f *FirstRead) remembered(key []byte, kernel Content) (crdt.Version, bool) {
+	if f.earlier == nil {
+		return crdt.Version{}, false
+	}
+	e, known := f.earlier.Get(key)
+	return e.Version, known && f.m.Values.Same(kernel, contentOf(e))
+}
+
+// saw notes an element of unknown age whose key has the given slot. The zeros of an array are no
+// element that anybody has written.
+func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
+	if !f.applies() || f.m.array && !slices.ContainsFunc(kernel.Value, func(b byte) bool { return b != 0 }) {
+		return
+	}
+	if missing := int(slot) + 1 - len(f.read); missing > 0 {
+		f.read = append(f.read, make([]fingerprint, missing)...)
+	}
+	f.read[slot] = f.m.Values.fingerprint(kernel)
+}
+
+// imported is saw for an element that has just become the entry e.
+func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
+	if !f.applies() {
+		return
+	}
+	f.saw(slot, contentOf(e))
+	switch t := f.m.Stamps.importTime; {
+	case t.Wall != 0: // The map was filled before it got this kernel map.
+		f.countAdded(e)
+	case f.complete && e.Version.Time == t && !slices.Contains(f.pending, t):
+		f.pending = append(f.pending, t)
+	}
+}
+
+// isNew reports whether e is a new key that waits for its stamp.
+func (f *FirstRead) isNew(e crdt.Entry) bool {
+	return e.Version.Member == f.m.member && !e.Deleted && slices.Contains(f.pending, e.Version.Time)
+}
+
+// ignores reports whether e is another member's guess that the new key cur was deleted.
+func (f *FirstRead) ignores(cur, e crdt.Entry, from string) bool {
+	return e.Deleted && e.Version == cur.Version && from != "" && f.isNew(cur)
+}
+
+// Open reports whether Conclude or StampNew has work to do.
+func (f *FirstRead) Open() bool { return len(f.read)+len(f.pending) > 0 }
+
+// Conclude returns what the first read has done, once. Call it when the map is filled and no dispute
+// is open, and before StampNew. It reads each entry whose element the first read has found.
+func (f *FirstRead) Conclude() Outcome {
+	for slot := range crdt.Slot(len(f.read)) {
+		f.judge(slot)
+	}
+	outcome := f.outcome
+	f.read, f.outcome = nil, Outcome{}
+	return outcome
+}
+
+// judge counts what has become of the element that the first read has found in a slot, if any. It
+// must run before the store reuses the slot.
+func (f *FirstRead) judge(slot crdt.Slot) {
+	if int(slot) >= len(f.read) || f.read[slot] == 0 {
+		return
+	}
+	m, read := f.m, f.read[slot]
+	f.read[slot] = 0
+	switch e, known := m.Store.At(slot); {
+	case !known || Dropped(e):
+	case e.Version.Time.Wall >= f.began: // A later write is ordinary replication.
+	case e.Version == m.Conns.Preexisting.version() && !e.Deleted:
+		f.countAdded(e)
+	case m.options.SendOnly || m.Values.fingerprint(contentOf(e)) == read:
+	default:
+		if e.Deleted {
+			f.outcome.Deleted++
+		} else {
+			f.outcome.Replaced++
+		}
+		if f.outcome.Lost == nil {
+			f.outcome.Lost = bytes.Clone(e.Key)
+		}
+	}
+}
+
+// countAdded counts a key that the cluster did not know, unless this member has founded the cluster.
+// Origins are whole seconds, so members that start together are all founders. An array has all of its
+// keys on each host.
+func (f *FirstRead) countAdded(e crdt.Entry) {
+	if origin := f.m.Store.Progress().Report().Origin; f.m.array || f.began-origin < int64(time.Second) {
+		return
+	}
+	if f.outcome.Added++; f.outcome.New == nil {
+		f.outcome.New = bytes.Clone(e.Key)
+	}
+}
+
+// StampNew gives new keys a version of the present wall time, some ten thousand in each call. Call it
+// after Conclude, for as long as Open is true.
+func (f *FirstRead) StampNew(wall, now int64) {
+	m := f.m
+	for stamped := 0; len(f.pending) > 0 && f.next < m.Store.Slots(); f.next++ {
+		if stamped == stampLimit {
+			return
+		}
+		if e, known := m.Store.At(f.next); known && f.isNew(e) {
+			m.Conns.Preexisting.publish(e, m.Stamps.version(wall, crdt.Timestamp{}), now)
+			stamped++
+		}
+	}
+	f.pending, f.next = nil, 0
+}
