@@ -105,6 +105,8 @@ type savedIdentity struct {
 	Past    []byte        `json:"past,omitempty"`    // see savedPast
 	Filled  bool          `json:"filled,omitempty"`  // see localMaps.filledBefore
 	Last    bool          `json:"last,omitempty"`    // see isLastLocked
+
+	Stopped map[string]stoppedMember `json:"stopped,omitempty"` // see members.stopped
 }
 
 // load takes what Identity returned in an earlier run, if there was one. It returns
@@ -139,7 +141,7 @@ func (c *Cluster) Identity() []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := savedIdentity{ID: c.identity.ID, Stage: c.identity.Stage, New: c.identity.isNew, Former: c.identity.former,
-		Nodes: make(map[string]string), Members: c.members.saved(c.roster.listingsLocked()), Past: c.members.savedPast()}
+		Nodes: make(map[string]string), Members: c.members.saved(c.roster.listingsLocked()), Past: c.members.savedPast(), Stopped: c.members.stopped}
 	s.Filled = c.maps.filledBefore || len(c.maps.all()) > 0 && c.maps.allFilled()
 	s.Last = c.readiness.isLastLocked()
 	for addr, l := range c.contacts.lost {

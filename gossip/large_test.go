@@ -305,3 +305,26 @@ func TestLargeClusterFillsDuringRollout(t *testing.T) {
 		}
 	})
 }
+
+// TestDeletionsTravelInSummaries: in a large cluster, every member learns of a change of one
+// member's options. A member that reports none, as earlier releases do, is left out.
+func TestDeletionsTravelInSummaries(t *testing.T) {
+	need.Long(t)
+	virtual(t, lan, func(t *testing.T, w *world) {
+		w.growTo(largeSize, func(int, *Config) {})
+		odd, reporting := w.members[1], w.members[1:]
+		for _, m := range reporting {
+			m.SetParts([]Part{{Map: "flows", Deletion: "usual"}})
+		}
+		for _, text := range []string{"other", "usual"} {
+			odd.SetParts([]Part{{Map: "flows", Deletion: text}})
+			time.Sleep(largeProofAge / 2)
+			for _, m := range w.members {
+				got := m.Deletions("flows")
+				if !slices.Contains(got[text], odd.cfg.Node) || len(got["usual"])+len(got["other"]) != len(reporting) || got[""] != nil {
+					t.Fatalf("after %q, %s knows %q", text, m.cfg.Node, got)
+				}
+			}
+		}
+	})
+}

@@ -27,6 +27,8 @@ import (
 // names it. If another member's roster still does, the next roster for that member corrects it
 // (roster.go). So the decision reaches all members that need it, and costs nothing afterwards.
 //
+// member_stopped.go keeps the name of a member that stopped in order.
+//
 // Only a member that left stops delaying the removal of tombstones (Cluster.Taking). A dead member
 // that was dropped from DNS may be rebooting, and would resurrect its last writes if their
 // tombstones were gone.

@@ -90,8 +90,7 @@ func (ls listings) oldestOmitted(l *listing) int64 {
 
 // followNamesLocked records which DNS answer lists each member, and marks dead members as removed once
 // DNS has dropped them. A name that has not resolved since this process started proves nothing.
-func (ro *roster) followNamesLocked() {
-	ls := ro.listingsLocked()
+func (ro *roster) followNamesLocked(ls listings) {
 	if len(ls.byAddr) == 0 {
 		return
 	}

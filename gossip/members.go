@@ -34,6 +34,8 @@ type members struct {
 	peak       int                // peak is the highest number of members that were alive at once.
 	retiring   bool               // The next Leave is for good, so other members will not expect this one back.
 	duplicates map[string]string  // duplicates says, by node ID, why the ID counts as used twice.
+
+	stopped map[string]stoppedMember // stopped has the members that stopped in order and are expected back, by node ID.
 }
 
 // living returns the node IDs that have a living member.

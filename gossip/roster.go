@@ -62,6 +62,26 @@ func (c *Cluster) FoundElsewhere(target string) bool {
 	return false
 }
 
+// Deletions returns the node IDs of the living members that share a map, this one included, by their
+// Part.Deletion. It omits the members that do not report one.
+func (c *Cluster) Deletions(mapName string) map[string][]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := c.maps.find(mapName)
+	if m == nil {
+		return nil
+	}
+	nodes := map[string][]string{c.maps.parts[mapName].Deletion: {c.cfg.Node}}
+	for _, r := range c.members.byName {
+		if r.peer != nil && r.shares(m) {
+			text := r.report.parts[mapName].Deletion
+			nodes[text] = append(nodes[text], r.Node)
+		}
+	}
+	delete(nodes, "")
+	return nodes
+}
+
 // rosterFor returns this member's wire.Roster for a member that awaits the dead members with the given checksum.
 func (ro *roster) rosterFor(p *peer, h wire.Holdings, awaited uint64) wire.Roster {
 	ro.mu.Lock()
@@ -139,6 +159,7 @@ func (ro *roster) restoreGoneLocked(identity []byte) {
 	_ = json.Unmarshal(identity, &s)   // empty: there was none
 	past, _ := wire.DecodePast(s.Past) // releases saved none
 	ro.members.past.add(past...)
+	ro.members.stopped = s.Stopped
 	ro.maps.filledBefore, ro.members.peak = s.Filled, min(len(s.Members), maxMembers)
 	ro.readiness.wasLast, ro.readiness.openedAt = s.Last && ro.cfg.Resumed, ro.cfg.Boot()
 	for _, m := range s.Members {
@@ -273,6 +294,7 @@ func (ro *roster) remove(node string) error {
 			ro.mu.logLater(ro.log.Info, "member removed: it is not expected back", "member", r.Node, "addr", r.addr, "boot_id", r.BootID)
 		}
 	}
+	delete(ro.members.stopped, node)
 	ro.contacts.dismiss(node)
 	ro.readiness.reviewLocked()
 	return nil
@@ -290,7 +312,9 @@ func (ro *roster) noteForGood(p *peer) {
 // reviewGoneLocked decides which members no longer count, and forgets them. It is called when members come
 // or go, after a lookup, and as time passes.
 func (ro *roster) reviewGoneLocked() {
-	ro.followNamesLocked()
+	ls := ro.listingsLocked()
+	ro.followNamesLocked(ls)
+	ro.members.reviewStopped(ls)
 	ro.members.forgetGone()
 	ro.forgetAddressesLocked()
 }

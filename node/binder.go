@@ -439,7 +439,7 @@ func (bd *binder) parts() (parts []gossip.Part) {
 			continue
 		}
 		b := bd.maps.byName[c.Name]
-		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
+		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)), Deletion: option.Deletion(c.MapOptions),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
 			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.staleBy != 0, Faulty: b != nil && bd.fault(b) != ""}
 		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.Kernel != nil {

@@ -60,12 +60,13 @@ func (n *Node) mapStatuses() (maps []MapStatus) {
 	return maps
 }
 
-// addCensus adds how many members have each map.
+// addCensus adds how many members have each map, and in which options they differ.
 func (n *Node) addCensus(maps []MapStatus) {
 	census := n.cluster.Census()
 	for i := range maps {
 		m := &maps[i]
 		m.Members, m.MembersAlive, m.Expected = census.Have[m.Name], census.Members, census.Expected[m.Name]
+		m.DifferingOptions = option.DeletionDifferences(n.cluster.Deletions(m.Name))
 		if census.Should[m.Name] < m.Expected {
 			m.Similar = inspect.SimilarMap(m.Name, census)
 		}
@@ -243,7 +244,7 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	s.Address, s.AddressFrom = n.Address()
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
 	s.Stateless = n.config.stateless()
-	s.Members, s.Network = n.Members(), n.cluster.Stats()
+	s.Members, s.Stopped, s.Network = n.Members(), n.cluster.Stopped(), n.cluster.Stats()
 	s.Within = age.Seconds()
 	inspect.MarkUnproven(s.Members, outdated)
 	inspect.MarkReloading(s.Members, facts.Reloading)

@@ -34,7 +34,9 @@ var newExports = []string{
 	"status.FirstRead.Example",
 	"status.FirstRead.Replaced",
 	"status.MapStatus.CounterFell",
+	"status.MapStatus.DifferingOptions",
 	"status.MapStatus.FirstRead",
+	"status.Status.Stopped",
 }
 
 // TestExports: programs can reach and import only the released names and newExports.

@@ -149,9 +149,9 @@ func (c *call) awaitMembers(ctx context.Context, name string) error {
 		printable(reflect.ValueOf(&others).Elem())
 		return fmt.Errorf("the write was made, but not confirmed within %s: %s. The agents keep trying to deliver it, and 'mapgossip status' has the remedy", api.Rounded(c.wait), phrase.Some(others))
 	}
-	var stopped []string
-	for _, m := range a.Value.Members {
-		if m.State == gossip.StateLeft {
+	stopped := a.Value.Stopped
+	for _, m := range a.Value.Members { // An agent before 0.7.0 names stopped members only here.
+		if m.State == gossip.StateLeft && !slices.Contains(stopped, m.Node) {
 			stopped = append(stopped, m.Node)
 		}
 	}

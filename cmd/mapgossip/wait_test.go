@@ -65,6 +65,20 @@ func TestWaitReadsOnceAndThenCompares(t *testing.T) {
 	}
 }
 
+// TestWaitNamesStoppedMembers: a write names each stopped member once, whether or not the status
+// still lists the member, and succeeds.
+func TestWaitNamesStoppedMembers(t *testing.T) {
+	n := new(waitedNode)
+	n.State = node.Status{Node: "self", Cluster: "test", Stopped: []string{"a", "b"},
+		Members: []node.Member{{Node: "self", Self: true, State: "alive"}, {Node: "b", State: "left"}, {Node: "c", State: "left"}}}
+	var stderr strings.Builder
+	c := &call{stderr: &stderr, wait: time.Minute}
+	c.agent.At = []api.Endpoint{{Network: "tcp", Address: agentAt(t, newMux(n))}}
+	if err := c.awaitMembers(t.Context(), "bans"); err != nil || !strings.Contains(stderr.String(), "when they return: a, b and c\n") {
+		t.Errorf("%v: %s", err, &stderr)
+	}
+}
+
 func TestWaitNeedsTheRead(t *testing.T) {
 	n := &waitedNode{unreadable: errors.New("the kernel refuses")}
 	if got := n.wait(t, 2, "10ms"); got.code != 1 || !strings.Contains(got.stderr, "has not read this host's maps") {

@@ -67,6 +67,8 @@ type Part struct {
 	Deaf    bool     // no entry of another member comes into its kernel map
 	Mute    bool     // no change of its host goes to the others
 	Target  string   // a checksum of the target at which it has found the map; empty: it has found none, or does not say
+	// Deletion has the options by which it deletes entries on all hosts; empty: it does not say.
+	Deletion string
 
 	Incoming bool // it is active because of a handover that is not complete
 	Stale    bool // its programs use another kernel map than the one that it replicates
@@ -82,6 +84,7 @@ const (
 const (
 	factMember   = "member="
 	factTarget   = "at="
+	factDeletion = "deletion="
 	factLeftOut  = "left-out"
 	factActive   = "role=" + RoleActive
 	factStandby  = "role=" + RoleStandby
@@ -108,6 +111,9 @@ func (p Part) facts() (facts []string) {
 	for _, m := range p.Members[:min(len(p.Members), maxFacts-len(facts))] {
 		facts = append(facts, factMember+m)
 	}
+	if p.Deletion != "" && len(facts) < maxFacts { // It yields to the members, which decide verdicts.
+		facts = append(facts, factDeletion+p.Deletion)
+	}
 	slices.Sort(facts)
 	return facts
 }
@@ -115,7 +121,10 @@ func (p Part) facts() (facts []string) {
 func (p *Part) learn(fact string) {
 	member, isMember := strings.CutPrefix(fact, factMember)
 	target, isTarget := strings.CutPrefix(fact, factTarget)
+	deletion, isDeletion := strings.CutPrefix(fact, factDeletion)
 	switch {
+	case isDeletion:
+		p.Deletion = deletion
 	case isTarget:
 		p.Target = target
 	case isMember:

@@ -19,6 +19,10 @@ func (c *collector) notices() {
 		if m.FirstRead != nil {
 			c.add(FirstRead(m.Name, *m.FirstRead))
 		}
+		if m.DifferingOptions != "" {
+			c.add(Finding{Map: m.Name, Kind: notice, Evidence: "map " + m.Name + ": " + m.DifferingOptions,
+				Remedy: "what one host deletes is deleted on all hosts, so finish the roll-out, or give all hosts the same options and reload their agents"})
+		}
 	}
 }
 

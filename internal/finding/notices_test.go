@@ -52,6 +52,15 @@ func TestFirstReadNamesOnlyWhatHappened(t *testing.T) {
 	}
 }
 
+// TestDifferingOptionsAreNotice checks that a roll-out, which always passes through differing
+// options, fails no verdict.
+func TestDifferingOptionsAreNotice(t *testing.T) {
+	const difference = "expire is 15s on c, but 1h on a and b"
+	if line := onlyNotice(t, status.MapStatus{DifferingOptions: difference}); !strings.HasPrefix(line, "map limits: "+difference+": ") {
+		t.Errorf("the notice is %q", line)
+	}
+}
+
 // TestNoticeDoesNotExplainWaiting checks that a notice does not displace the advice for a member
 // that is not in sync.
 func TestNoticeDoesNotExplainWaiting(t *testing.T) {

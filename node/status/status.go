@@ -28,7 +28,7 @@ type Status struct {
 	NotReady      []string     `json:"not_ready"`
 	Healthy       bool         `json:"healthy"`
 	Unhealthy     []string     `json:"unhealthy"`
-	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), Splits is empty, and patterns have not left this member without a map
+	InSync        bool         `json:"in_sync"` // all members hold the same entries: this member is ready, no member is missed, every living member is in sync (Member.InSync), Splits is empty, and patterns have not left this member without a map
 	Conflicts     []string     `json:"conflicts"`
 	Splits        []string     `json:"splits"`                   // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
 	Skipped       []string     `json:"skipped"`                  // pins that a pattern matches and that are not replicated, and why
@@ -44,6 +44,7 @@ type Status struct {
 	Unjoined      bool         `json:"unjoined"`                 // this member has no seed, and knows no other member
 	HandoverTo    string       `json:"handover_to"`              // this host has handed over to that member, which has not completed the handover
 	HandoverFrom  string       `json:"handover_from"`            // that member has handed over to this host, which has not completed the handover
+	Stopped       []string     `json:"stopped,omitempty"`        // node IDs of the members that stopped cleanly and are expected back; Members lists them only briefly
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -60,7 +61,7 @@ type Member struct {
 	Version       string     `json:"version"`
 	Zone          string     `json:"zone"`
 	Role          Role       `json:"role"`      // active if it is active for any map, else standby; empty: it has no role, is gone, or does not say
-	InSync        bool       `json:"in_sync"`   // another member could carry all of its traffic, and it that of the others: see docs/guarantees.md
+	InSync        bool       `json:"in_sync"`   // it holds the same entries as the other members: see docs/reference/verdicts.md
 	LastSync      time.Time  `json:"last_sync"` // zero: never
 	ClockOffsetMS float64    `json:"clock_offset_ms"`
 	RTTMS         float64    `json:"rtt_ms"`
@@ -174,6 +175,9 @@ type MapStatus struct {
 	// CounterFell means that a program of this host has lowered a count field without "up". It is
 	// set for an hour, at most once a day.
 	CounterFell bool `json:"counter_fell,omitempty"`
+	// DifferingOptions says, in words, which living members have which value of an option that
+	// deletes entries, such as expire. It is empty if they agree. Releases before 0.7.0 do not count.
+	DifferingOptions string `json:"differing_options,omitempty"`
 	// FirstRead is set for a while after the first read of the kernel map, if that read has changed
 	// this host's values or the cluster's keys.
 	FirstRead *FirstRead `json:"first_read,omitempty"`
