@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// Here is the one definition of "in sync": if any host died now, another one could carry all of
-// its traffic. So the cluster is in sync if no member is missed (Absent in Members), and each living
-// member is in sync:
+// Here is the one definition of "in sync": all members hold the same entries. Whether another host
+// could carry the traffic also depends on the programs, which only a rehearsal examines. The cluster
+// is in sync if no member is missed (Absent in Members), and each living member is in sync:
 //
 //   - it has every map that any member has, with the layout of this member's, unless the
 //     configuration says that the map is not for it (Part.Members, Part.LeftOut);

@@ -63,7 +63,7 @@ groups:
           severity: warning
         annotations:
           summary: "mapgossip on {{ $labels.instance }} is not in sync for 5 minutes"
-          description: "If a host died now, no other host could carry all of its traffic. A member is down, is missing a map or entries, or has different entries; no host or several hosts are active; or a pin is stale, or no pattern matches a map. `mapgossip status` names the member, the reason and what to do; `mapgossip diff` shows what differs. If a member is gone for good, run `mapgossip remove MEMBER`."
+          description: "The members may not hold the same entries. A member is down, is missing a map or entries, or has different entries; no host or several hosts are active; or a pin is stale, or no pattern matches a map. `mapgossip status` names the member, the reason and what to do; `mapgossip diff` shows what differs. If a member is gone for good, run `mapgossip remove MEMBER`."
 
       - alert: MapgossipMemberDead
         expr: mapgossip_members{state="dead"} > 0

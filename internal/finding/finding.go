@@ -42,7 +42,7 @@ const (
 	NotReady                           // This member lacks entries that the cluster has (/readyz).
 	BlocksRollout                      // A roll-out must not continue to the next host (/readyz?rollout).
 	Unfit                              // This host could not take over (/fitz and status --self).
-	OutOfSync                          // Some host could not be replaced (status).
+	OutOfSync                          // Members may not hold the same entries (status).
 
 	// The remaining two severities affect only the verdict of a rehearsal.
 
