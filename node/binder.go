@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/deletion"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -439,7 +440,7 @@ func (bd *binder) parts() (parts []gossip.Part) {
 			continue
 		}
 		b := bd.maps.byName[c.Name]
-		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)), Deletion: option.Deletion(c.MapOptions),
+		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)), Deletion: deletion.Report(c.MapOptions),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
 			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.staleBy != 0, Faulty: b != nil && bd.fault(b) != ""}
 		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.Kernel != nil {

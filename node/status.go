@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/deletion"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -66,7 +67,7 @@ func (n *Node) addCensus(maps []MapStatus) {
 	for i := range maps {
 		m := &maps[i]
 		m.Members, m.MembersAlive, m.Expected = census.Have[m.Name], census.Members, census.Expected[m.Name]
-		m.DifferingOptions = option.DeletionDifferences(n.cluster.Deletions(m.Name))
+		m.DifferingOptions = deletion.Differences(n.cluster.Deletions(m.Name))
 		if census.Should[m.Name] < m.Expected {
 			m.Similar = inspect.SimilarMap(m.Name, census)
 		}

@@ -1,4 +1,9 @@
-package option
+// Package deletion compares the options by which one host deletes entries on all hosts, such as
+// expire. Members send each other the text from [Report], and [Differences] compares these texts.
+//
+// The text is part of the protocol: NAME=VALUE for each option that is not at its default, joined by
+// commas.
+package deletion
 
 import (
 	"cmp"
@@ -8,11 +13,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/option"
 )
 
-// With some options, one host deletes entries on all hosts. Members therefore report these options to
-// each other, as a text that is part of the protocol: NAME=VALUE for each option that is not at its
-// default, joined by commas.
 const (
 	allDefaults = "defaults" // allDefaults replaces the empty text, which means that a member does not report.
 	exempt      = "*"        // exempt is the value of an option that direction or events rules out on a host.
@@ -27,25 +30,25 @@ type deletionOption struct {
 	ruledOut bool
 }
 
-func deletionOptions(o MapOptions) [5]deletionOption {
+func deletionOptions(o option.MapOptions) [5]deletionOption {
 	text := func(d time.Duration) string {
 		if d == 0 {
 			return ""
 		}
 		return d.String()
 	}
-	oneWay := cmp.Or(o.Direction, DirectionBoth) != DirectionBoth || cmp.Or(o.Events, EventsAll) != EventsAll
+	oneWay := cmp.Or(o.Direction, option.DirectionBoth) != option.DirectionBoth || cmp.Or(o.Events, option.EventsAll) != option.EventsAll
 	return [...]deletionOption{
-		{"expire", "off", text(o.Expire), o.Direction == DirectionSend},
+		{"expire", "off", text(o.Expire), o.Direction == option.DirectionSend},
 		{"idle-timeout", "off", text(o.IdleTimeout), oneWay},
 		{"timer", "off", text(o.Timer), oneWay},
-		{"deletes", string(DeletesAll), string(o.Deletes), oneWay},
-		{"evict", string(EvictLocal), string(o.Evict), o.Direction == DirectionReceive || o.Events == EventsUpdate},
+		{"deletes", string(option.DeletesAll), string(o.Deletes), oneWay},
+		{"evict", string(option.EvictLocal), string(o.Evict), o.Direction == option.DirectionReceive || o.Events == option.EventsUpdate},
 	}
 }
 
-// Deletion returns the text in which a member reports the options that delete. It is never empty.
-func Deletion(o MapOptions) string {
+// Report returns the text in which a member reports the options that delete. It is never empty.
+func Report(o option.MapOptions) string {
 	var items []string
 	for _, d := range deletionOptions(o) {
 		if d.ruledOut {
@@ -57,11 +60,11 @@ func Deletion(o MapOptions) string {
 	return cmp.Or(strings.Join(items, ","), allDefaults)
 }
 
-// DeletionDifferences says in words in which options members differ, or returns "". reports has the
-// node IDs by their text from Deletion. Options of a later release are ignored.
-func DeletionDifferences(reports map[string][]string) string {
+// Differences says in words in which options members differ, or returns "". reports has the
+// node IDs by their text from Report. Options of a later release are ignored.
+func Differences(reports map[string][]string) string {
 	var differences []string
-	for _, d := range deletionOptions(MapOptions{}) {
+	for _, d := range deletionOptions(option.MapOptions{}) {
 		nodes := make(map[string][]string) // nodes has the node IDs by value.
 		for text, reporters := range reports {
 			if value := d.valueIn(text); value != exempt {
@@ -85,7 +88,7 @@ func DeletionDifferences(reports map[string][]string) string {
 	return strings.Join(differences, "; ")
 }
 
-// valueIn returns the value of the option in a text from Deletion, as people write it.
+// valueIn returns the value of the option in a text from Report, as people write it.
 func (d deletionOption) valueIn(text string) string {
 	for item := range strings.SplitSeq(text, ",") {
 		if value, is := strings.CutPrefix(item, d.name+"="); is {
