@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -174,13 +175,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 			rp.confirmFound(b, r.Found)
 		}
 		if len(r.Lookup) > 0 {
-			now := rp.clock.now() // Read the clock once: a system call for each key would take a fifth of the time.
-			for _, slot := range r.Lookup {
-				e, _ := b.State.Store.At(slot)
-				if found, ok := rp.lookUp(b, e.Key); ok && len(found) == 1 {
-					b.State.Confirm(slot, found[0], now)
-				}
-			}
+			rp.confirm(b, r.Lookup)
 		}
 		if len(r.LastLookup) > 0 {
 			now := rp.clock.now()
@@ -310,6 +305,26 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	}
 }
 
+// confirm looks up the keys of the entries in the given slots, and passes the results to the map.
+func (rp *replicator) confirm(b *binding, slots []crdt.Slot) {
+	now := rp.clock.now() // Read the clock once: a system call for each key would take a fifth of the time.
+	var memory strings.Builder
+	keys := make([]string, len(slots))
+	for i, slot := range slots {
+		e, _ := b.State.Store.At(slot)
+		if i == 0 {
+			memory.Grow(len(slots) * len(e.Key))
+		}
+		memory.Write(e.Key)
+		keys[i] = memory.String()[memory.Len()-len(e.Key):]
+	}
+	for i, found := range rp.readAll(b, keys) {
+		if found != nil {
+			b.State.Confirm(slots[i], found[0], now, found[1:]...)
+		}
+	}
+}
+
 // confirmFound looks up the keys at which a reader has just found a difference, and passes the
 // results to the map.
 func (rp *replicator) confirmFound(b *binding, keys []string) {
@@ -323,12 +338,17 @@ func (rp *replicator) confirmFound(b *binding, keys []string) {
 	b.State.ConfirmFound(all, rp.clock.now(), rp.clock.wall)
 }
 
-// lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for
-// an unreadable key is nil.
+// lookUpAll is readAll for unsettled keys, which features may want to check first.
 func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
 	for _, f := range rp.on.LookingUp {
 		f(&b.Map, keys)
 	}
+	return rp.readAll(b, keys)
+}
+
+// readAll is lookUp for many keys, in batches where the map allows that. The result for an
+// unreadable key is nil.
+func (rp *replicator) readAll(b *binding, keys []string) [][]reconcile.Content {
 	var scratch []byte
 	all := hostmap.ContentsOf(b.Kernel, keys)
 	for i, key := range keys {

@@ -21,7 +21,7 @@
 //
 //	map.go      the Map and its parts; options.go has its Options
 //	record.go   Map.Record: the kernel has reported a change; record_repeats.go ignores repeated writes
-//	receive.go  Map.Receive: another member has sent an entry
+//	receive.go  Map.Receive: another member has sent an entry; late.go protects newer writes from an old one
 //	scan.go     Map.Scanned, Map.Unseen: a scan compares the kernel map with the store
 //	settle.go   Map.Settle, Map.Confirm: a lookup shows what an unsettled key needs
 //	decide.go   the one function that turns the facts of all these events into an action

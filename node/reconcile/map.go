@@ -39,6 +39,7 @@ type Map struct {
 	array      bool  // the kernel map is an array, whose elements are zeroed instead of deleted
 	unbound    bool  // no kernel map is open at present
 	movedAt    int64 // boot time: when ClocksMoved was last called
+	lastRead   int64 // wall time: entries with an earlier time are late, see late.go
 
 	keys      keyTable
 	rewritten slotSet // These entries stem from a rewrite of an equal value, see record_repeats.go.

@@ -144,6 +144,7 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	}
 	if !same {
 		m.Backlog.writeFresh(slot, prior)
+		m.lookUpIfLate(slot, &e.Version)
 	}
 	return true
 }

@@ -226,6 +226,10 @@ func TestShortcutsAgree(t *testing.T) {
 		for step := range 150 {
 			s.now += int64(s.IntN(8)) * int64(time.Millisecond)
 			refused := s.IntN(8 * twinKeys)
+			if seed%2 == 0 { // Some entries are late, and a program makes a write that no record reports.
+				read, key, c := s.soon(), string(number(s.IntN(4*twinKeys))), s.content()
+				both(func(w *twin) { w.SetLastRead(read); w.kernel[key] = c })
+			}
 			switch s.IntN(10) {
 			case 0, 1, 2:
 				changes := s.changes()

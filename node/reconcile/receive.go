@@ -122,6 +122,10 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return slot, true, nil
 	}
 	m.Backlog.writeUnlessTaken(slot)
+	// The version of an expiry or of a connection's tombstone does not say whether it is late. Conns has its own lookup for these.
+	if in.how == endDeleted && !(e.Deleted && m.Conns.backdatesDeletes()) {
+		m.lookUpIfLate(slot, &e.Version)
+	}
 	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
 }

@@ -45,6 +45,7 @@ type story struct {
 	// evicts nothing.
 	evicts int
 	roomy  bool // the map could evict, but has too few elements for that
+	late   bool // a lookup precedes the write of each remote entry that replaces an element, see late.go
 }
 
 // shape returns the shape of the story's kernel map.
@@ -124,6 +125,9 @@ func (s *story) begin() *world {
 			w.apply()
 		}
 		w.now += int64(time.Minute)
+	}
+	if s.late {
+		w.m.SetLastRead(math.MaxInt64)
 	}
 	if s.standby {
 		w.m.NoValues = s.touched
@@ -229,7 +233,16 @@ func (w *world) deliver(e crdt.Entry) {
 	if _, _, err := w.m.Receive(e, "other", false, w.now); err != nil {
 		panic(err)
 	}
+	w.confirm()
 	w.due()
+}
+
+// confirm makes the lookups that the Map has asked for.
+func (w *world) confirm() {
+	for _, slot := range w.m.out.Lookup {
+		w.m.Confirm(slot, w.read(), w.now)
+	}
+	w.m.out.Lookup = w.m.out.Lookup[:0]
 }
 
 // due starts the writes that the Map has queued after a merge or a lookup.
@@ -399,10 +412,7 @@ func (w *world) steps() []step {
 				change.Kind = mapwatch.Evicted
 			}
 			w.m.Record(change, change.Captured, w.now)
-			for _, slot := range w.m.out.Lookup {
-				w.m.Confirm(slot, w.read(), w.now)
-			}
-			w.m.out.Lookup = w.m.out.Lookup[:0]
+			w.confirm()
 			w.due()
 			return nil
 		}})

@@ -15,8 +15,13 @@ import (
 // next run would take the content for a change that a program made while the agent was down.
 //
 // Confirm also checks that a key is still absent before the agent inserts it: see Backlog.Retry and Backlog.writeUnlessTaken.
-func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
+// And it checks that a late entry replaces no write of a program, see late.go. Only that check uses others, the values of the
+// further CPUs of a per-CPU map whose CPUs differ.
+func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64, others ...Content) {
 	e, known := m.Store.At(slot)
+	if known && m.yieldsToWrite(slot, &e, append([]Content{kernel}, others...), now) || len(others) > 0 {
+		return
+	}
 	u := m.Unsettled.find(e.Key)
 	if known && u == nil && (m.Backlog.refusedAsFull(slot) || m.Conns.mayBeTaken(slot)) {
 		if kernel.Present { // A program has inserted the key, and its record may be lost or lack the value.
@@ -30,7 +35,7 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 		return
 	}
 	if m.Values.Same(kernel, contentOf(e)) {
-		u.lookup, u.cpus = &kernel, nil
+		u.lookup, u.cpus = new(kernel), nil
 		m.settleKey(string(e.Key), u, now, nil) // Nothing is stamped, so no wall time is needed.
 		return
 	}
@@ -40,7 +45,7 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) || slices.Contains(u.written, f) {
 		// The content is certainly older than the entry: the agent wrote it, or the kernel map held it before the entry. The
 		// content of a concurrent change need not be older, because a program may have written that content again.
-		u.older, crossed = &kernel, true
+		u.older, crossed = new(kernel), true
 		m.out.Save = append(m.out.Save, slot)
 	}
 	if crossed {

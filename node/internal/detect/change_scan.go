@@ -78,6 +78,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		}
 	}
 	return visit.Call(ctx, func() {
+		m.State.SetLastRead(sc.host.Wall(began))
 		if m.changes = changes; kind.Extra {
 			// A read of all elements is a one-off, as when a quiet map becomes busy. Its cost would
 			// hold the next scan back for many seconds.

@@ -95,6 +95,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	}
 	return lease.Call(ctx, func() {
 		m.fullFrom = began
+		m.State.SetLastRead(sc.host.Wall(began))
 		m.fullWork.Add(r.work)
 		m.noteScanned(began, sc.host.Now(), r.work)
 		if !trustedAtStart && m.State.Standby.TrustsRemovals() {
