@@ -305,7 +305,8 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 	}
 }
 
-// confirm looks up the keys of the entries in the given slots, and passes the results to the map.
+// confirm looks up the keys of the entries in the given slots, in batches where the map allows
+// that, and passes the results to the map.
 func (rp *replicator) confirm(b *binding, slots []crdt.Slot) {
 	now := rp.clock.now() // Read the clock once: a system call for each key would take a fifth of the time.
 	var memory strings.Builder
@@ -318,7 +319,11 @@ func (rp *replicator) confirm(b *binding, slots []crdt.Slot) {
 		memory.Write(e.Key)
 		keys[i] = memory.String()[memory.Len()-len(e.Key):]
 	}
-	for i, found := range rp.readAll(b, keys) {
+	for i, found := range hostmap.ContentsOf(b.Kernel, keys) {
+		if len(found) != 1 || !b.State.Precedes(slots[i], found[0]) {
+			e, _ := b.State.Store.At(slots[i])
+			found, _ = rp.lookUp(b, e.Key, found...)
+		}
 		if found != nil {
 			b.State.Confirm(slots[i], found[0], now, found[1:]...)
 		}
@@ -338,17 +343,12 @@ func (rp *replicator) confirmFound(b *binding, keys []string) {
 	b.State.ConfirmFound(all, rp.clock.now(), rp.clock.wall)
 }
 
-// lookUpAll is readAll for unsettled keys, which features may want to check first.
+// lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for
+// an unreadable key is nil.
 func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
 	for _, f := range rp.on.LookingUp {
 		f(&b.Map, keys)
 	}
-	return rp.readAll(b, keys)
-}
-
-// readAll is lookUp for many keys, in batches where the map allows that. The result for an
-// unreadable key is nil.
-func (rp *replicator) readAll(b *binding, keys []string) [][]reconcile.Content {
 	var scratch []byte
 	all := hostmap.ContentsOf(b.Kernel, keys)
 	for i, key := range keys {

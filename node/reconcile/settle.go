@@ -64,6 +64,12 @@ func (m *Map) Expects(key []byte, kernel Content) bool {
 	return known && m.keys.prior(slot) == f
 }
 
+// Precedes reports whether this content preceded the entry in a slot, which still waits to be written. If so, Expects is true,
+// too, but Precedes need not search for the key.
+func (m *Map) Precedes(slot crdt.Slot, kernel Content) bool {
+	return m.keys.prior(slot) == m.Values.fingerprint(kernel)
+}
+
 // trustScan uses what a scan has read at an unsettled key in place of a lookup, once trustScanAfter lookups have failed. It
 // does nothing if the key has changed since the given boot time, at which the scan began to read.
 //
