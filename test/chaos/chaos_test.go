@@ -188,7 +188,7 @@ func loadChaosStory(t *testing.T, name string) chaosStory {
 // TestChaosTranscript: a story is the same after it was written and read.
 func TestChaosTranscript(t *testing.T) {
 	for seed := range uint64(50) {
-		for _, story := range []chaosStory{drawChaosStory(seed), drawAutoscaler(seed), drawTwin(seed)} {
+		for _, story := range []chaosStory{drawChaosStory(seed), drawAutoscaler(seed), drawTwin(seed), drawReturns(seed)} {
 			again, err := parseChaosStory(story.String())
 			if err != nil {
 				t.Fatal(err)

@@ -14,6 +14,10 @@
 // have a configuration with mistakes (twin_test.go). The same twin without agents is the oracle.
 // Each known way to lose or leak a connection is a transcript in testdata/limits.
 //
+// In stories of returns, hosts with complete state come back after long absences, loaders fill
+// maps, reloads drop them, and entries arrive late. A key whose writes can be ordered must end
+// with the newest one (returns_test.go).
+//
 // # What a seed repeats
 //
 // A seed repeats the story: the cluster, its configuration, and each fault and write with

@@ -54,6 +54,9 @@ func (c *chaosRun) finish() error {
 	if err := c.green(time.Minute); err != nil {
 		return err
 	}
+	if err := c.judgePromises(); err != nil {
+		return err
+	}
 	store := c.hosts[0].store()
 	for key, k := range c.history.keys {
 		e, known := store.Get([]byte(key))
@@ -90,6 +93,9 @@ func (c *chaosRun) mend() error {
 		h.m.WakeAll()
 		h.losing = 0
 		h.wanted = true
+		if err := c.restore(h); err != nil {
+			return err
+		}
 		if h.agent != nil {
 			c.net.Resume(h.addr)
 			h.agent.gate.slow.Store(0)

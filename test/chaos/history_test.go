@@ -38,6 +38,8 @@ type chaosWrite struct {
 	version crdt.Version // once seen
 	stores  uint         // that were seen to hold it, a bit a host
 
+	overruled bool // A loader wrote it over a key that the state or the cluster knew, so it must lose.
+
 	// crossed: until then, the agent may be in doubt about the order of this write and
 	// another one. If it is killed before, the next one believes the kernel, and may give
 	// the write that came last there a second version.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing/synctest"
@@ -69,6 +70,10 @@ type chaosHost struct {
 	audit  audit
 
 	diedStanding bool // see stands
+
+	dropped  time.Time // The configuration has lacked the map since then. It is zero otherwise.
+	mapSince time.Time // A loader or a reload last gave the agent the map then.
+	observed time.Time // The store was last seen then.
 
 	held map[string]crdt.Entry   // what the agent's store held when last seen; what the disk has, between agents
 	seen crdt.Digest             // of that store, when last seen
@@ -292,6 +297,9 @@ func (h *chaosHost) boot(s *chaosStory, at time.Time) {
 	h.kernel, h.booted, h.begun = fake.NewKernel(nil), at, false
 	h.kernel.LimitCapture(s.capture[h.index], "story")
 	h.newMap(s)
+	if s.returns {
+		h.kernel.AddMap(mapwatch.Shape{Target: sparePin, MaxEntries: 1})
+	}
 	if s.tracks {
 		h.addFlows()
 	}
@@ -370,6 +378,9 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	if s.nat != "" {
 		c.Maps = append(c.Maps, natMaps(s, h.index)...)
 	}
+	if s.returns {
+		c.Maps = h.configured()
+	}
 	if h.maps != nil {
 		c.Maps = h.maps
 	}
@@ -434,7 +445,7 @@ func (h *chaosHost) store() *crdt.Store {
 // storeAndStatus also returns the status that store has to query, which is costly.
 func (h *chaosHost) storeAndStatus() (store *crdt.Store, status node.MapStatus) {
 	h.quiet()
-	if h.agent == nil || h.agent.gate.killed.Load() || h.agent.gate.standing.Load() {
+	if h.agent == nil || !h.dropped.IsZero() || h.agent.gate.killed.Load() || h.agent.gate.standing.Load() {
 		return nil, status
 	}
 	if status = h.agent.status(); !status.Bound {
@@ -455,15 +466,17 @@ func soon() (context.Context, context.CancelFunc) {
 func (a *chaosAgent) status() node.MapStatus {
 	ctx, cancel := soon()
 	defer cancel()
-	if maps, err := a.node.Maps(ctx); err == nil && len(maps) > 0 {
-		return maps[0]
+	if maps, err := a.node.Maps(ctx); err == nil {
+		if i := slices.IndexFunc(maps, func(m node.MapStatus) bool { return m.Name != "spare" }); i >= 0 {
+			return maps[i]
+		}
 	}
 	return node.MapStatus{}
 }
 
 // captures reports whether the hooks of an agent tell of each write to the map.
 func (h *chaosHost) captures() bool {
-	if h.agent == nil || h.agent.leaving || h.agent.gate.killed.Load() {
+	if h.agent == nil || h.agent.leaving || !h.dropped.IsZero() || h.agent.gate.killed.Load() {
 		return false
 	}
 	s := h.agent.status()

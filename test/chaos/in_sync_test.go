@@ -91,10 +91,13 @@ func (c *chaosRun) honest() error {
 	}
 	disputed := c.disputed()
 	for _, h := range c.hosts {
-		if h.agent == nil || h.agent.leaving || h.agent.gate.killed.Load() {
+		if h.agent == nil || h.agent.leaving || !h.dropped.IsZero() || h.agent.gate.killed.Load() {
 			continue
 		}
 		for _, other := range c.hosts {
+			if !other.dropped.IsZero() {
+				continue
+			}
 			key, lasts := c.longestDifference(h, other, disputed)
 			lasts = min(lasts, time.Since(h.agent.began))
 			if other.agent != nil {

@@ -16,6 +16,7 @@ func (c *chaosRun) observe(h *chaosHost) error {
 	if store == nil {
 		return nil
 	}
+	h.observed = time.Now()
 	if n := status.Unsettled; n > c.keys*2+c.room*c.members {
 		return fmt.Errorf("queues: %d unsettled keys", n)
 	}

@@ -24,6 +24,7 @@ func storyKinds() map[string]func(seed uint64) chaosStory {
 		"neighbours": drawNeighbours,
 		"moves":      drawMoves,
 		"numbered":   drawNumbered,
+		"returns":    drawReturns,
 		"twins":      drawTwin,
 	}
 }

@@ -40,6 +40,7 @@ type chaosRun struct {
 	net        *simnet.Network
 	hosts      []*chaosHost
 	history    *chaosHistory
+	promises   map[string]promise // by key, see returns_test.go
 	log        *slog.Logger
 	begin      time.Time
 	link       simnet.Link // at this moment
@@ -72,7 +73,7 @@ func tellChaos(s chaosStory, log *slog.Logger, told func(string, ...any)) (took 
 		return 0, tellTwin(s, log, told)
 	}
 	c := &chaosRun{chaosStory: s, net: simnet.New(s.seed, s.link), history: newChaosHistory(), log: log, link: s.link, whole: true, told: told,
-		traffic: make(map[int]*chaosHost)}
+		traffic: make(map[int]*chaosHost), promises: make(map[string]promise)}
 	for i := range s.members {
 		h := newChaosHost(i, &c.chaosStory)
 		h.quiet = c.quiet
@@ -215,7 +216,9 @@ func (c *chaosRun) glance() error {
 
 // meet takes note of which agents a host's agent takes for alive.
 func (c *chaosRun) meet(h *chaosHost) {
-	unmet := func(other *chaosHost) bool { return other.agent != nil && h.agent.met[other.agent].IsZero() }
+	unmet := func(other *chaosHost) bool {
+		return other.agent != nil && other.dropped.IsZero() && h.agent.met[other.agent].IsZero()
+	}
 	if h.agent == nil || !slices.ContainsFunc(c.hosts, unmet) || h.store() == nil {
 		return
 	}
@@ -401,7 +404,16 @@ func (c *chaosRun) do(s chaosStep) error {
 			h.agent.handing = false
 		}
 	}
+	if slices.Contains([]string{"kill", "crash", "leave", "replace", "load", "drop"}, s.verb) {
+		c.excuse(h)
+	}
 	switch s.verb {
+	case "load":
+		return c.load(h, arg(1), arg(2), arg(3), rand.New(rand.NewPCG(uint64(arg(4)), 7)))
+	case "drop":
+		return c.drop(h)
+	case "restore":
+		return c.restore(h)
 	case "link":
 		share := func(i int) float64 { return float64(arg(i)) / 100 }
 		c.link = simnet.Link{Loss: share(0), Duplicate: share(1), Reorder: share(2), Hold: ms(3), Delay: ms(4), Jitter: ms(5)}
@@ -544,7 +556,8 @@ func (c *chaosRun) program(h *chaosHost, verb string, key int) error {
 	if w.counts {
 		w.least = c.earliest(h).Add(-chaosSlack).UnixNano()
 	}
-	if e, known := c.lookup(store, k); known && w.hooked {
+	e, known := c.lookup(store, k)
+	if known && w.hooked {
 		if there != e.Deleted && (e.Deleted || writeOf(e.Value) == writeOf(held)) {
 			w.before = &e.Version
 		}
@@ -591,6 +604,7 @@ func (c *chaosRun) program(h *chaosHost, verb string, key int) error {
 		w.crossed = time.Now().Add(h.stall + settles)
 	}
 	c.history.add(w)
+	c.promiseLast(h, e, known)
 	return nil
 }
 

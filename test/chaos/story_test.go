@@ -37,6 +37,7 @@ type chaosStory struct {
 	list      string    // natStack or natSet; "": free ports are in a queue
 	timerOnly bool      // packets change nothing in a session but its timer
 	standby   bool      // only one host at a time has the packets of the NAT
+	returns   bool      // hosts have a spare map, and keys have promises: see returns_test.go
 	zones     int       // members are in so many zones in turn; 0: all in one
 	pool      poolStory // if it has a kind, an autoscaler tells the story: see autoscaler_test.go
 	twin      twinStory // if it has a kind, the hosts run twins: see twin_test.go
@@ -75,6 +76,7 @@ var chaosVerbs = map[string][]string{
 	"poke":   {"member", "key"},                                      // write in place, which no hook sees
 	"burst":  {"member", "ops", "every_ms", "first", "keys", "dice"}, // of all three
 	"fill":   {"member", "elements"},                                 // writes keys of its own, as far as there is room
+	"load":   {"member", "first", "keys", "new_keys", "dice"},        // a loader pins a new map that it has filled
 
 	// The NAT.
 	"route":    {"connection", "member"}, // its packets come there from now on
@@ -100,6 +102,8 @@ var chaosVerbs = map[string][]string{
 	"swap":    {"member", "by"}, // the addresses of two hosts without agents
 	"inherit": {"member"},       // a host of another cluster gets the address of one without an agent
 	"remove":  {"member", "by"},
+	"drop":    {"member"}, // a reload takes the map out of the configuration
+	"restore": {"member"}, // and puts it back
 	"clock":   {"member", "step_ms"},
 	"drift":   {"member", "ppm"},
 	"badDisk": {"member", "kind"},
@@ -170,6 +174,9 @@ func (s chaosStory) String() string {
 	if s.list != "" {
 		fmt.Fprintf(&b, "list %s\n", s.list)
 	}
+	if s.returns {
+		b.WriteString("returns true\n")
+	}
 	if s.timerOnly {
 		b.WriteString("timerOnly true\n")
 	}
@@ -217,7 +224,8 @@ func (s *chaosStory) parseHead(name string, words []string) (err error) {
 	fields := map[string][]any{
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
 		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby}, "list": {&s.list}, "timerOnly": {&s.timerOnly},
-		"pool": {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
+		"returns": {&s.returns},
+		"pool":    {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
 		"twin": {&s.twin.kind, &s.twin.oldest, &s.twin.ending},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}
