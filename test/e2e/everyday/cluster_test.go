@@ -82,6 +82,13 @@ func (c *cluster) newClient() uint32 {
 	return c.lastClient
 }
 
+// oldClient returns a client that has come once. Each call returns another one.
+func (c *cluster) oldClient() uint32 {
+	client := c.oldClients[0]
+	c.oldClients = c.oldClients[1:]
+	return client
+}
+
 func (h *host) visit(client uint32) {
 	for _, p := range h.programs {
 		p.visit(h, client, h.want[p])
@@ -94,8 +101,7 @@ func (c *cluster) traffic(absent ...*host) {
 	for _, h := range c.hosts {
 		if !slices.Contains(absent, h) {
 			h.visit(c.newClient())
-			h.visit(c.oldClients[0])
-			c.oldClients = c.oldClients[1:]
+			h.visit(c.oldClient())
 		}
 	}
 }

@@ -5,7 +5,8 @@
 //	make soak-everyday HOOKS=1  # with hooks, in a guest
 //
 // The agents have a state directory and a keyring, as in the guides, and otherwise the default
-// settings. Only the kernel maps and exit codes decide a test: it believes no report of an agent.
+// settings, unless a row must shorten an hour. The kernel maps and exit codes decide a test. Where
+// the agent must warn, the test also demands that warning.
 //
 // Start with the table in table_test.go. A fix of a wrong result adds a program to a row there, or
 // a row. The packets pass the programs of bpf/programs.bpf.c by BPF_PROG_TEST_RUN.

@@ -3,6 +3,7 @@
 package everyday
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,10 @@ type host struct {
 	boots               int
 	loaded              *ebpf.Collection
 	agent               *agenttest.Agent
+
+	omitted        *program // The configuration lacks this program's map.
+	options        string   // These replace the options of each program.
+	changedDefault bool     // The loader has another value for one default than the cluster.
 }
 
 // boot gives the host a new boot ID and empty maps, and starts its agent.
@@ -85,8 +90,16 @@ func (h *host) load(how migration) {
 func (h *host) configure(further ...string) {
 	text := fmt.Sprintf("node: %s\nbind: %s\nhttp: %s\njoin: [%q]\nkeyring: %q\nstate-dir: %q\noperator: [root]\nmaps:\n",
 		h.name, h.address, h.http, h.hosts[0].address, h.disk+"/keyring", h.disk+"/state")
+	var settings string
 	for _, p := range h.programs {
+		settings += p.settings
+		if p == h.omitted {
+			continue
+		}
 		text += fmt.Sprintf("  - target: %q\n", filepath.Join(h.pins, p.mapName))
+		if options := cmp.Or(h.options, p.options); options != "" {
+			text += "    " + options + "\n"
+		}
 		if p.fields != "" {
 			text += "    fields: {" + p.fields + "}\n"
 		}
@@ -97,7 +110,7 @@ func (h *host) configure(further ...string) {
 	if mustAskForScans() {
 		text += "capture: scan\n"
 	}
-	h.write("agent.yaml", text)
+	h.write("agent.yaml", text+settings)
 	h.write("keyring", strings.Repeat("A", 43)+"=\n")
 }
 
@@ -113,16 +126,18 @@ func (h *host) start() {
 	h.agent = agenttest.Start(h.t, agenttest.Config{Name: h.name, Command: agenttest.Local(command), HTTP: h.http})
 }
 
-// run runs a command of mapgossip, which must exit with 0.
-func (h *host) run(args ...string) {
+// run runs a command of mapgossip, which must exit with 0, and returns its output.
+func (h *host) run(args ...string) string {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 2*agenttest.Patience)
 	defer cancel()
 	command := exec.CommandContext(ctx, agenttest.Program(h.t), args...)
 	command.Env = []string{"MAPGOSSIP_HTTP=" + h.http}
-	if out, err := command.CombinedOutput(); err != nil {
+	out, err := command.CombinedOutput()
+	if err != nil {
 		h.t.Fatalf("%s# mapgossip %s: %v\n%s", h.name, strings.Join(args, " "), err, out)
 	}
+	return string(out)
 }
 
 // read returns the content of a kernel map. It reads one batch, because a delete by the agent would

@@ -14,8 +14,10 @@ type elements map[uint32]uint64
 // program is a program of bpf/programs.bpf.c with its model. Its functions change a host's map, and
 // enter into want what all hosts must then have.
 type program struct {
-	mapName string
-	fields  string // the map's option, in YAML
+	mapName  string
+	fields   string // the map's option, in YAML
+	options  string // another option of the map, as a line of YAML
+	settings string // what the agent needs beside the README's settings, as lines of YAML
 
 	// visit does what happens on a host when a client comes.
 	visit func(h *host, client uint32, want elements)
@@ -63,6 +65,9 @@ var allowlist = &program{
 			h.must(m.Put(client, uint64(1)))
 			want[client] = 1
 		}
+		if h.changedDefault { // The cluster's value wins.
+			h.must(m.Put(uint32(regular), uint64(2)))
+		}
 	},
 	visit: func(h *host, client uint32, want elements) {
 		if m := h.loaded.Maps["allowed"]; want[client] == 0 {
@@ -75,6 +80,12 @@ var allowlist = &program{
 		h.send("filter", client, 1)
 	},
 }
+
+// forgetful is an allowlist whose agents keep a tombstone for seconds instead of an hour.
+var forgetful = &program{mapName: "allowed", fill: allowlist.fill, visit: allowlist.visit, settings: "tombstone-min-age: 5s\n"}
+
+// expiring is an allowlist whose entries expire, though not during a test.
+var expiring = &program{mapName: "allowed", fill: allowlist.fill, visit: allowlist.visit, options: "expire: 1h"}
 
 // send passes packets of a client through one of the host's BPF programs.
 func (h *host) send(function string, client uint32, packets int) {

@@ -5,7 +5,6 @@ package everyday
 import (
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -37,6 +36,12 @@ var table = []struct {
 	{"new-version-copies-quiet-maps", copyQuietMaps, []*program{counter}},
 	{"monthly-reset", monthlyReset, []*program{quota}},
 	{"delete-during-restart", deleteDuringRestart, []*program{counter}},
+	{"overnight", drained(overnight), []*program{tracker, counter, marker, forgetful}},
+	{"dropped-map", dropMap, []*program{marker, forgetful}},
+	{"late-entries", lateEntries, []*program{tracker, allowlist}},
+	{"changed-default", changedDefault, []*program{allowlist}},
+	{"old-image", oldImage, []*program{forgetful}},
+	{"missed-rollout", missedRollout, []*program{expiring}},
 }
 
 func TestMain(m *testing.M) { agenttest.Main(m) }
@@ -127,8 +132,7 @@ func reload(c *cluster, _ *host) {
 		c.must(m.Pin(pin))
 		c.must(m.Put(c.newClient(), uint64(1)))
 		added[h] = m
-		h.configure(pin)
-		h.agent.Send(c.t, syscall.SIGHUP)
+		h.reload(pin)
 		c.traffic()
 	}
 	for h, m := range added {
