@@ -38,6 +38,7 @@ soak-chaos-1: overlay
 	MAPGOSSIP_CHAOS=0-1000 $(STORIES) $(EXACT) -run '^TestChaos$$'
 	MAPGOSSIP_CHAOS=0-500 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
 	MAPGOSSIP_CHAOS=0-200 $(STORIES) $(EXACT) -run '^TestBadDisks$$'
+	MAPGOSSIP_CHAOS=0-300 $(STORIES) $(EXACT) -run '^TestReturns$$'
 
 soak-chaos-2: overlay
 	MAPGOSSIP_CHAOS=1000-2000 $(STORIES) $(EXACT) -run '^TestChaos$$'

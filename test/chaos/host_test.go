@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -156,11 +157,12 @@ func (c *chaosClock) spread() (behind, ahead time.Duration) {
 // writes nothing any more, though its goroutines end a little later.
 type gate struct {
 	*fake.Kernel
-	writes *agentWrites
-	audit  *audit
-	killed atomic.Bool
-	slow   atomic.Int64 // how long an Apply takes
-	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
+	writes  *agentWrites
+	audit   *audit
+	rebinds bool // Without it, the agent cannot open a map that replaces its own, and only the next agent can.
+	killed  atomic.Bool
+	slow    atomic.Int64 // how long an Apply takes
+	linger  atomic.Int64 // how old a chunk of a scan is when the agent gets it
 
 	answers atomic.Pointer[[]mapwatch.Op] // the writes to that map of the NAT that are in progress
 
@@ -233,6 +235,17 @@ func (m *gatedMap) PinnedAt() int64 { return m.Map.(interface{ PinnedAt() int64 
 
 func (g *gate) Open(target string) (mapwatch.Map, error) {
 	m, err := g.Kernel.Open(target)
+	if err != nil {
+		return nil, err
+	}
+	return &gatedMap{m, g}, nil
+}
+
+func (g *gate) Reopen(old mapwatch.Map) (mapwatch.Map, error) {
+	if !g.rebinds {
+		return nil, errors.New("the story keeps the new map from this agent")
+	}
+	m, err := g.Kernel.Reopen(old.(*gatedMap).Map)
 	if err != nil {
 		return nil, err
 	}
@@ -360,7 +373,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 		h.begun, h.wrong = true, time.Until(h.clock.now()).Abs() > time.Second
 	}
 	a := &chaosAgent{began: time.Now(), met: make(map[*chaosAgent]time.Time), net: net, ended: make(chan error, 1)}
-	a.gate = &gate{Kernel: h.kernel, writes: &h.writes, audit: &h.audit, buried: make(chan struct{}), die: func() { h.strike(a) }}
+	a.gate = &gate{Kernel: h.kernel, writes: &h.writes, audit: &h.audit, rebinds: s.returns, buried: make(chan struct{}), die: func() { h.strike(a) }}
 	c := node.DefaultConfig()
 	c.Node = chaosID(h.index)
 	if s.zones > 0 {

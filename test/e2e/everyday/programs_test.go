@@ -17,7 +17,7 @@ type program struct {
 	mapName  string
 	fields   string // the map's option, in YAML
 	options  string // another option of the map, as a line of YAML
-	settings string // what the agent needs beside the README's settings, as lines of YAML
+	settings string // what the agent needs beside the usual settings, as lines of YAML
 
 	// visit does what happens on a host when a client comes.
 	visit func(h *host, client uint32, want elements)
