@@ -139,7 +139,8 @@ func (c *chaosRun) drop(h *chaosHost) error {
 	return h.reload()
 }
 
-// restore puts a dropped map back. For that map, the agent is like a new one.
+// restore puts a dropped map back. For that map, the agent is like a new one. It need not put its
+// whole state back into the store, so only the promises hold it to that state.
 func (c *chaosRun) restore(h *chaosHost) error {
 	if h.dropped.IsZero() {
 		return nil
@@ -148,6 +149,9 @@ func (c *chaosRun) restore(h *chaosHost) error {
 		return fmt.Errorf("bad story: the map was dropped for %v, so its state need not be kept", away)
 	}
 	h.dropped, h.mapSince, h.seen = time.Time{}, time.Now(), crdt.Digest{}
+	if err := c.loseStore(h, &chaosAgent{}); err != nil {
+		return err
+	}
 	if h.agent != nil {
 		h.agent.began = time.Now()
 		clear(h.agent.met)

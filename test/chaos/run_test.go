@@ -318,6 +318,11 @@ func (c *chaosRun) bury(h *chaosHost, a *chaosAgent) error {
 	if c.disks && h.disk.keeps() {
 		return nil
 	}
+	return c.loseStore(h, a)
+}
+
+// loseStore says that a host's next store begins empty. a is the agent that had the last one.
+func (c *chaosRun) loseStore(h *chaosHost, a *chaosAgent) error {
 	held := h.held
 	h.forgot = true
 	h.held, h.let = make(map[string]crdt.Entry), make(map[string]crdt.Version)
