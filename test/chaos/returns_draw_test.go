@@ -48,16 +48,23 @@ func (d *chaosDraw) letScansPass() { d.length += 2*(d.scan+chaosSettles) + d.upT
 func (d *chaosDraw) absence(m, first int, how string, lasts time.Duration) {
 	d.add(d.length, "delete", d.other(m), first) // The member's state gets this tombstone.
 	d.length += d.scan + chaosSettles + d.upTo(d.sync)
-	if d.IntN(2) == 0 { // The others then hear the member for the last time after its last watermark.
-		d.add(d.length-time.Second, "link", 0, 0, 0, 0, 1+d.IntN(400), d.IntN(200))
-		d.add(d.length+3*time.Second, "link", 0, 0, 0, 0, 1, 0)
-	}
+	d.maybeSlow(3 * time.Second)
 	d.add(d.length, how, m)
 	for i, verb := range []string{"delete", "delete", "write", "poke"} {
 		d.add(d.length+time.Second+d.upTo(3*time.Second), verb, d.other(m), first+1+i)
 	}
 	d.add(d.length+time.Second, "write", d.other(m), first+episodeKeys-1)
 	d.length += lasts
+	d.maybeSlow(10 * time.Second)
+}
+
+// maybeSlow may delay all messages for a time. At a stop, the others then hear the member after its
+// last watermark. At a return, its new watermark can arrive before its entries.
+func (d *chaosDraw) maybeSlow(lasts time.Duration) {
+	if d.IntN(2) == 0 {
+		d.add(d.length-time.Second, "link", 0, 0, 0, 0, 100+d.IntN(500), d.IntN(400))
+		d.add(d.length+lasts, "link", 0, 0, 0, 0, 1, 0)
+	}
 }
 
 // reboot stops a host, mostly until the others have collected the tombstones of its absence.
