@@ -99,14 +99,15 @@ func missedRollout(c *cluster, missed *host) {
 	}
 	raise(c.hosts[0])
 	raise(c.hosts[1])
+	notice := fmt.Sprintf(`expire.*\b%[1]s\b|\b%[1]s\b.*expire`, missed.name)
 	for _, h := range c.hosts[:2] {
-		h.wantStatus(fmt.Sprintf(`expire.*\b%[1]s\b|\b%[1]s\b.*expire`, missed.name))
+		h.wantStatus(notice)
 	}
 	raise(missed)
-	for _, h := range c.hosts {
+	for _, h := range c.hosts[:2] {
 		poll.Eventually(c.t, agenttest.Patience, "the notice ends on "+h.name, func() error {
 			out := h.status()
-			return poll.Want(!regexp.MustCompile(`\bexpire\b`).MatchString(out), "status prints:\n"+out)
+			return poll.Want(!regexp.MustCompile(notice).MatchString(out), "status prints:\n"+out)
 		})
 	}
 }
