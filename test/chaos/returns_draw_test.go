@@ -90,6 +90,9 @@ func (d *chaosDraw) dropMap(m, first int) {
 		d.add(d.length-4*time.Second, []string{"kill", "leave"}[d.IntN(2)], m)
 		d.add(d.length-time.Second, "start", m)
 	}
+	if d.IntN(4) == 0 {
+		d.load(m, first)
+	}
 	d.add(d.length, "restore", m)
 }
 
