@@ -20,6 +20,7 @@ import (
 type droppedMaps struct {
 	clock  *clocks
 	maps   *table
+	boot   func() string // boot returns the kernel's boot ID.
 	keep   time.Duration
 	byName map[string]droppedMap
 }
@@ -29,6 +30,8 @@ type droppedMap struct {
 	At         int64  `json:"at"`      // At is the wall time at which the map was dropped.
 	Entries    string `json:"entries"` // Entries is the name of the entries in the state directory.
 	Layout     string `json:"layout"`  // Layout is the result of layoutOf.
+	Boot       string `json:"boot"`    // Boot and ID identify the kernel map.
+	ID         uint32 `json:"id"`
 	Outline    string `json:"outline,omitempty"`
 	KeyBytes   int    `json:"key_bytes"`
 	ValueBytes int    `json:"value_bytes"`
@@ -40,7 +43,7 @@ type droppedMap struct {
 func (d *droppedMaps) add(b *binding) {
 	if !b.State.HasOwners() {
 		d.byName[b.Name] = droppedMap{At: d.clock.time().UnixNano(), Entries: b.entries, Layout: layoutOf(b.Shape, b.fields),
-			Outline: b.outline, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, store: b.State.Store}
+			Boot: d.boot(), ID: b.Shape.ID, Outline: b.outline, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, store: b.State.Store}
 	}
 }
 
@@ -55,7 +58,7 @@ func (d *droppedMaps) resume(kept stateMeta, saved *state.Saved) {
 		}
 		shape := mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}
 		d.byName[name] = droppedMap{At: d.clock.time().UnixNano(), Entries: entries, Layout: layoutOf(shape, was.Fields),
-			Outline: was.Outline, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}
+			Boot: was.Boot, ID: was.ID, Outline: was.Outline, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}
 	}
 	d.expire()
 	for name, m := range d.byName {
@@ -73,7 +76,7 @@ func (d *droppedMaps) resume(kept stateMeta, saved *state.Saved) {
 // recall passes the earlier entries of a map to its first read, unless the layout has changed.
 func (d *droppedMaps) recall(b *binding) {
 	if m, had := d.byName[b.Name]; had && m.Layout == layoutOf(b.Shape, b.fields) && outline.Moved(m.Outline, b.outline) == "" {
-		b.State.FirstRead.Remember(m.store)
+		b.State.FirstRead.Remember(m.store, m.Boot != d.boot() || m.ID != b.Shape.ID)
 	}
 }
 

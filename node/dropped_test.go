@@ -76,6 +76,20 @@ func TestChangesOfDroppedMapDoNotOverrideCluster(t *testing.T) {
 	})
 }
 
+func TestLoaderOfDroppedMapBringsNoDeletedKeyBack(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		_, a, b, c := threeHosts(t, mode)
+		c.RemoveKeys(t, 1, 2)
+		both := takeOut(t, c, byReload)
+		a.RemoveKeys(t, 2, 3)
+		nodetest.Pass(pastTombstones)
+		runLoader(t, c, map[int]int{1: 10, 2: 21, 3: 30})
+		byReload(t, c, both)
+		wantEverywhere(t, map[int]int{3: 30}, a, b, c)
+	})
+}
+
 func TestOldStateIsNotWrittenIntoMapThatAllDropped(t *testing.T) {
 	t.Parallel()
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {

@@ -517,11 +517,7 @@ func (f *Preexisting) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.
 // importElement makes an entry with a pre-existing version for an element whose age is unknown.
 func (f *Preexisting) importElement(key []byte, kernel Content) {
 	m := f.m
-	v, unchanged := m.FirstRead.remembered(key, kernel)
-	if !unchanged {
-		v = f.versionOf(key)
-	}
-	e := crdt.Entry{Key: key, Value: kernel.Value, Version: v}
+	e := crdt.Entry{Key: key, Value: kernel.Value, Version: f.versionOf(key)}
 	slot, won, _ := m.Store.Merge(e) // The only error is a wrong size, which cannot happen here.
 	if !won {
 		return

@@ -32,6 +32,7 @@ type FirstRead struct {
 
 	complete bool             // The store or earlier knows each key that this member has replicated.
 	earlier  *crdt.Store      // See Remember.
+	replaced bool             // The kernel map is another one than that of earlier.
 	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
 	next     crdt.Slot        // StampNew continues at this slot.
 }
@@ -58,21 +59,35 @@ func (f *FirstRead) Resume(pending []crdt.Timestamp) { f.complete, f.pending = t
 func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 
 // Remember gives the first read the store that the map had when it was last replicated. An element that
-// has not changed since gets its old version, so that the cluster can tell whether it was deleted
-// meanwhile. No other entry is taken over: programs and operators were free to change the kernel map.
-func (f *FirstRead) Remember(earlier *crdt.Store) {
+// has not changed since gets its old entry, so that the cluster can tell whether it was deleted
+// meanwhile. Programs and operators were free to change the kernel map, so no other entry is taken
+// over, unless replaced is set: a loader has then written the elements, and the old entries win.
+func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
 	if f.applies() {
-		f.complete, f.earlier = true, earlier
+		f.complete, f.earlier, f.replaced = true, earlier, replaced
 	}
 }
 
-// remembered returns the version that an unchanged element had, see Remember.
-func (f *FirstRead) remembered(key []byte, kernel Content) (crdt.Version, bool) {
+// recall gives an element its earlier entry if Remember says so, and reports whether it did.
+func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 	if f.earlier == nil {
-		return crdt.Version{}, false
+		return false
 	}
+	m := f.m
 	e, known := f.earlier.Get(key)
-	return e.Version, known && f.m.Values.Same(kernel, contentOf(e))
+	unchanged := m.Values.Same(kernel, contentOf(e))
+	if !known || Dropped(e) || !unchanged && !f.replaced {
+		return false
+	}
+	slot, won, _ := m.Store.Merge(e) // After an error, the element is imported like any other.
+	if !won {
+		return false
+	}
+	f.saw(slot, kernel)
+	if m.out.Save = append(m.out.Save, slot); !unchanged || m.options.Copies {
+		m.overwrite(slot, kernel, now)
+	}
+	return true
 }
 
 // saw notes an element of unknown age whose key has the given slot. The zeros of an array are no

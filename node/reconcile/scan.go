@@ -124,7 +124,9 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			}
 			s.differs(m, key, kernel, at, now)
 		case verdictStamp:
-			m.Conns.importElement(key, kernel)
+			if !m.FirstRead.recall(key, kernel, now) {
+				m.Conns.importElement(key, kernel)
+			}
 		case verdictWrite: // Only the first scan can know that an element is older than its entry.
 			if m.Conns.overridesTombstone(slot, key, kernel, now) {
 				continue
