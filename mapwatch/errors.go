@@ -82,3 +82,10 @@ const busyTries = 5
 func pauseBusy(n int) {
 	time.Sleep(20 * time.Microsecond << (n * 3 / 2))
 }
+
+// unsuitedMap is an ErrUnsupported for which another kernel would be no remedy, so its text blames
+// none.
+type unsuitedMap string
+
+func (u unsuitedMap) Error() string { return string(u) }
+func (unsuitedMap) Unwrap() error   { return ErrUnsupported }

@@ -57,9 +57,9 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 	s := m.shape
 	switch {
 	case s.Type == TypeLPMTrie:
-		return nil, fmt.Errorf("%w: in an LPM trie, a program that looks a prefix up may find a shorter one", ErrUnsupported)
+		return nil, unsuitedMap("in an LPM trie, a program that looks a prefix up may find a shorter one")
 	case s.ValueBytes > operationValueBytes:
-		return nil, fmt.Errorf("%w: its values have %d bytes, and more than %d are too many", ErrUnsupported, s.ValueBytes, operationValueBytes)
+		return nil, unsuitedMap(fmt.Sprintf("its values have %d bytes, and more than %d are too many", s.ValueBytes, operationValueBytes))
 	}
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err

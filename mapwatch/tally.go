@@ -53,12 +53,6 @@ type hostTally struct {
 	*operations
 }
 
-// tallyRefusal is an ErrUnsupported for which another kernel would be no remedy.
-type tallyRefusal string
-
-func (r tallyRefusal) Error() string { return string(r) }
-func (tallyRefusal) Unwrap() error   { return ErrUnsupported }
-
 // Tally implements Map.
 func (m *hostMap) Tally(counters []Counter, value layout.Layout) (Tally, error) {
 	m.mu.RLock()
@@ -77,9 +71,9 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	s := m.shape
 	switch {
 	case s.Type == TypeLPMTrie:
-		return nil, tallyRefusal("in an LPM trie, a program that looks a prefix up may find a shorter one: declare the counter local")
+		return nil, unsuitedMap("in an LPM trie, a program that looks a prefix up may find a shorter one: declare the counter local")
 	case s.Evicts():
-		return nil, tallyRefusal("an LRU map evicts elements, and the agent cannot tell an eviction from a reset: " +
+		return nil, unsuitedMap("an LRU map evicts elements, and the agent cannot tell an eviction from a reset: " +
 			"use a hash map with expire and refresh, 'count since' for a rate limit in windows, or 'local' for each host's own count")
 	}
 	if err := sys.PrepareLoad(); err != nil {
@@ -167,7 +161,7 @@ func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf
 		}
 		path := filepath.Join(dir, file.Name())
 		if its != places {
-			return nil, 0, tallyRefusal("until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (" + path + " has what is from other hosts)")
+			return nil, 0, unsuitedMap("until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (" + path + " has what is from other hosts)")
 		}
 		if notes, err = ebpf.LoadPinnedMap(path, nil); err != nil {
 			return nil, 0, failed(err)

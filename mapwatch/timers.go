@@ -42,9 +42,9 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	var sealed [operationValueBytes / 4]byte
 	switch {
 	case s.IsArray():
-		return nil, fmt.Errorf("%w: an array keeps its elements, so no timer can delete them", ErrUnsupported)
+		return nil, unsuitedMap("an array keeps its elements, so no timer can delete them")
 	case s.ValueBytes > operationValueBytes:
-		return nil, fmt.Errorf("%w: its values have %d bytes, and more than %d are too many", ErrUnsupported, s.ValueBytes, operationValueBytes)
+		return nil, unsuitedMap(fmt.Sprintf("its values have %d bytes, and more than %d are too many", s.ValueBytes, operationValueBytes))
 	}
 	eachKernelField(&value, 0, func(at int, l *layout.Layout) {
 		if l.Type == "struct bpf_timer" {
@@ -59,7 +59,7 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	case timerAt < 0 && !value.Known() && len(missing) > 0:
 		return nil, fmt.Errorf("%w to read the types of its values: run with %s, or name the object file that the map was loaded from (types)", ErrPermission, strings.Join(missing, " and "))
 	case timerAt < 0:
-		return nil, fmt.Errorf("%w: its values have no struct bpf_timer: leave timer out", ErrUnsupported)
+		return nil, unsuitedMap("its values have no struct bpf_timer: leave timer out")
 	}
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err

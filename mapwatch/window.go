@@ -48,7 +48,7 @@ func (m *hostMap) Window(since Counter, counters []Counter, value layout.Layout)
 func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layout) (*hostWindow, error) {
 	s := m.shape
 	if s.Type == TypeLPMTrie {
-		return nil, fmt.Errorf("%w: in an LPM trie, a program that looks a prefix up may find a shorter one", ErrUnsupported)
+		return nil, unsuitedMap("in an LPM trie, a program that looks a prefix up may find a shorter one")
 	}
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
