@@ -15,8 +15,8 @@ type Target struct {
 	Inner bool   // with ID or Name: the maps that are in that one, see Outer
 }
 
-// ParseTarget parses "/sys/fs/bpf/flows", "id:42", "name:flows" or "name:flows/*".
-// It does not ask the kernel. Errors wrap ErrTarget.
+// ParseTarget parses "/sys/fs/bpf/flows", "id:42", "name:flows" or "name:flows/*". It cuts a name to
+// NameBytes, as loaders do, and does not ask the kernel. Errors wrap ErrTarget.
 func ParseTarget(text string) (Target, error) {
 	if outer, inner := strings.CutSuffix(text, innerSuffix); inner && !strings.HasPrefix(text, "/") {
 		target, err := ParseTarget(outer)
@@ -40,12 +40,10 @@ func ParseTarget(text string) (Target, error) {
 		switch {
 		case name == "":
 			return fail("after name: comes a map's name, as bpftool map list prints it")
-		case len(name) > NameBytes:
-			return fail("the kernel keeps the first %d bytes of a name; write name:%s if that is the map", NameBytes, name[:NameBytes])
 		case strings.IndexFunc(name, notInName) >= 0:
 			return fail("a map's name has letters, digits, '_' and '.' only")
 		}
-		return Target{Name: name}, nil
+		return Target{Name: name[:min(len(name), NameBytes)]}, nil
 	}
 	switch {
 	case !strings.HasPrefix(text, "/"):

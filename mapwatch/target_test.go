@@ -10,18 +10,19 @@ import (
 
 func TestParseTarget(t *testing.T) {
 	for text, want := range map[string]mapwatch.Target{
-		"/sys/fs/bpf/flows":    {Path: "/sys/fs/bpf/flows"},
-		"/sys//fs/./bpf/flows": {Path: "/sys/fs/bpf/flows"},
-		"/x":                   {Path: "/x"},
-		"/id:42":               {Path: "/id:42"},
-		"id:42":                {ID: 42},
-		"id:4294967295":        {ID: 4294967295},
-		"name:flows":           {Name: "flows"},
-		"name:.rodata_123":     {Name: ".rodata_123"},
-		"name:exactly15bytes_": {Name: "exactly15bytes_"},
-		"name:flows/*":         {Name: "flows", Inner: true},
-		"id:42/*":              {ID: 42, Inner: true},
-		"/sys/fs/bpf/flows/*":  {Path: "/sys/fs/bpf/flows/*"},
+		"/sys/fs/bpf/flows":     {Path: "/sys/fs/bpf/flows"},
+		"/sys//fs/./bpf/flows":  {Path: "/sys/fs/bpf/flows"},
+		"/x":                    {Path: "/x"},
+		"/id:42":                {Path: "/id:42"},
+		"id:42":                 {ID: 42},
+		"id:4294967295":         {ID: 4294967295},
+		"name:flows":            {Name: "flows"},
+		"name:.rodata_123":      {Name: ".rodata_123"},
+		"name:exactly15bytes_":  {Name: "exactly15bytes_"},
+		"name:sixteen_bytes_on": {Name: "sixteen_bytes_o"},
+		"name:flows/*":          {Name: "flows", Inner: true},
+		"id:42/*":               {ID: 42, Inner: true},
+		"/sys/fs/bpf/flows/*":   {Path: "/sys/fs/bpf/flows/*"},
 	} {
 		got, err := mapwatch.ParseTarget(text)
 		if err != nil || got != want {
@@ -55,7 +56,7 @@ func TestParseTargetRefuses(t *testing.T) {
 		"name:/*":               "name",
 		"name:with space":       "letters",
 		"name:caf\u00e9":        "letters",
-		"name:sixteen_bytes_on": "name:sixteen_bytes_o ",
+		"name:sixteen_bytes_o!": "letters",
 	} {
 		_, err := mapwatch.ParseTarget(text)
 		if !errors.Is(err, mapwatch.ErrTarget) || !strings.Contains(err.Error(), why) {

@@ -29,13 +29,17 @@ func (c *Source) separateEndpoint(flag string, http api.Endpoint) api.Endpoint {
 }
 
 // bind parses a flag as the address to listen on for members. It returns byDefault if the flag is
-// empty or invalid.
+// empty or invalid. In :PORT, only the address is the default.
 func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	text := c.Text(flag)
 	if text == "" {
 		return byDefault
 	}
-	bind, err := parseAddress(text, byDefault.Port())
+	full := text
+	if host, port, err := net.SplitHostPort(text); err == nil && host == "" {
+		full = net.JoinHostPort(byDefault.Addr().String(), port)
+	}
+	bind, err := parseAddress(full, byDefault.Port())
 	if err != nil {
 		c.Fault(flag, text, "%w", err)
 		return byDefault

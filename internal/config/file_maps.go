@@ -1,11 +1,11 @@
 package config
 
 import (
-	"path"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/mapgossip/mapgossip/internal/option/syntax"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -32,8 +32,11 @@ func (f *File) readMaps(key, value *yaml.Node) {
 }
 
 // mapKeys returns the YAML keys that an item of "maps" may have.
-func mapKeys() []string {
-	names := []string{"name", "target", "fields", "types"}
+func mapKeys() []string { return append([]string{"name", "target"}, optionNames()...) }
+
+// optionNames returns the names that node.MapOptions.Set takes.
+func optionNames() []string {
+	names := []string{"fields", "types"}
 	for _, o := range node.Options() {
 		names = append(names, o.Name)
 	}
@@ -78,8 +81,6 @@ func (f *File) readMap(n *yaml.Node) {
 			m.Name = text
 		case "target":
 			m.Target = text
-		case "types":
-			m.Types = text
 		default:
 			values := []string{text}
 			// Commas separate the values of a repeatable option, except for the option "only". A
@@ -93,14 +94,14 @@ func (f *File) readMap(n *yaml.Node) {
 			}
 		}
 	}
-	if m.lines["name"] == 0 && strings.HasPrefix(m.Target, "/") {
-		m.Name = path.Base(m.Target)
+	if m.lines["name"] == 0 {
+		m.Name = syntax.DefaultName(m.Target)
 	}
 	switch {
 	case m.lines["target"] == 0:
 		f.fault(n.Line, "this map has no target: add one, such as target: /sys/fs/bpf/flows")
 	case m.Target != "" && m.Name == "" && m.lines["name"] == 0:
-		f.fault(n.Line, "this map has no name: add one, such as name: flows; only a pin path has one in it")
+		f.fault(n.Line, "this map has no name: add one, such as name: flows; only a pin path and name:NAME have one in them")
 	case m.Target != "" && m.Name != "":
 		f.Maps = append(f.Maps, m)
 	}

@@ -41,6 +41,25 @@ func TestHTTPOff(t *testing.T) {
 	}
 }
 
+// TestBindPort: --bind takes :PORT, as --http and --metrics do.
+func TestBindPort(t *testing.T) {
+	for text, want := range map[string]string{":7956": "0.0.0.0:7956", "::": "[::]:7946", "::1": "[::1]:7946"} {
+		if got := parsed(t, nil, "--map", "a=id:1", "--bind", text).Config.Bind; got.String() != want {
+			t.Errorf("--bind %s: %s, want %s", text, got, want)
+		}
+	}
+}
+
+// TestFlagEqualsFile: a map is the same whether --map or the configuration file describes it.
+func TestFlagEqualsFile(t *testing.T) {
+	file := writeFile(t, "maps: [{target: 'name:clients', types: /lib/quota.o, fields: {value.packets: count up, 'value[8:16]': local}}]", 0o600)
+	want := parsed(t, nil, "--config", file).Config.Maps[0]
+	got := parsed(t, nil, "--map", "name:clients,types=/lib/quota.o,fields=value.packets:count up,value[8:16]:local").Config.Maps[0]
+	if got != want || got.Name != "clients" || got.Types == "" {
+		t.Errorf("--map gives %+v, and the file %+v", got, want)
+	}
+}
+
 func TestParseAddress(t *testing.T) {
 	for _, test := range []struct{ text, want string }{
 		{"192.0.2.1", "192.0.2.1:1"}, {"192.0.2.1:5", "192.0.2.1:5"}, {"[192.0.2.1]:5", "192.0.2.1:5"}, {"2001:db8::1", "[2001:db8::1]:1"},

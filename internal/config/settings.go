@@ -73,8 +73,8 @@ environment sets is not taken from the file. (default: none)`,
 			},
 			help: `required, repeatable. NAME is the map's name in the cluster. TARGET is a pin path
 (/sys/fs/bpf/blocklist), id:42, or name:blocklist, which only one map may have as its name.
-A pin path alone takes its last element as NAME. 'mapgossip help options' has the options of
-a map, and the targets that stand for several maps.
+NAME defaults to the last element of a pin path, or to what follows name:.
+'mapgossip help options' has the options of a map, and the targets for several maps.
 The agent waits for a map that does not exist yet. If a loader replaces a map, the agent
 binds the new one and fills it.`,
 			example: `# What to replicate. The name is that of the map in the cluster, by default the last part of
@@ -142,7 +142,7 @@ first key encrypts, all keys decrypt. The agent applies a changed file by itself
 keyring: /etc/mapgossip/keyring`,
 		},
 		{
-			section: "Where to listen", name: "bind", value: "IP[:PORT]", byDefault: node.DefaultConfig().Bind.String(),
+			section: "Where to listen", name: "bind", value: "[IP][:PORT]", byDefault: node.DefaultConfig().Bind.String(),
 			read: func(c *Source, s setting) { config.Bind = c.bind(s.name, config.Bind) },
 			show: func(c *api.Config) { c.Bind = config.Bind.String() },
 			help: `TCP and UDP, for members (default {default}: all addresses, also those of IPv6)`,

@@ -80,7 +80,7 @@ func TestSettingsOfMaps(t *testing.T) {
 	for name := range left {
 		t.Errorf("option %s is in no group", name)
 	}
-	between(t, "../../cmd/mapgossip/help/options.txt", "\nFor a list\n", "\nOnly in the configuration file\n", help.String())
+	between(t, "../../cmd/mapgossip/help/options.txt", "\nFor a list\n", "\nFor counters, times and other bytes that differ between hosts\n", help.String())
 }
 
 func optionsInFile() string {

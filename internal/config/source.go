@@ -14,7 +14,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/node"
 )
 
 // standardFile is the configuration file that the packages install and the systemd unit names.
@@ -182,7 +181,7 @@ func (c *Source) explain(err error) error {
 		if guess := phrase.Similar(name, known); guess != "" {
 			return fmt.Errorf("unknown flag --%s: did you mean --%s?", name, guess)
 		}
-		if c.flags.Lookup("map") != nil && slices.ContainsFunc(node.Options(), func(o node.Option) bool { return o.Name == name }) {
+		if c.flags.Lookup("map") != nil && slices.Contains(optionNames(), name) {
 			return fmt.Errorf("--%s is an option of a map: write --map NAME=TARGET,%s=VALUE", name, name)
 		}
 		return fmt.Errorf("unknown flag --%s: 'mapgossip %s --help' lists all", name, c.flags.Name())

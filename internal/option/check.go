@@ -81,10 +81,10 @@ func ListFaults(maps []MapConfig) (faults []Fault) {
 		}
 		if names[m.Name] && !IsPattern(m) {
 			fault("name", "map %s is configured twice: each map needs a NAME of its own", m.Name)
-		} else if other, twice := targets[m.Target]; twice {
+		} else if other, twice := targets[kernelTarget(m.Target)]; twice {
 			fault("target", "maps %s and %s are one and the same target %s: replicate it under one name", other, m.Name, m.Target)
 		}
-		names[m.Name], targets[m.Target] = true, m.Name
+		names[m.Name], targets[kernelTarget(m.Target)] = true, m.Name
 		for _, f := range Faults(m) {
 			fault(f.Option, "map %s: %w", m.Name, f.Err)
 		}

@@ -48,7 +48,7 @@ func (l Local) Pins() []string {
 func (l Local) Has(name string, pins []string) bool {
 	return slices.ContainsFunc(l, func(item string) bool {
 		matches := func(text string) bool {
-			is, _ := path.Match(path.Clean(strings.TrimSuffix(item, Confirmed)), text) // CheckLocal has checked the pattern
+			is, _ := path.Match(path.Clean(kernelTarget(strings.TrimSuffix(item, Confirmed))), text) // CheckLocal has checked the pattern
 			return is
 		}
 		return matches("name:"+name) || slices.ContainsFunc(pins, matches)

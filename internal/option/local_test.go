@@ -12,10 +12,21 @@ func TestLocal(t *testing.T) {
 			t.Errorf("%s: %v, want %t", item, err, has)
 		}
 	}
-	for _, item := range []string{"", "cache", "id:4", "name:[", "name:longer_than_the_kernel_keeps", "/sys/fs/bpf/lb/", "/sys/fs/*/cache"} {
+	for _, item := range []string{"", "cache", "id:4", "name:[", "/sys/fs/bpf/lb/", "/sys/fs/*/cache"} {
 		if CheckLocal(item) == nil {
 			t.Errorf("%q is taken", item)
 		}
+	}
+}
+
+// TestLongNames checks that a name of the source code stands for the 15 bytes that the kernel keeps.
+func TestLongNames(t *testing.T) {
+	const long = "name:longer_than_the_kernel_keeps"
+	if err := CheckLocal(long); err != nil || !(Local{long + Confirmed}).Confirms("longer_than_the", nil) {
+		t.Errorf("the local item %s does not match its map: %v", long, err)
+	}
+	if faults := ListFaults([]MapConfig{{Name: "v4", Target: long + "_v4"}, {Name: "v6", Target: long + "_v6"}}); len(faults) != 1 {
+		t.Errorf("two names that the kernel cannot tell apart have the faults %v, want one", faults)
 	}
 }
 

@@ -25,6 +25,15 @@ func IsInner(target string) bool {
 	return inner
 }
 
+// kernelTarget returns a target by name with the name that the kernel keeps, and any other text
+// unchanged.
+func kernelTarget(text string) string {
+	if target, _ := mapwatch.ParseTarget(text); target.Name != "" {
+		return target.String()
+	}
+	return text
+}
+
 // isFor reports whether the member with this node ID replicates the map. That is so unless the
 // option "members" leaves it out.
 func (p Parsed) isFor(node string) bool {

@@ -37,7 +37,7 @@ func openRefuses(t *testing.T, s Subject) {
 		"id:0":                   mapwatch.ErrTarget,
 		"id:flows":               mapwatch.ErrTarget,
 		"name:":                  mapwatch.ErrTarget,
-		"name:0123456789abcdef":  mapwatch.ErrTarget,
+		"name:0123456789abcdef":  mapwatch.ErrNotFound,
 		p.Target() + "/":         mapwatch.ErrTarget,
 		p.Target() + "_missing":  mapwatch.ErrNotFound,
 		p.Target() + "_no/where": mapwatch.ErrNotFound,

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -250,8 +250,18 @@ func Options() (all []Option) {
 
 // Set sets the named option. A value that is one of the option's choices may be in capitals. Set
 // checks only that a duration parses; Validate checks the rest.
+//
+// Besides the names in Options, Set takes "types", and "fields", which adds one field, such as
+// value.packets:count.
 func (o *MapOptions) Set(name, value string) error {
-	var known []string
+	switch name {
+	case "fields":
+		return o.addField(value)
+	case "types":
+		o.Types = value
+		return nil
+	}
+	known := []string{"fields=FIELD:KIND", "types=FILE"}
 	for _, option := range o.options() {
 		switch {
 		case option.name != name:
@@ -281,8 +291,24 @@ func (o *MapOptions) Set(name, value string) error {
 	return fmt.Errorf("unknown option %q: a comma separates options, which are %s and %s", name, strings.Join(known[:last], ", "), known[last])
 }
 
-// Text returns the options as ParseMap reads them. It includes defaults, and omits the options that
-// are off.
+// fieldAndKind matches FIELD:KIND. A byte range in FIELD and a target in KIND have colons, too.
+var fieldAndKind = regexp.MustCompile(`^((?:[^:\[]|\[[^\]]*\])+):(.+)$`)
+
+// addField appends FIELD:KIND to Fields, in the form that the configuration file gives them.
+func (o *MapOptions) addField(text string) error {
+	parts := fieldAndKind.FindStringSubmatch(text)
+	if parts == nil {
+		return fmt.Errorf("fields %q: want FIELD:KIND, such as fields=value.packets:count", text)
+	}
+	if o.Fields != "" && !strings.HasSuffix(o.Fields, "\n") {
+		o.Fields += "\n"
+	}
+	o.Fields += strings.TrimSpace(parts[1]) + ": " + strings.TrimSpace(parts[2]) + "\n"
+	return nil
+}
+
+// Text returns the options as ParseMap reads them. It includes defaults, and omits Fields, Types
+// and the options that are off.
 func (o MapOptions) Text() string {
 	var set []string
 	for _, option := range o.options() {
@@ -301,17 +327,15 @@ func (o MapOptions) Text() string {
 	return strings.Join(set, ",")
 }
 
-// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element becomes
-// the name. An option is NAME=VALUE, as Set takes it. An option that may be repeated can also be
-// NAME=VALUE,VALUE. Config.Validate checks the values.
+// ParseMap reads [NAME=]TARGET[,OPTION…]. The name defaults to the last element of a pin path, or
+// to NAME in name:NAME. An option is NAME=VALUE, as Set takes it. An option that may be
+// repeated can also be NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) {
 	head, options, _ := strings.Cut(text, ",")
 	name, target, named := strings.Cut(head, "=")
 	if !named {
-		target = head
-		name = path.Base(head)
-		if !strings.HasPrefix(head, "/") {
-			return MapConfig{}, fmt.Errorf("map %q: want NAME=TARGET, or an absolute pin path", text)
+		if target, name = head, syntax.DefaultName(head); name == "" {
+			return MapConfig{}, fmt.Errorf("map %q: want an absolute pin path, name:NAME or NAME=TARGET", text)
 		}
 	}
 	m := MapConfig{Name: name, Target: target}
@@ -326,7 +350,7 @@ func ParseMap(text string) (MapConfig, error) {
 				return MapConfig{}, fmt.Errorf("map %s: %w", name, err)
 			}
 			several = ""
-			if slices.ContainsFunc(Options(), func(o Option) bool { return o.Name == key && o.Several }) {
+			if key == "fields" || slices.ContainsFunc(Options(), func(o Option) bool { return o.Name == key && o.Several }) {
 				several = key
 			}
 		}

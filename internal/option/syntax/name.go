@@ -1,0 +1,18 @@
+package syntax
+
+import (
+	"path"
+	"strings"
+)
+
+// DefaultName returns the name in the cluster of a map for which the user has given only a target.
+// It returns "" if the target has no name in it, as id:42.
+func DefaultName(target string) string {
+	if strings.HasPrefix(target, "/") {
+		return path.Base(target)
+	}
+	if name, byName := strings.CutPrefix(target, "name:"); byName {
+		return strings.TrimSuffix(name, "/*")
+	}
+	return ""
+}
