@@ -7,8 +7,8 @@ import "github.com/mapgossip/mapgossip/internal/config"
 // the caller adds to Config.Maps. New applies the profiles and reads the types that the maps name.
 //
 // If the file names a keyring, LoadConfig reads the keys, and sets Config.KeepKeyring to save rotated
-// keys in that keyring file. Relative paths start at the working directory. Config.Logger and
-// Config.Version are left for the caller to set.
+// keys in that keyring file. Relative paths start at the working directory. Config.Logger is
+// left for the caller to set.
 //
 // The settings that only the daemon has are validated, and then have no effect: http, metrics,
 // operator, on-event, log-level and log-format. In particular, "operator" does not restrict an HTTP

@@ -15,13 +15,24 @@
 //
 // [TargetOf] names a map that this process has open, and [Serve] adds the HTTP endpoint.
 // A [Client] asks an agent that runs already, as the commands do.
+// The folder examples/quota has a loader that does either.
 //
-// The types here are aliases, and each one's comment names the type that documents its fields.
+// The types here are aliases, so go doc finds their methods and fields in the packages that
+// define them. Each type's comment names its package. Most programs need these:
+//
+//	go doc github.com/mapgossip/mapgossip/node.Config
+//	go doc github.com/mapgossip/mapgossip/node.Node.Run
+//	go doc github.com/mapgossip/mapgossip/node.Node.WaitReady
+//	go doc github.com/mapgossip/mapgossip/node/option.MapConfig
+//	go doc github.com/mapgossip/mapgossip/api.Client.Status
+//
 // A program that was written against a release works with every later one.
 package mapgossip
 
 import (
 	"context"
+	_ "embed"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
@@ -72,9 +83,18 @@ type (
 	LoadOptions = node.LoadOptions
 )
 
+//go:embed cmd/mapgossip/VERSION
+var releaseNumber string
+
 // New opens the maps, starts capture and binds the address. The caller must call Run or
-// Close on the Node. See node.New for the errors.
-func New(config Config) (*Node, error) { return node.New(config) }
+// Close on the Node. Without Config.Version, the member reports this library's release, as an
+// agent does. See [node.New] for the errors.
+func New(config Config) (*Node, error) {
+	if config.Version == "" {
+		config.Version = "v" + strings.TrimSpace(releaseNumber)
+	}
+	return node.New(config)
+}
 
 // TargetOf returns a MapConfig.Target for a map that this process has open, such as an *ebpf.Map. The map
 // needs no pin, and the process no CAP_SYS_ADMIN. Keep m open while the Node replicates it. See [node.TargetOf].
@@ -89,7 +109,7 @@ func Serve(ctx context.Context, n *Node, address string, operators ...string) er
 // DefaultConfig returns the defaults. The caller adds Maps and Node.
 func DefaultConfig() Config { return node.DefaultConfig() }
 
-// ParseMap reads a map as --map of the agent does: NAME=TARGET[,OPTION=VALUE...].
+// ParseMap reads a map as --map of the agent does: [NAME=]TARGET[,OPTION=VALUE...].
 func ParseMap(text string) (MapConfig, error) { return node.ParseMap(text) }
 
 // CheckStateDir reports whether a Node could use the directory as Config.StateDir.

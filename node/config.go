@@ -33,7 +33,7 @@ type Config struct {
 	Maps    []MapConfig
 	Node    string // identity of this member, the same after a restart; 1 to 128 bytes
 	Cluster string // members of another cluster are refused; 1 to 128 bytes
-	Version string // of the program, for other members to see
+	Version string // of the program, for other members to see; mapgossip.New defaults to its release
 	Zone    string // where this host is, such as a data centre; at most 64 bytes; see gossip.Config
 
 	Local []string // maps of which each host needs only its own elements: pins or name:NAME, also as patterns

@@ -156,7 +156,7 @@ func TestArrows(t *testing.T) {
 				}
 			}
 		}
-		if path == "" && !slices.Equal(fields[1:], []string{"context", module + "/api", module + "/internal/config", module + "/node"}) {
+		if path == "" && !slices.Equal(fields[1:], []string{"context", "embed", module + "/api", module + "/internal/config", module + "/node", "strings"}) {
 			t.Errorf("the root package imports %s: it only hands on node, api and config", fields[1:])
 		}
 		if path == "crdt" {

@@ -1,6 +1,7 @@
 package embedding
 
 import (
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -8,6 +9,21 @@ import (
 
 	"github.com/mapgossip/mapgossip/test/need"
 )
+
+// TestGoDocCommands: each go doc command that the package's comment or the manual shows has an answer.
+func TestGoDocCommands(t *testing.T) {
+	need.Long(t)
+	for _, file := range []string{"mapgossip.go", "docs/embedding.md"} {
+		text, err := os.ReadFile("../../../" + file)
+		check(t, err)
+		if !strings.Contains(string(text), "go doc github.com/mapgossip/mapgossip/node.Node.WaitReady") {
+			t.Errorf("%s does not lead to WaitReady, which the examples call", file)
+		}
+		for _, found := range regexp.MustCompile(`go doc (github\.com/[\w/.]+)`).FindAllStringSubmatch(string(text), -1) {
+			output(t, exec.Command("go", "doc", found[1]))
+		}
+	}
+}
 
 // TestGoDoc: go doc shows a type's fields, or names a public type that shows them.
 func TestGoDoc(t *testing.T) {
