@@ -41,13 +41,13 @@ STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-
 ROOTTEST = $(STRICT) $(GOTEST)
 RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
 
-.PHONY: help cluster cluster-tools check-tools test-readme build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme test-guides build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
 
 # help lists these targets first, in this order.
-FIRST_TARGETS := cluster example build install test check release
+FIRST_TARGETS := cluster example example-quota build install test check release
 either = $(subst $() ,|,$(strip $(1)))
 HELP_ROWS = sed -E 's/:[^\#]*\#\# /\t/' | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
 help:
@@ -94,7 +94,7 @@ endif
 %-fexit:
 	@$(MAKE) --no-print-directory $* HOOKS=1
 
-GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
@@ -155,6 +155,13 @@ cluster: cluster-tools build ## three agents share a map, a fourth joins and one
 test-readme: build cluster-tools example-tools # the commands of README.md, in namespaces of this machine
 	@$(INSTALL) xdp-filter
 	$(ROOTTEST) -tags e2e ./test/manual/readme
+
+test-guides: cluster-tools example-tools # examples/quota, and the commands of docs/your-program.md and docs/quotas.md
+	$(ROOTTEST) -tags e2e ./test/manual/quota
+
+example-quota: cluster-tools build ## a bpf2go program shares rules and counters on three hosts: with the agent, then embedded
+	$(GO) build -o bin/quota ./examples/quota
+	@for mode in agent embedded; do $(ROOT) examples/quota/run.sh bin/mapgossip bin/quota $$mode; done
 
 example-tools:
 	@$(INSTALL) $(EXAMPLE_TOOLS)
@@ -219,11 +226,11 @@ tidy: # go.mod names what is used, no more
 	$(GO) mod tidy -C deploy/release -diff
 
 generate: ## make the BPF objects and their Go loaders again, from bpf/, with the clang of Debian 12
-	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH \
-	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/e2e/nat ./test/e2e/everyday
+	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH BPF2GO_CC=clang-14 BPF2GO_STRIP=llvm-strip-14 \
+	$(GO) generate ./examples/quota ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/e2e/nat ./test/e2e/everyday
 
 generated: generate # what is committed is what the sources give
-	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* 'test/e2e/*_bpfel_test.*'); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+	@changed=$$(git status --porcelain -- 'examples/quota/bpf_bpfel.*' mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* 'test/e2e/*_bpfel_test.*'); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
 
 PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)

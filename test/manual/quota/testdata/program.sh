@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# program.sh MAPGOSSIP OBJECT GROWN START PUT CHECK FITZ DUMP LOAD follows docs/your-program.md on three hosts.
+# GROWN is OBJECT with another member in its rules. The script runs in the repository's root.
+. examples/cluster/hosts.sh
+cp "$2" /run/first.o
+cp "$3" /run/grown.o
+hosts=(lb-1 lb-2 lb-3) key="key 203 0 113 7"
+
+# has HOST MAP JSON tests the value of the guide's address in a kernel map.
+has() { on "$1" "bpftool -j map lookup pinned /sys/fs/bpf/$2 $key | jq -e '.formatted.value == $3'"; }
+
+# tc pins the map where the guide's table says.
+add_host 4
+on lb-4 "tc qdisc add dev lo clsact; tc filter add dev lo ingress bpf direct-action object-file /run/first.o section tc"
+on lb-4 "bpftool map show pinned $(grep '^| tc |' docs/your-program.md | grep -o '/sys/[a-z/]*')"
+
+for host in "${hosts[@]}"; do
+	add_host "${host#lb-}"
+	on "$host" "mount -t tmpfs tmpfs /root; bpftool prog load /run/first.o /sys/fs/bpf/first"
+	on "$host" "${4//mapgossip.log/$host.log}" >/dev/null
+done
+on lb-1 "$5"
+for host in "${hosts[@]}"; do has "$host" rules '{"action": 1}'; done
+on lb-2 "$6" | grep '^203\.0\.113\.7 '
+on lb-3 "$7"
+
+# The flag has declared the counter, so the hosts add their counts.
+# The program takes the client's address from the mark, which follows two members of the context.
+{ head -c 8 /dev/zero; printf '\313\0\161\7'; } >/run/context
+head -c 64 /dev/zero >/run/packet
+for host in "${hosts[@]}"; do on "$host" "bpftool prog run pinned /sys/fs/bpf/first data_in /run/packet ctx_in /run/context repeat 5"; done
+for host in "${hosts[@]}"; do await has "$host" clients '{"packets": 15}'; done
+
+on lb-1 "$8"
+for host in "${hosts[@]}"; do on "$host" "rm /sys/fs/bpf/{rules,first}; bpftool prog load /run/grown.o /sys/fs/bpf/grown"; done
+on lb-1 "$9"
+for host in "${hosts[@]}"; do
+	has "$host" rules '{"priority": 0, "action": 1}'
+	has "$host" clients '{"packets": 15}'
+done
