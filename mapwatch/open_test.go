@@ -52,7 +52,7 @@ func TestOpenSaysWhy(t *testing.T) {
 		dir + "/queue":           {mapwatch.ErrType, "no keys"},
 		"id:4294967295":          {mapwatch.ErrNotFound, "no map with this ID"},
 		"name:no_such_map_123":   {mapwatch.ErrNotFound, "no map with this name"},
-		"name:my_name_is_longer": {mapwatch.ErrTarget, "write name:my_name_is_long"},
+		"name:my_name_is_longer": {mapwatch.ErrNotFound, "no map with this name"},
 		"flows":                  {mapwatch.ErrTarget, "absolute path"},
 	} {
 		m, err := h.Open(target)
