@@ -54,11 +54,14 @@ func FormatWith(l Layout, b []byte, texts []Replacement) string {
 
 // replacements are those of a whole value, as seen from its part that begins at byte at.
 type replacements struct {
-	all []Replacement
-	at  int
+	all  []Replacement
+	at   int
+	json bool // json selects the syntax of AppendJSON.
 }
 
-func (r replacements) from(offset int) replacements { return replacements{r.all, r.at + offset} }
+func (r replacements) from(offset int) replacements {
+	return replacements{r.all, r.at + offset, r.json}
+}
 
 // append appends a value of a field with that name. b has l.Bytes bytes.
 func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
@@ -67,7 +70,11 @@ func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
 			return append(dst, x.Text...)
 		}
 	}
-	switch l.notation(name) {
+	n := l.notation(name)
+	if r.json && (n != plain || !l.isAggregate() && l.Kind != Array) {
+		return l.appendJSONLeaf(dst, b, name, n)
+	}
+	switch n {
 	case ipv4, ipv6:
 		address, _ := netip.AddrFromSlice(b)
 		return address.AppendTo(dst)
@@ -113,8 +120,10 @@ func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 		if len(dst) > empty {
 			dst = append(dst, ", "...)
 		}
-		dst = append(append(dst, m.name...), ": "...)
-		if m.bits > 0 {
+		dst = append(r.appendWord(dst, m.name), ": "...)
+		if m.bits > 0 && r.json {
+			dst = m.layout.appendJSONNumber(dst, loadBits(b, m.offset, m.bits), m.bits)
+		} else if m.bits > 0 {
 			dst = m.layout.appendNumber(dst, loadBits(b, m.offset, m.bits), m.bits)
 		} else {
 			dst = m.layout.append(dst, m.bytes(b), m.name, r.from(m.offset/8))
@@ -124,7 +133,7 @@ func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 		if len(dst) > empty {
 			dst = append(dst, ", "...)
 		}
-		dst = hex.AppendEncode(append(dst, padding+": "...), left)
+		dst = r.appendWord(append(r.appendWord(dst, padding), ": "...), hex.EncodeToString(left))
 	}
 	return append(dst, '}')
 }
@@ -136,7 +145,7 @@ func (l *Layout) appendElements(dst, b []byte, name string, r replacements) []by
 	for shown > 0 && isZero(b[(shown-1)*size:shown*size]) {
 		shown--
 	}
-	if l.Count-shown <= fewZeros {
+	if l.Count-shown <= fewZeros || r.json {
 		shown = l.Count
 	}
 	dst = append(dst, '[')

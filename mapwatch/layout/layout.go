@@ -6,7 +6,8 @@
 //
 // The text is one line: {saddr: 10.0.0.1, dport: 443, flags: [SYN, 0], name:
 // "eth0"}. Format writes it. Parse reads it, and also what people type: without
-// braces, or with = instead of the colon.
+// braces, or with = instead of the colon. AppendJSON and ParseJSON are the same
+// printer and parser with the syntax of JSON.
 //
 // BTF does not say what an integer means. The name of a field decides whether
 // it is shown as an address; see notation.go.

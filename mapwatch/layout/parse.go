@@ -33,16 +33,20 @@ func (l Layout) Parse(input string) ([]byte, error) {
 // it leaves out a field that is no padding, or has a prefix such as
 // saddr=10.0.0.0/8. Bits that are not in the mask are zero in b.
 func (l Layout) ParsePattern(input string) (b, mask []byte, err error) {
-	p := &parser{left: input}
+	return l.parse(&parser{left: input})
+}
+
+func (l *Layout) parse(p *parser) (b, mask []byte, err error) {
+	input := p.left
 	s := span{make([]byte, l.Bytes), make([]byte, l.Bytes), make([]byte, l.Bytes)}
 	switch {
 	case !l.Known():
 		s.bytes, err = parseHex(p.rest(), -1)
 		s.given = bytes.Repeat([]byte{0xff}, len(s.bytes))
-	case l.isAggregate() && l.notation("") == plain:
-		err = p.fields(&l, s)
+	case l.isAggregate() && l.notation("") == plain && !p.json:
+		err = p.fields(l, s)
 	default:
-		err = p.value(&l, "", s)
+		err = p.value(l, "", s)
 	}
 	if err == nil && p.peek() != 0 {
 		err = fmt.Errorf("unexpected %s", cut(p.left))
@@ -181,7 +185,11 @@ const blanks = " \t\r\n"
 func isBlank(c byte) bool { return strings.IndexByte(blanks, c) >= 0 }
 
 // parser consumes left from the front.
-type parser struct{ left string }
+type parser struct {
+	left   string
+	json   bool  // json selects the syntax of ParseJSON.
+	unsafe error // unsafe is the first JSON token that the text form allows and ParseJSON refuses.
+}
 
 // peek skips blanks and returns the next byte, or 0 at the end.
 func (p *parser) peek() byte {
@@ -248,6 +256,9 @@ func (p *parser) nextField() int {
 
 // field parses name=value, name: value, or "name": value as in JSON.
 func (p *parser) field(l *Layout, s span) error {
+	if p.json {
+		return p.jsonField(l, s)
+	}
 	if p.peek() == '"' {
 		if quoted, err := strconv.QuotedPrefix(p.left); err == nil {
 			p.left = strings.Trim(quoted, `"`) + p.left[len(quoted):]
@@ -334,6 +345,11 @@ func (p *parser) bitField(m member, s span) error {
 // value parses the value of a field with that name.
 func (p *parser) value(l *Layout, name string, s span) error {
 	next := p.peek()
+	if p.json && next != '{' && next != '[' {
+		if done, err := p.jsonLeaf(l, name, s); done {
+			return err
+		}
+	}
 	if next == '[' && l.Bytes == 16 { // [fd00::1]
 		inside, after, closed := strings.Cut(p.left[1:], "]")
 		if address, err := netip.ParseAddr(inside); closed && err == nil && address.Is6() && address.Zone() == "" {
@@ -410,6 +426,9 @@ func parseHex(token string, bytes int) ([]byte, error) {
 // token consumes a word: a quoted text, or everything up to the next comma,
 // closing bracket or name=.
 func (p *parser) token() string {
+	if p.json {
+		return p.jsonToken()
+	}
 	if c := p.peek(); c == '"' || c == '\'' {
 		if quoted, err := strconv.QuotedPrefix(p.left); err == nil {
 			p.left = p.left[len(quoted):]
