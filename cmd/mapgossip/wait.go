@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -149,46 +149,10 @@ func (c *call) awaitMembers(ctx context.Context, name string) error {
 		printable(reflect.ValueOf(&others).Elem())
 		return fmt.Errorf("the write was made, but not confirmed within %s: %s. The agents keep trying to deliver it, and 'mapgossip status' has the remedy", api.Rounded(c.wait), phrase.Some(others))
 	}
-	stopped := a.Value.Stopped
-	for _, m := range a.Value.Members { // An agent before 0.7.0 names stopped members only here.
-		if m.State == gossip.StateLeft && !slices.Contains(stopped, m.Node) {
-			stopped = append(stopped, m.Node)
-		}
-	}
-	if len(stopped) > 0 {
-		c.warn("stopped members get the write only when they return: " + phrase.Some(stopped))
+	if warning := finding.StoppedWarning(&a.Value.Status); warning != "" {
+		c.warn(warning)
 	}
 	return nil
 }
 
-// unconfirmed names the members that may be missing a write to the map, each with the reason.
-func unconfirmed(s api.Status, name string) (reasons []string) {
-	if len(s.Members) == 1 && !s.Ready {
-		reasons = append(reasons, "this agent has not joined the other members")
-	}
-	if len(s.Splits) > 0 {
-		reasons = append(reasons, "a seed leads to another cluster")
-	}
-	for _, m := range s.Members {
-		why := ""
-		switch {
-		case m.Self && slices.Contains(m.Lacks, name):
-			return []string{"this host has lost the map, so it cannot compare it"}
-		case m.Absent:
-			why = "is down"
-		case m.State == gossip.StateLeft || m.State == gossip.StateDead:
-		case slices.Contains(m.Lacks, name):
-			why = "does not have the map"
-		case slices.ContainsFunc(m.Missing, func(lost node.Missing) bool { return lost.Map == name && lost.Waiting > 0 }):
-			why = "has a kernel map that is full or refuses writes"
-		case slices.Contains(m.Unbacked, node.Unbacked{Map: name, Why: gossip.UnbackedStale}):
-			why = "replicates a map that its program does not use"
-		case slices.Contains(m.Unproven, name):
-			why = "has not answered"
-		}
-		if why != "" {
-			reasons = append(reasons, m.Node+" "+why)
-		}
-	}
-	return reasons
-}
+func unconfirmed(s api.Status, name string) []string { return finding.Unconfirmed(&s.Status, name) }
