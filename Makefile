@@ -41,7 +41,7 @@ STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-
 ROOTTEST = $(STRICT) $(GOTEST)
 RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
 
-.PHONY: help cluster cluster-tools check-tools test-readme test-guides build install release generate demo test check soak test-long test-alerts test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -94,7 +94,7 @@ endif
 %-fexit:
 	@$(MAKE) --no-print-directory $* HOOKS=1
 
-GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-guides
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
@@ -118,6 +118,9 @@ test-alerts:
 		apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; \
 		dpkg-deb --extract ./*.deb .; install -D usr/bin/promtool $(PROMTOOL_DIR)/promtool; }
 	promtool test rules deploy/prometheus/alerts_test.yml
+
+test-openapi: # api/openapi.json is what the routes and types give, and answers agree with it
+	$(GO) -C test/openapi test -count=1 -vet=off -timeout $(TIMEOUT) .
 
 # The tests of test/e2e that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
@@ -224,6 +227,7 @@ lint:
 tidy: # go.mod names what is used, no more
 	$(GO) mod tidy -diff
 	$(GO) mod tidy -C deploy/release -diff
+	$(GO) mod tidy -C test/openapi -diff
 
 generate: ## make the BPF objects and their Go loaders again, from bpf/, with the clang of Debian 12
 	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH BPF2GO_CC=clang-14 BPF2GO_STRIP=llvm-strip-14 \

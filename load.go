@@ -11,8 +11,8 @@ import "github.com/mapgossip/mapgossip/internal/config"
 // left for the caller to set.
 //
 // The settings that only the daemon has are validated, and then have no effect: http, metrics,
-// operator, on-event, log-level and log-format. In particular, "operator" does not restrict an HTTP
-// endpoint that the caller serves.
+// http-host, operator, on-event, log-level and log-format. In particular, "operator" does not
+// restrict an HTTP endpoint that the caller serves.
 //
 // The error matches ErrConfig, and lists each invalid setting with its file and line.
 func LoadConfig(path string) (Config, error) { return config.LoadNode(path) }

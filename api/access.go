@@ -19,20 +19,23 @@ import (
 // clientHost is the host that the client names in its requests.
 const clientHost = "mapgossip"
 
+// listHost is the remedy for a read under a name that the agent does not know as its own.
+const listHost = "add the name to the agent's setting http-host, which allows reads under it"
+
 // guarded limits the size of a request, and refuses what another site makes a browser
 // send. Over loopback that is a request for a name other than this host's, because
 // anyone can make a name resolve to 127.0.0.1. From anywhere it is what another site's
 // page loads; a person who follows a link gets through.
-func guarded(next http.Handler) http.Handler {
+func (s *Server) guarded(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 		if !isUpload(r) {
 			r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
 		}
-		if fromLoopback(r) {
+		if fromLoopback(r) && !s.isListedHost(withoutPort(r.Host)) {
 			if err := forThisHost(r); err != nil {
-				answer(w, http.StatusForbidden, Error{err.Error()})
+				answer(w, http.StatusForbidden, Error{err.Error() + ", or " + listHost})
 				return
 			}
 		}
@@ -75,15 +78,15 @@ func (s *Server) admit(policy *access.Policy, level access.Level, r *http.Reques
 		return identify()
 	})
 	if err == nil && byUser && !overUnix(r) && !s.isOwnHost(withoutPort(r.Host)) {
-		return fmt.Errorf("the request is for host %q, and operators must use an address of this host, or its host name", r.Host)
+		return fmt.Errorf("the request is for host %q, and operators must use an address of this host, or its host name; or %s", r.Host, listHost)
 	}
 	return err
 }
 
 // isOwnHost reports whether host is an IP address, or a name that no other site controls: localhost, this
-// host's name with or without its domain, or the name in --http.
+// host's name with or without its domain, the name in --http, or one in --http-host.
 func (s *Server) isOwnHost(host string) bool {
-	if _, err := netip.ParseAddr(host); err == nil {
+	if _, err := netip.ParseAddr(host); err == nil || s.isListedHost(host) {
 		return true
 	}
 	full, _ := os.Hostname() // Without a host name, the other names remain.
@@ -91,6 +94,13 @@ func (s *Server) isOwnHost(host string) bool {
 	host = strings.TrimSuffix(host, ".")
 	return host != "" && slices.ContainsFunc([]string{clientHost, "localhost", full, short, withoutPort(s.config.Load().HTTP)}, func(own string) bool {
 		return strings.EqualFold(host, own)
+	})
+}
+
+// isListedHost reports whether --http-host has the name.
+func (s *Server) isListedHost(host string) bool {
+	return host != "" && slices.ContainsFunc(s.config.Load().HTTPHosts, func(listed string) bool {
+		return strings.EqualFold(strings.TrimSuffix(host, "."), strings.TrimSuffix(listed, "."))
 	})
 }
 

@@ -81,17 +81,17 @@ func TestOperatorMustNameThisHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := NewServer(fake.Node{}, nil, func() {}, Config{HTTP: "lb-1.example:7947"}, fake.Now, slog.New(slog.DiscardHandler))
+	s := NewServer(fake.Node{}, nil, func() {}, Config{HTTP: "lb-1.example:7947", HTTPHosts: []string{"maps.example"}}, fake.Now, slog.New(slog.DiscardHandler))
 	root := func() access.Caller { return access.Caller{Known: true} }
 	closed, open := access.NewPolicy([]string{"root"}, ""), access.NewPolicy(nil, "")
 	for host, want := range map[string]bool{
 		"192.0.2.1:7947": true, "[2001:db8::1]:7947": true, "[2001:db8::1]": true, clientHost: true,
-		own: true, strings.ToUpper(own) + ".:7947": true, "lb-1.example:7947": true,
+		own: true, strings.ToUpper(own) + ".:7947": true, "lb-1.example:7947": true, "maps.example:7947": true,
 		"evil.example:7947": false, own + ".evil.example": false, "192.0.2.1.evil.example": false, "": false,
 	} {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
 		r.RemoteAddr, r.Host = "192.0.2.1:99", host
-		if err := s.admit(closed, access.Content, r, root); (err == nil) != want {
+		if err := s.admit(closed, access.Content, r, root); (err == nil) != want || !want && !strings.Contains(err.Error(), "http-host") {
 			t.Errorf("host %q: %v", host, err)
 		}
 		if err := errors.Join(s.admit(closed, access.Public, r, root), s.admit(open, access.Content, r, root)); err != nil {

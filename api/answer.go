@@ -87,6 +87,7 @@ type (
 		File            string            `json:"config"`
 		ForgetAfter     string            `json:"forget-after"`
 		HTTP            string            `json:"http"`
+		HTTPHosts       []string          `json:"http-host"` // further names in the Host header under which the Server answers reads
 		Join            []string          `json:"join"`
 		Keyring         Keyring           `json:"keyring"`
 		Local           []string          `json:"local"`

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,11 +11,13 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -56,10 +60,10 @@ func (s *Server) editing(h func(editor, http.ResponseWriter, *http.Request)) htt
 	}
 }
 
-func putEntry(n editor, w http.ResponseWriter, r *http.Request) {
-	var key, value string
+func (s *Server) putEntry(n editor, w http.ResponseWriter, r *http.Request) {
+	var key, value, wait string
 	var counters bool
-	if !readQuery(w, r, map[string]*string{"key": &key, "value": &value}, map[string]*bool{"counters": &counters}) {
+	if !readQuery(w, r, map[string]*string{"key": &key, "value": &value, "wait": &wait}, map[string]*bool{"counters": &counters, "typed": new(bool)}) {
 		return
 	}
 	put := n.Put
@@ -70,31 +74,111 @@ func putEntry(n editor, w http.ResponseWriter, r *http.Request) {
 		}
 		put = setter.PutCounters
 	}
-	report, err := put(r.Context(), r.PathValue("name"), key, value)
+	s.writeEntry(w, r, wait, func(ctx context.Context, name string, body *inspect.TypedEntry) (report node.WriteReport, err error) {
+		if body != nil && body.Deleted {
+			return report, fmt.Errorf("the entry in the body is deleted: send it to delete; %w", node.ErrInput)
+		}
+		if body != nil {
+			if key, value, err = s.textsOf(ctx, name, body.Key, body.Value); err != nil {
+				return report, err
+			}
+		}
+		return put(ctx, name, key, value)
+	})
+}
+
+func (s *Server) deleteEntry(n editor, w http.ResponseWriter, r *http.Request) {
+	var key, wait string
+	if !readQuery(w, r, map[string]*string{"key": &key, "wait": &wait}, map[string]*bool{"typed": new(bool)}) {
+		return
+	}
+	s.writeEntry(w, r, wait, func(ctx context.Context, name string, body *inspect.TypedEntry) (report node.WriteReport, err error) {
+		if body != nil {
+			if key, _, err = s.textsOf(ctx, name, body.Key, nil); err != nil {
+				return report, err
+			}
+		}
+		return n.Delete(ctx, name, key)
+	})
+}
+
+// writeEntry answers a put or a delete. write gets the entry in the body, or nil if the query has it.
+func (s *Server) writeEntry(w http.ResponseWriter, r *http.Request, wait string, write func(ctx context.Context, mapName string, body *inspect.TypedEntry) (node.WriteReport, error)) {
+	body, err := entryInBody(w, r)
+	if err != nil {
+		answerWrite(w, node.WriteReport{}, err)
+		return
+	}
+	waiter, ok := s.waiterOf(w, r, wait)
+	if !ok {
+		return
+	}
+	waiter.awaitMap(r.Context())
+	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
+	defer cancel()
+	report, err := write(ctx, r.PathValue("name"), body)
+	report, err = waiter.confirm(r.Context(), report, err)
 	answerWrite(w, report, err)
 }
 
-func deleteEntry(n editor, w http.ResponseWriter, r *http.Request) {
-	var key string
-	if readQuery(w, r, map[string]*string{"key": &key}, nil) {
-		report, err := n.Delete(r.Context(), r.PathValue("name"), key)
-		answerWrite(w, report, err)
+var errEntryTooLarge = fmt.Errorf("the body of a put or a delete may have at most %d MiB: send one entry, or use load for several", edit.MaxEntryBytes>>20)
+
+// entryInBody returns the entry in the body of a put or a delete, or nil if the query has the entry.
+// Releases have ignored the body, so a query with a key still wins over it.
+func entryInBody(w http.ResponseWriter, r *http.Request) (*inspect.TypedEntry, error) {
+	var text []byte
+	err := errEntryTooLarge
+	if r.ContentLength <= edit.MaxEntryBytes {
+		text, err = io.ReadAll(http.MaxBytesReader(w, r.Body, edit.MaxEntryBytes))
 	}
+	e, malformed := edit.DecodeEntry(bytes.NewReader(text))
+	switch query := r.URL.Query(); {
+	case query.Has("key") && (query.Has("value") || malformed != nil || e.Value == nil || path.Base(r.URL.Path) == "delete"), err == nil && len(text) == 0:
+		return nil, nil
+	case query.Has("key") || query.Has("value"):
+		return nil, fmt.Errorf("give both key and value in the body, or both in the query; %w", node.ErrInput)
+	case err == errEntryTooLarge || errors.As(err, new(*http.MaxBytesError)):
+		return nil, errEntryTooLarge
+	case err != nil:
+		return nil, fmt.Errorf("read the body: %v; %w", err, node.ErrInput)
+	case malformed != nil:
+		return nil, fmt.Errorf("%w; %w", malformed, node.ErrInput)
+	}
+	return &e, nil
 }
 
-// isUpload reports whether a request is for loadEntries, whose body has its own limit.
+// textsOf converts a key and a value from JSON to the texts that an editor takes.
+func (s *Server) textsOf(ctx context.Context, mapName string, key, value json.RawMessage) (keyText, valueText string, err error) {
+	types, err := s.types(ctx, mapName)
+	if err != nil {
+		return "", "", err
+	}
+	if types.Shape.KeyBytes == 0 {
+		return "", "", fmt.Errorf("map %s has no kernel map on this host yet: see /v1/status, or add wait=1m", mapName)
+	}
+	k, keyErr := types.ParseKey(key)
+	v, valueErr := types.ParseValue(value)
+	if err := cmp.Or(keyErr, valueErr); err != nil {
+		return "", "", fmt.Errorf("map %s: %w; %w", mapName, err, node.ErrInput)
+	}
+	return k.String(), v.String(), nil
+}
+
+// isUpload reports whether a request is for a write, whose body has its own limit.
 func isUpload(r *http.Request) bool {
-	is, _ := path.Match("/*/maps/*/load", r.URL.EscapedPath())
-	return is
+	route := r.URL.EscapedPath()
+	ofMap, _ := path.Match("/*/maps/*/*", route)
+	return ofMap && slices.Contains([]string{"put", "delete", "load"}, path.Base(route))
 }
 
 // loadEntries answers with one report. With the parameter progress, partial reports precede it, one
 // a line.
-func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
+func (s *Server) loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	var o node.LoadOptions
 	var progress bool
-	if !readQuery(w, r, map[string]*string{"value": &o.Value, "except": &o.Except, "column": &o.Column},
-		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "counters": &o.Counters, "progress": &progress}) {
+	var wait string
+	if !readQuery(w, r, map[string]*string{"value": &o.Value, "except": &o.Except, "column": &o.Column, "wait": &wait},
+		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "counters": &o.Counters, "typed": &o.Typed, "progress": &progress}) {
 		return
 	}
 	if o.Counters && settingCounters(n, w) == nil {
@@ -104,7 +188,11 @@ func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 		answerWrite(w, node.WriteReport{}, edit.ErrTooLarge)
 		return
 	}
-	deadline, controller := time.Now().Add(longTimeout), http.NewResponseController(w)
+	waiter, ok := s.waiterOf(w, r, wait)
+	if !ok {
+		return
+	}
+	deadline, controller := time.Now().Add(longTimeout+waiter.longest()), http.NewResponseController(w)
 	_ = controller.SetReadDeadline(deadline) // A connection without deadlines has no timeouts either.
 	_ = controller.SetWriteDeadline(deadline.Add(writeTimeout))
 	ctx, cancel := context.WithDeadline(r.Context(), deadline)
@@ -122,7 +210,12 @@ func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}
-	switch report, err := n.Load(ctx, r.PathValue("name"), r.Body, o); {
+	waiter.awaitMap(ctx)
+	report, err := n.Load(ctx, r.PathValue("name"), r.Body, o)
+	if errors.Is(err, node.ErrInput) && !o.Typed && strings.Contains(r.Header.Get("Content-Type"), "json") {
+		err = fmt.Errorf("%w; if the keys and values are JSON values, add typed=1", err)
+	}
+	switch report, err := waiter.confirm(ctx, report, err); {
 	case err == nil && progress:
 		_ = encoder.Encode(report)
 	case sent.IsZero():
@@ -160,7 +253,9 @@ func answerWrite(w http.ResponseWriter, report node.WriteReport, err error) {
 	switch {
 	case err == nil:
 		answer(w, http.StatusOK, report)
-	case errors.Is(err, edit.ErrTooLarge):
+	case errors.Is(err, errUnconfirmed):
+		answer(w, http.StatusGatewayTimeout, Error{err.Error()})
+	case errors.Is(err, edit.ErrTooLarge), errors.Is(err, errEntryTooLarge):
 		refuse(w, err, http.StatusRequestEntityTooLarge)
 	case errors.Is(err, node.ErrInput):
 		refuse(w, err, http.StatusBadRequest)
@@ -201,7 +296,7 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	query := url.Values{"progress": {"1"}, "value": {o.Value}}
-	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun, "counters": o.Counters} {
+	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun, "counters": o.Counters, "typed": o.Typed} {
 		if on {
 			query.Set(name, "1")
 		}

@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -105,14 +104,22 @@ func keyIn(r *http.Request) string {
 }
 
 func (s *Server) entry(w http.ResponseWriter, r *http.Request) {
-	name := r.PathValue("name")
+	name, form := r.PathValue("name"), s.formOf(w, r)
+	if form == nil {
+		return
+	}
 	key, err := s.node.ParseKey(r.Context(), name, keyIn(r))
 	if err != nil {
 		answerOr(w, nil, err)
 		return
 	}
 	e, err := s.node.Entry(r.Context(), name, key)
-	answerOr(w, e, err)
+	if err != nil {
+		answerOr(w, nil, err)
+		return
+	}
+	inForm, err := form.entry(r.Context(), &e)
+	answerOr(w, inForm, err)
 }
 
 func (s *Server) copies(w http.ResponseWriter, r *http.Request) {
@@ -166,18 +173,12 @@ func (s *Server) entries(w http.ResponseWriter, r *http.Request) {
 		answer(w, http.StatusBadRequest, Error{err.Error()})
 		return
 	}
+	form := s.formOf(w, r)
+	if form == nil {
+		return
+	}
 	s.stream(w, r, lineStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
-		return s.node.Entries(ctx, name, tombstones, func(chunk []node.Entry) error {
-			for i := range chunk {
-				if !wants(chunk[i].Key) {
-					continue
-				}
-				if err := send(&chunk[i]); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		return form.sendEntries(ctx, name, tombstones, wants, send)
 	})
 }
 
@@ -193,23 +194,6 @@ func (s *Server) diff(w http.ResponseWriter, r *http.Request) {
 				return nil
 			}
 			return send(d)
-		})
-	})
-}
-
-func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
-	s.stream(w, r, eventStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
-		lost := uint64(0) // before changes that are not sent
-		allowed := s.recheck(access.Content, r)
-		return s.node.Follow(ctx, name, func(c node.Change) error {
-			if err := allowed(); err != nil {
-				return err
-			}
-			if lost += c.Lost; !wants(c.Key) {
-				return nil
-			}
-			c.Lost, lost = lost, 0
-			return send(c)
 		})
 	})
 }

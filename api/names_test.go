@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -48,6 +49,10 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/entries/KEY/members", Copies{}},
 		{"/v1/maps/NAME/search", inspect.Page{}},
 		{"/v1/maps/NAME/watch, an event", node.Change{}},
+		{"/v1/maps/NAME/entries?typed=1, a line", inspect.TypedEntry{}},
+		{"/v1/maps/NAME/watch?typed=1, an event", inspect.TypedChange{}},
+		{"/v1/maps/NAME/watch?present=1, the event listed", inspect.Listed{}},
+		{"/v1/maps/NAME/watch?present=1, the event lost", inspect.Lost{}},
 		{"/v1/maps/NAME/diff, a line", node.Difference{}},
 		{"/v1/rehearsal", Rehearsals{}},
 		{"/v1/survey", node.Survey{}},
@@ -116,7 +121,7 @@ func jsonNames(t *testing.T, prefix string, of reflect.Type, within []reflect.Ty
 			t.Errorf("%s.%s has the JSON name %q: want lower case and _", of, f.Name, name)
 		}
 		list := ""
-		if f.Type.Kind() == reflect.Slice {
+		if f.Type.Kind() == reflect.Slice && f.Type != reflect.TypeFor[json.RawMessage]() {
 			list = "[]"
 		}
 		lines = append(lines, prefix+name+list)

@@ -39,7 +39,7 @@ func Serve(ctx context.Context, n *node.Node, address string, operators ...strin
 
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
-	config := Config{HTTP: endpoint.String(), Operators: append([]string{"root"}, operators...)}
+	config := Config{HTTP: endpoint.String(), HTTPHosts: []string{}, Operators: append([]string{"root"}, operators...)}
 	log := cmp.Or(n.Config().Logger, slog.New(slog.DiscardHandler))
 	server := NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config, time.Now, log)
 	server.nodeConfig = n.Config

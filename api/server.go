@@ -24,7 +24,8 @@ import (
 // Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. Without Flush, /v1/status?flush=1 and /v1/leave read
-// no kernel map. Without PutCounters, a write with counters=1 answers 501. A wrapper that embeds *node.Node has all.
+// no kernel map. Without PutCounters, a write with counters=1 answers 501, and so does a write with wait
+// without StatusWithin, and a watch with present=1 without FollowAfter. A wrapper that embeds *node.Node has all.
 // Only *node.Node and such wrappers can search entries for the web page. With any other Node, that route answers 501.
 type Node interface {
 	Members() []node.Member
@@ -71,6 +72,7 @@ const index = `mapgossip agent
 
 /                                        a page for people
 /index.txt                               this text
+/openapi.json                            every route with its parameters and answers, for generators of clients
 /healthz                                 200, or 503 with what needs a human
 /readyz                                  200, or 503 with what is missing until the maps hold what the cluster knows
 /readyz?rollout                          the same, but 200 while entries wait for room, an interface or a clock: for roll-outs
@@ -89,6 +91,8 @@ const index = `mapgossip agent
 /v1/maps/NAME/search?q=TEXT              one page of the entries with that address or field=value, sorted by key; without q: of all;
                                          &writer=NODE, &tombstones=1, &limit=N (50); &after=NEXT or &before=PREVIOUS: another page
 /v1/maps/NAME/watch                      changes as they happen: server-sent events; ?key=KEY: only these
+                                         &present=1: the present entries first
+                                         entries, entries/KEY and watch take typed=1: keys and values as JSON values
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
 /v1/survey?member=NODE&pin=PIN           the digest of a kernel map of that member, for a rehearsal; or &name=NAME
@@ -116,6 +120,8 @@ POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
 POST /v1/maps/NAME/load?value=V          write the list or dump in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
                                          &strict=1, &counters=1, &except=A,B, &column=N: likewise, but except takes no file;
                                          &progress=1: partial reports first, one JSON object a line
+                                         &typed=1: the body has entries whose keys and values are JSON values
+put and delete also take one such entry in the body, of up to 1 MiB. With wait=DURATION, a write answers when all members have it.
 
 Each path that begins with /v1/ can also begin with /debug/, as in early versions.
 `
@@ -163,10 +169,11 @@ func newHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	}
 }
 
-// SetConfig changes what /v1/config answers. Its Operators and Keyring.File decide who may command the agent.
+// SetConfig changes what /v1/config answers. Its Operators and Keyring.File decide who may command the agent,
+// and its HTTPHosts under which further names the agent may be read.
 func (s *Server) SetConfig(config Config) {
+	s.config.Store(&config) // A stream that sees the new policy must see the new host names.
 	s.policy.Store(access.NewPolicy(config.Operators, config.Keyring.File))
-	s.config.Store(&config)
 }
 
 // Run serves l until Stop. Replication goes on when serving fails.
@@ -195,32 +202,35 @@ func (s *Server) Stop() {
 
 // handler maps paths to access levels and handlers. A path below /v1/ answers below /debug/, too, where the
 // API was first. Patterns carry no method, so that a request with a wrong one gets its
-// answer in JSON.
+// answer in JSON. A new route also needs a description in test/openapi/operations.go.
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
-	handle := func(pattern string, h http.Handler) {
+	var routes []access.Route
+	handle := func(method, pattern string, level access.Level, h http.Handler) {
+		routes = append(routes, access.Route{Method: method, Pattern: pattern, Level: level})
 		mux.Handle(pattern, h)
 		if path, is := strings.CutPrefix(pattern, "/v1/"); is {
 			mux.Handle("/debug/"+path, h)
 		}
 	}
 	get := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(pattern, only(s.allow(level, h), http.MethodGet, http.MethodHead))
+		handle(http.MethodGet, pattern, level, only(s.allow(level, h), http.MethodGet, http.MethodHead))
 	}
 	read := func(pattern string, level access.Level, h http.HandlerFunc) { get(pattern, level, timed(h)) }
 	change := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(pattern, only(s.allow(level, h), http.MethodPost))
+		handle(http.MethodPost, pattern, level, only(s.allow(level, h), http.MethodPost))
 	}
 
-	handle("/{$}", s.allow(access.Public, pageHandler().ServeHTTP))
-	handle("/page/", s.allow(access.Public, pageHandler().ServeHTTP))
+	handle(http.MethodGet, "/{$}", access.Public, s.allow(access.Public, pageHandler().ServeHTTP))
+	handle(http.MethodGet, "/page/", access.Public, s.allow(access.Public, pageHandler().ServeHTTP))
 	read("/index.txt", access.Public, answerIndex)
+	read("/openapi.json", access.Public, answerOpenAPI)
 	read("/healthz", access.Public, s.healthz)
 	read("/readyz", access.Public, s.readyz)
 	read("/fitz", access.Public, s.fitz)
 	get("/metrics", access.Public, s.metrics().ServeHTTP)
 	for path, h := range profiles() {
-		handle(path, only(s.allow(access.Command, profile(h)), http.MethodGet))
+		handle(http.MethodGet, path, access.Command, only(s.allow(access.Command, profile(h)), http.MethodGet))
 	}
 
 	get("/v1/status", access.Public, s.flushing(timed(s.status)))
@@ -242,9 +252,9 @@ func (s *Server) handler() http.Handler {
 	read("/v1/config", access.Public, s.load.asking(s.configuration))
 
 	change("/v1/maps/{name}/scan", access.Command, s.load.asking(long(s.scan)))
-	change("/v1/maps/{name}/put", access.Restricted, timed(s.editing(putEntry)))
-	change("/v1/maps/{name}/delete", access.Restricted, timed(s.editing(deleteEntry)))
-	change("/v1/maps/{name}/load", access.Restricted, s.load.asking(s.editing(loadEntries)))
+	change("/v1/maps/{name}/put", access.Restricted, s.editing(s.putEntry))
+	change("/v1/maps/{name}/delete", access.Restricted, s.editing(s.deleteEntry))
+	change("/v1/maps/{name}/load", access.Restricted, s.load.asking(s.editing(s.loadEntries)))
 	change("/v1/roles/{role}", access.Command, long(s.setRole))
 	change("/v1/members/{node}/handover", access.Command, long(s.handover))
 	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))
@@ -256,7 +266,7 @@ func (s *Server) handler() http.Handler {
 	change("/v1/keys/{fingerprint}/remove", access.Keys, timed(s.removeKey))
 
 	mux.HandleFunc("/", answerNoPath)
-	return guarded(mux)
+	return router{s.guarded(mux), routes}
 }
 
 // probesHandler answers what a scraper or a probe of another host needs. It has no secrets

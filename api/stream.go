@@ -128,12 +128,22 @@ func (server *Server) wanted(ctx context.Context, mapName string, texts []string
 	}, nil
 }
 
-// send adds an object. It blocks while the client is slow, and fails once the client is
-// disconnected.
+// An event is a server-sent event with another name than "change".
+type event struct {
+	name string
+	data any
+}
+
+// send adds an object or an event. It blocks while the client is slow, and fails once the client
+// is disconnected.
 func (s *stream) send(value any) error {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
-	if err := s.write("change", value); err != nil {
+	name := "change"
+	if e, is := value.(event); is {
+		name, value = e.name, e.data
+	}
+	if err := s.write(name, value); err != nil {
 		return err
 	}
 	select {

@@ -1,7 +1,7 @@
 # /etc/mapgossip/agent.yaml: the configuration of 'mapgossip agent'.
 #
 #   mapgossip agent --config /etc/mapgossip/agent.yaml --check    says whether it is right
-#   systemctl reload mapgossip                                    puts maps, join, keyring, operator, on-event and log-level in force
+#   systemctl reload mapgossip                                    puts maps, join, keyring, operator, http-host, on-event and log-level in force
 #
 # Each setting is a flag without its dashes: 'mapgossip agent --help' explains them, and
 # 'mapgossip help options' the options of a map. What is commented out here has its default,
@@ -73,6 +73,10 @@ http: unix:/run/mapgossip/http.sock
 # If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
 # Default: every user of this host.
 #operator: [root]
+
+# If http is a TCP port: further names under which it answers reads, such as a DNS alias or a proxy's name.
+# Default: none.
+#http-host: [maps.example.org]
 
 # /metrics, /healthz, /readyz and /fitz for Prometheus and probes on other hosts, and nothing else.
 # Default: off.

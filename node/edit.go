@@ -27,6 +27,7 @@ type LoadOptions struct {
 	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.
+	Typed    bool              // Typed means that the file has JSON objects whose key and value are JSON values, as docs/http.md describes.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].

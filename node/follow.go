@@ -23,6 +23,13 @@ import (
 // Errors: ErrUnknownMap, ErrStopped, or why the map is no longer replicated: it has another
 // layout, or was taken out of the configuration.
 func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error) error {
+	return n.FollowAfter(ctx, mapName, func() error { return nil }, fn)
+}
+
+// FollowAfter is like Follow, but calls first once the changes are being queued, and before fn. If
+// first reads Entries, the changes that follow bring those entries up to date, unless Change.Lost
+// is set. Some changes may repeat what first has read. An error of first ends FollowAfter.
+func (n *Node) FollowAfter(ctx context.Context, mapName string, first func() error, fn func(Change) error) error {
 	f := inspect.NewFollower()
 	var b *binding
 	if err := n.maps.withMap(ctx, mapName, func(its *binding) error {
@@ -38,6 +45,9 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 	defer func() {
 		_ = n.loop.Call(context.WithoutCancel(ctx), func() { n.followers.remove(b, f) }) // ErrStopped: there is nothing to undo
 	}()
+	if err := first(); err != nil && ctx.Err() == nil {
+		return err
+	}
 	return f.Run(ctx, mapName, n.loop.Done(), fn)
 }
 

@@ -15,6 +15,7 @@ import (
 var newExports = []string{
 	"api.Client.Flush",
 	"api.Client.PutCounters",
+	"api.Config.HTTPHosts",
 	"api.Status.Notices",
 	"mapgossip.FirstRead",
 	"mapwatch.TallyOp.Found",
@@ -23,7 +24,9 @@ var newExports = []string{
 	"mapwatch.TallyOp.Rising",
 	"node.FirstRead",
 	"node.LoadOptions.Counters",
+	"node.LoadOptions.Typed",
 	"node.Node.Flush",
+	"node.Node.FollowAfter",
 	"node.Node.PutCounters",
 	"schema.Field.Up",
 	"status.Counters.MissedFound",

@@ -149,8 +149,8 @@ func configurationPage(t *testing.T) string {
 }
 
 func httpPage(t *testing.T) string {
-	return fmt.Sprintf("The agent answers at `--http`. Answers are JSON, unless the list says otherwise; "+
-		"[names.txt](../../api/testdata/names.txt) has all names in them. "+
+	return fmt.Sprintf("The agent answers at `--http`, and the [HTTP guide](../http.md) has examples. Answers are JSON, unless the list says otherwise; "+
+		"the [OpenAPI file](../../api/openapi.json) has their members. "+
 		"The route that searches a map has [further parameters](page.md#search-over-http).\n\n```text\n%s```\n", source(t, "api/testdata/index.txt"))
 }
 

@@ -33,9 +33,9 @@ func TestReloadOperators(t *testing.T) {
 	file := writeFile(t, text, 0o600)
 	a := startAgent(t, "a", "--config", file)
 	a.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
-	a.reload(t, file, text+"operator: [4711, group:root]\n", reloaded)
+	a.reload(t, file, text+"operator: [4711, group:root]\nhttp-host: [maps.example.org]\n", reloaded)
 	config, err := api.Client{At: []api.Endpoint{a.http}}.Config(t.Context())
-	if err != nil || !slices.Equal(config.Value.Operators, []string{"4711", "group:root"}) {
+	if err != nil || !slices.Equal(config.Value.Operators, []string{"4711", "group:root"}) || !slices.Equal(config.Value.HTTPHosts, []string{"maps.example.org"}) {
 		t.Errorf("%s, %v", config.JSON, err)
 	}
 }

@@ -106,7 +106,7 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		restart = next.NeedRestart(read)
 		next.Config.Maps, next.Config.Join, next.LogLevel = read.Config.Maps, read.Config.Join, read.LogLevel
 		next.OnEvent, next.Config.Local = read.OnEvent, read.Config.Local
-		next.Operators, next.FileSum = read.Operators, read.FileSum
+		next.Operators, next.HTTPHosts, next.FileSum = read.Operators, read.HTTPHosts, read.FileSum
 		warnUnknownOperators(r.log, next)
 		if (read.KeyringFile == "") == (next.KeyringFile == "") {
 			next.KeyringFile, next.Config.Keyring = read.KeyringFile, read.Config.Keyring

@@ -170,7 +170,7 @@ func (f *File) scalar(name string, line int, value *yaml.Node) (string, bool) {
 // list reads a YAML sequence as the values of a repeatable flag.
 func (f *File) list(key, value *yaml.Node) {
 	if value.Kind != yaml.SequenceNode {
-		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache", "operator": "root"}[key.Value]
+		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache", "operator": "root", "http-host": "maps.example.org"}[key.Value]
 		f.fault(key.Line, "%s: want a list, such as %s: [%s]", key.Value, key.Value, cmp.Or(value.Value, example))
 		return
 	}

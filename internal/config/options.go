@@ -33,6 +33,7 @@ type Options struct {
 	KeyringFile string       // KeyringFile is the path from which Config.Keyring was read, or "".
 	OnEvent     string       // OnEvent is the path of the program that handles events, or "".
 	Operators   []string     // Operators may command the agent. Each is USER or group:GROUP.
+	HTTPHosts   []string     // HTTPHosts are further names under which the API answers reads.
 	Check       bool
 	LogLevel    slog.Level
 	LogFormat   string // LogFormat is "text" or "json".
@@ -240,6 +241,21 @@ func (c *Source) operators(flag string) (names []string) {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.TrimSpace(name)
 			if _, err := access.ParseOperator(name); err != nil {
+				c.Fault(flag, value, "%w", err)
+				break
+			}
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// hostNames returns the host names that a flag lists.
+func (c *Source) hostNames(flag string) (names []string) {
+	for _, value := range c.List(flag) {
+		for name := range strings.SplitSeq(value, ",") {
+			name = strings.TrimSpace(name)
+			if err := access.CheckHostName(name); err != nil {
 				c.Fault(flag, value, "%w", err)
 				break
 			}

@@ -188,6 +188,16 @@ anything or read a map's content. Members, status, probes and metrics stay reada
 #operator: [root]`,
 		},
 		{
+			name: "http-host", value: "NAME",
+			list: true, reloaded: true, read: func(c *Source, s setting) { o.HTTPHosts = c.hostNames(s.name) },
+			show: func(c *api.Config) { c.HTTPHosts = append([]string{}, o.HTTPHosts...) },
+			help: `repeatable. A further name under which --http answers reads, such as a DNS alias or a
+proxy's name. List only names that you control. (default: none)`,
+			example: `# If http is a TCP port: further names under which it answers reads, such as a DNS alias or a proxy's name.
+# Default: none.
+#http-host: [maps.example.org]`,
+		},
+		{
 			name: "metrics", value: "HOST:PORT|unix:PATH",
 			read: func(c *Source, s setting) { o.Metrics = c.separateEndpoint(s.name, o.HTTP) },
 			show: func(c *api.Config) {

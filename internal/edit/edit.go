@@ -29,7 +29,7 @@ type Options struct {
 	Progress               func(Report)
 	Strict                 bool
 	Except, Column         string
-	Counters               bool
+	Counters, Typed        bool
 }
 
 // Report is the result of a write. It is defined in a public package, so that go doc shows its fields.

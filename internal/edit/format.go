@@ -70,7 +70,7 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	in := newLines(ctx, file)
 	head := in.head()
 	ofBpftool := bpftoolDump.MatchString(head)
-	l.isDump = ofBpftool || isDump(head)
+	l.isDump = o.Typed || ofBpftool || isDump(head)
 	switch {
 	case !l.isDump:
 		if value == nil && l.format.DefaultValue != "" {
@@ -79,7 +79,10 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 			}
 		}
 		err = l.readList(in, o.Column, value, renew)
-	case value != nil:
+	case o.Typed && o.Column+o.Except == "":
+		err = l.readTyped(in, value)
+		err = atLine(in.number, err)
+	case value != nil && !o.Typed:
 		return errors.New("the file is a dump, which has its own values: leave out --value")
 	case o.Column+o.Except != "":
 		return errors.New("the file is a dump, and --column and --except are for lists: leave them out")

@@ -1,0 +1,113 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// readSwitch returns the value of a parameter that is 0 or 1. For another value it answers 400, and ok is false.
+func readSwitch(w http.ResponseWriter, r *http.Request, name string) (on, ok bool) {
+	text := r.URL.Query().Get(name)
+	on, err := strconv.ParseBool(text)
+	if err != nil && text != "" {
+		answer(w, http.StatusBadRequest, Error{fmt.Sprintf("%s=%s: want 0 or 1", name, text)})
+		return false, false
+	}
+	return on, true
+}
+
+// types returns what converts the keys and values of a map to JSON values and back.
+func (s *Server) types(ctx context.Context, mapName string) (*keytext.Types, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	key, value, err := s.node.Layouts(ctx, mapName)
+	if err != nil {
+		return nil, err
+	}
+	maps, err := s.node.Maps(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(maps, func(m node.MapStatus) bool { return m.Name == mapName })
+	if i < 0 {
+		return nil, fmt.Errorf("map %s: %w", mapName, node.ErrUnknownMap)
+	}
+	m := &maps[i]
+	shape := mapwatch.Shape{Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes, MaxEntries: m.MaxEntries}
+	return &keytext.Types{Shape: shape, Key: key, Value: value, Declared: keytext.Declare(m.Key, m.ProfileKey)}, nil
+}
+
+// A form gives the entries of one answer the form that the request asks for. It is not safe for
+// concurrent use.
+type form struct {
+	server *Server
+	typed  bool
+	types  *keytext.Types // types is nil until the first typed entry.
+}
+
+// formOf reads the parameter typed, or answers 400 and returns nil.
+func (s *Server) formOf(w http.ResponseWriter, r *http.Request) *form {
+	typed, ok := readSwitch(w, r, "typed")
+	if !ok {
+		return nil
+	}
+	return &form{server: s, typed: typed}
+}
+
+// follow loads the types by which e was printed. They can change during a stream, because a watch
+// may begin before the kernel map exists, and outlives its replacement.
+func (f *form) follow(ctx context.Context, e *node.Entry) (err error) {
+	if f.types == nil || !inspect.HasTypes(f.types, e) {
+		f.types, err = f.server.types(ctx, e.Map)
+	}
+	return err
+}
+
+// entry returns e itself, or its typed form.
+func (f *form) entry(ctx context.Context, e *node.Entry) (any, error) {
+	if !f.typed {
+		return e, nil
+	}
+	if err := f.follow(ctx, e); err != nil {
+		return nil, err
+	}
+	return inspect.Typed(f.types, e), nil
+}
+
+// change returns c itself, or its typed form.
+func (f *form) change(ctx context.Context, c *node.Change) (any, error) {
+	if !f.typed {
+		return c, nil
+	}
+	if err := f.follow(ctx, &c.Entry); err != nil {
+		return nil, err
+	}
+	return inspect.TypedChangeOf(f.types, c), nil
+}
+
+// sendEntries sends the wanted entries of a map.
+func (f *form) sendEntries(ctx context.Context, mapName string, tombstones bool, wants func(key string) bool, send func(any) error) error {
+	return f.server.node.Entries(ctx, mapName, tombstones, func(chunk []node.Entry) error {
+		for i := range chunk {
+			if !wants(chunk[i].Key) {
+				continue
+			}
+			e, err := f.entry(ctx, &chunk[i])
+			if err == nil {
+				err = send(e)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

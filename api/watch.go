@@ -1,0 +1,85 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"sync"
+
+	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// laterFollower is a Node that can keep changes while its caller reads the present entries.
+type laterFollower interface {
+	FollowAfter(ctx context.Context, mapName string, first func() error, fn func(node.Change) error) error
+}
+
+var _ laterFollower = (*node.Node)(nil)
+
+// watch sends the changes of a map. With the parameter present, the events "entry" and "listed" precede
+// the changes, and the event "lost" reports skipped changes even if no wanted change follows them.
+func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
+	form := s.formOf(w, r)
+	if form == nil {
+		return
+	}
+	present, ok := readSwitch(w, r, "present")
+	if !ok {
+		return
+	}
+	follower, can := s.node.(laterFollower)
+	if present && !can {
+		answer(w, http.StatusNotImplemented, Error{"this agent cannot begin a watch with the present entries: its program must give api.NewServer a Node with the method FollowAfter"})
+		return
+	}
+	var endListing func()
+	if present { // The listing reads the whole map, so it shares the quota of the streams of entries.
+		end := s.load.begin(w, r, s.load.streams)
+		if end == nil {
+			return
+		}
+		endListing = sync.OnceFunc(end)
+		defer endListing()
+	}
+	s.stream(w, r, eventStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
+		lost := uint64(0) // before changes that are not sent
+		allowed := s.recheck(access.Content, r)
+		sendChange := func(c node.Change) error {
+			if err := allowed(); err != nil {
+				return err
+			}
+			if present && c.Lost > 0 {
+				if err := send(event{"lost", inspect.Lost{Lost: c.Lost}}); err != nil {
+					return err
+				}
+			}
+			if lost += c.Lost; !wants(c.Key) {
+				return nil
+			}
+			c.Lost, lost = lost, 0
+			change, err := form.change(ctx, &c)
+			if err != nil {
+				return err
+			}
+			return send(change)
+		}
+		if !present {
+			return s.node.Follow(ctx, name, sendChange)
+		}
+		return follower.FollowAfter(ctx, name, func() error {
+			defer endListing()
+			var listed inspect.Listed
+			if err := form.sendEntries(ctx, name, false, wants, func(e any) error {
+				if err := allowed(); err != nil {
+					return err
+				}
+				listed.Entries++
+				return send(event{"entry", e})
+			}); err != nil {
+				return err
+			}
+			return send(event{"listed", listed})
+		}, sendChange)
+	})
+}
