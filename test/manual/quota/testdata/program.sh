@@ -38,3 +38,11 @@ for host in "${hosts[@]}"; do
 	has "$host" rules '{"priority": 0, "action": 1}'
 	has "$host" clients '{"packets": 15}'
 done
+
+# The guide's way without a gap: the first host loads the entries, and the others get them when they follow.
+back="rm /sys/fs/bpf/{rules,grown}; bpftool prog load /run/first.o /sys/fs/bpf/first"
+on lb-1 "$8"
+on lb-1 "$back; mapgossip status --self --wait 5m; mapgossip load rules /root/rules.json"
+has lb-1 rules '{"action": 1}'
+for host in lb-2 lb-3; do on "$host" "$back"; done
+for host in lb-2 lb-3; do await has "$host" rules '{"action": 1}'; done
