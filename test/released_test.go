@@ -86,7 +86,7 @@ var promises = []struct {
 }
 
 // notForPrograms matches the files of packages that other modules cannot import, or have no use for.
-var notForPrograms = regexp.MustCompile(`^(test|cmd|deploy)/|(^|/)(internal|testdata)/`)
+var notForPrograms = regexp.MustCompile(`^(test|cmd|deploy|examples)/|(^|/)(internal|testdata)/`)
 
 // packages returns what a program can import, also if it is not offered.
 func packages(_ testing.TB, files map[string]string) (lines []string) {
