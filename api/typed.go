@@ -42,7 +42,11 @@ func (s *Server) types(ctx context.Context, mapName string) (*keytext.Types, err
 	}
 	m := &maps[i]
 	shape := mapwatch.Shape{Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes, MaxEntries: m.MaxEntries}
-	return &keytext.Types{Shape: shape, Key: key, Value: value, Declared: keytext.Declare(m.Key, m.ProfileKey)}, nil
+	types := &keytext.Types{Shape: shape, Key: key, Value: value}
+	if declared := keytext.Declare(m.Key, m.ProfileKey); declared.Kind != "" && declared.Fits(&shape) == nil { // The Node, too, ignores a kind that does not fit.
+		types.Declared = declared
+	}
+	return types, nil
 }
 
 // A form gives the entries of one answer the form that the request asks for. It is not safe for
