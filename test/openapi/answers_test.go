@@ -83,7 +83,7 @@ func (c *checker) compare(r *http.Request, w *httptest.ResponseRecorder) error {
 	}
 	response := o.Responses.Status(w.Code)
 	if response == nil {
-		response = o.Responses.Default()
+		return fmt.Errorf("the file has no such status")
 	}
 	mediaType, _, _ := mime.ParseMediaType(w.Header().Get("Content-Type"))
 	described := response.Value.Content.Get(mediaType)
@@ -91,7 +91,14 @@ func (c *checker) compare(r *http.Request, w *httptest.ResponseRecorder) error {
 		return fmt.Errorf("the file has no answer of type %s", mediaType)
 	}
 	c.succeeded[o.OperationID] = c.succeeded[o.OperationID] || w.Code == http.StatusOK
-	if described.Schema == nil {
+	schema := described.Schema
+	if mediaType == linesType {
+		schema = openapi3.NewSchema().NewRef()
+		for _, ref := range described.Extensions[lineSchemas].([]any) {
+			schema.Value.AnyOf = append(schema.Value.AnyOf, c.doc.Components.Schemas[strings.TrimPrefix(ref.(string), "#/components/schemas/")])
+		}
+	}
+	if schema == nil {
 		return nil
 	}
 	objects := objectsOf(mediaType, w.Body.String())
@@ -103,7 +110,7 @@ func (c *checker) compare(r *http.Request, w *httptest.ResponseRecorder) error {
 		if err := json.Unmarshal([]byte(object), &value); err != nil {
 			return err
 		}
-		if err := described.Schema.Value.VisitJSON(value); err != nil {
+		if err := schema.Value.VisitJSON(value); err != nil {
 			return err
 		}
 	}

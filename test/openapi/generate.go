@@ -48,6 +48,9 @@ func Generate(routes []access.Route) ([]byte, error) {
 	return append(file, '\n'), err
 }
 
+// lineSchemas is the extension that names the schemas of which each line of a body has one.
+const lineSchemas = "x-line-schemas"
+
 // generator collects the schemas of Go types.
 type generator struct {
 	schemas openapi3.Schemas
@@ -76,7 +79,10 @@ func (g *generator) operation(route access.Route, described operation) *openapi3
 	response := func(description string, c content) *openapi3.Response {
 		return openapi3.NewResponse().WithDescription(description).WithContent(g.content(c))
 	}
-	o.Responses = openapi3.NewResponses(openapi3.WithName("default", response("The cause of a failure, and its remedy.", object(api.Error{}))))
+	// Generated clients would apply a default response to a successful stream, too.
+	o.Responses = openapi3.NewResponses(
+		openapi3.WithName("4XX", response("The request is refused.", object(api.Error{}))),
+		openapi3.WithName("5XX", response("The agent cannot answer, or with 504 cannot confirm a write that it has made.", object(api.Error{}))))
 	o.AddResponse(http.StatusOK, response("Success.", described.answer))
 	if described.probe {
 		o.AddResponse(http.StatusServiceUnavailable, response("The reasons for a no.", described.answer))
@@ -106,10 +112,16 @@ func (g *generator) content(c content) openapi3.Content {
 		for _, value := range c[mediaType] {
 			forms = append(forms, g.schema(value))
 		}
-		switch len(forms) {
-		case 0:
+		switch {
+		case len(forms) == 0:
 			all[mediaType] = openapi3.NewMediaType()
-		case 1:
+		case mediaType == linesType: // With a schema, generated clients decode the whole body as one object, and fail.
+			var refs []string
+			for _, form := range forms {
+				refs = append(refs, form.Ref)
+			}
+			all[mediaType] = &openapi3.MediaType{Extensions: map[string]any{lineSchemas: refs}}
+		case len(forms) == 1:
 			all[mediaType] = openapi3.NewMediaType().WithSchemaRef(forms[0])
 		default:
 			all[mediaType] = openapi3.NewMediaType().WithSchema(&openapi3.Schema{AnyOf: forms})
