@@ -405,7 +405,7 @@ func TestProfileSuppliesValue(t *testing.T) {
 		{"dnsdist", "addr-v4", 8, ""},
 		{"dnsdist", "addr-v4", 16, "0x00000000000000000100000000000000 drops"}, // Zeros would let the client pass.
 		{"xdp-filter", "filter_ipv4", 8, "1 matches packets from"},
-		{"", "flows", 2, "such as 0x0100"},
+		{"", "flows", 2, "such as 1"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, ctx := nodetest.New(t, 1, nodetest.LAN), t.Context()

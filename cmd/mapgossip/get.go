@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -39,10 +40,7 @@ func runGet(ctx context.Context, c *call) error {
 		return err
 	}
 	if t.wanted.Exact() != nil {
-		key, err := t.wanted.OneKey(func(key []byte) (bool, error) {
-			_, unknown := c.agent.Entry(ctx, t.mapName, t.digits(key))
-			return unknown == nil, nil
-		})
+		key, err := t.oneKey(ctx, text, c.warn)
 		if err != nil {
 			return fmt.Errorf("key %q of map %s: %w", text, t.mapName, err)
 		}
@@ -72,6 +70,32 @@ func runGet(ctx context.Context, c *call) error {
 		}
 	}
 	return nil
+}
+
+// oneKey chooses among the readings of a key that has all its fields. A decimal number wins, as in a
+// write, unless the map has only the key of which these digits are the hex.
+func (t *types) oneKey(ctx context.Context, text string, warn func(string)) ([]byte, error) {
+	has := func(key []byte) (bool, error) {
+		_, unknown := t.agent.Entry(ctx, t.mapName, t.digits(key))
+		return unknown == nil, nil
+	}
+	key, err := t.wanted.OneKey(has)
+	by, _ := t.layouts()
+	if t.declared().Kind != "" || !by.Known() {
+		return key, err
+	}
+	if number := keytext.Number(*t.wanted); number != nil && err != nil {
+		warn(fmt.Sprintf("key %q is taken as a number, but the map also has the key 0x%s", text, text))
+		return number, nil
+	} else if number != nil {
+		if found, _ := has(key); !found {
+			return number, nil
+		}
+	}
+	if doubt := keytext.OfDigits(text, key, &by); err == nil && doubt != "" {
+		warn(fmt.Sprintf("key %q: %s", text, doubt))
+	}
+	return key, err
 }
 
 // showKey shows one key.

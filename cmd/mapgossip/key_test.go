@@ -84,3 +84,26 @@ func TestKeysTyped(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+// TestGetPrefersNumber: get finds the key that put has written for the same digits, and says so when
+// it shows other bytes than the number has.
+func TestGetPrefersNumber(t *testing.T) {
+	by := layout.Layout{Kind: layout.Int, Type: "__u16", Bytes: 2}
+	replies := answers{"GET /v1/maps/m": text(t, api.Map{MapStatus: node.MapStatus{Name: "m", Type: "hash", KeyBytes: 2}, KeyLayout: &by})}
+	for _, key := range []string{"901f", "0x8080", "0x9090", "0x5214", "0x01bb"} {
+		replies["GET /v1/maps/m/entries/"+key] = text(t, node.Entry{Map: "m", Key: strings.TrimPrefix(key, "0x"), Value: "01", Node: "lb-1"})
+	}
+	replies["GET /v1/maps/m/entries/01bb"] = replies["GET /v1/maps/m/entries/0x01bb"]
+	at := agentAt(t, replies)
+	for _, test := range []struct{ text, key, warning string }{
+		{"8080", "901f", "also has the key 0x8080"},
+		{"9090", "9090", "read as hex"},
+		{"5202", "5214", ""},
+		{"0x01bb", "01bb", "memory order"},
+	} {
+		r := invoke(t, nil, "get", "m", test.text, "--http", at)
+		if r.code != 0 || !strings.Contains(r.stdout, test.key) || !strings.Contains(r.stderr, test.warning) || test.warning == "" && r.stderr != "" {
+			t.Errorf("%s: %+v", test.text, r)
+		}
+	}
+}

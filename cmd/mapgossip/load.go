@@ -59,7 +59,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
 		return err
 	}
-	if o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value")); err != nil {
+	if o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value"), c.warnOrRefuse); err != nil {
 		return err
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr) && !onTerminal(file), func(passed time.Duration) string {

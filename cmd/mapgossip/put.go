@@ -61,7 +61,7 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 	if t.failed != nil && c.flags.Arg(2) == "" {
 		return a, t.failed
 	}
-	value, err := t.valueForAgent(ctx, c.flags.Arg(2))
+	value, err := t.valueForAgent(ctx, c.flags.Arg(2), c.warnOrRefuse)
 	if err != nil {
 		return a, err
 	}
@@ -97,8 +97,17 @@ func (c *call) warn(text string) {
 	fmt.Fprintln(c.stderr, "warning:", text)
 }
 
+// warnOrRefuse warns about doubtful input that the agent will not see, or refuses it under --strict.
+func (c *call) warnOrRefuse(text string) error {
+	if c.flags.Lookup("strict") != nil && c.Text("strict") == "true" {
+		return fmt.Errorf("%s; --strict refuses that; %w", text, node.ErrInput)
+	}
+	c.warn(text)
+	return nil
+}
+
 // valueForAgent is keyForAgent for a value. An empty text stays empty.
-func (t *types) valueForAgent(ctx context.Context, text string) (string, error) {
+func (t *types) valueForAgent(ctx context.Context, text string, doubt func(string) error) (string, error) {
 	if text == "" || !t.known(ctx) {
 		return text, nil
 	}
@@ -106,7 +115,10 @@ func (t *types) valueForAgent(ctx context.Context, text string) (string, error) 
 	if err != nil {
 		return "", fmt.Errorf("map %s: value %q: %w", t.mapName, text, err)
 	}
-	return fmt.Sprintf("%#x", value), nil
+	if d := keytext.OfDigits(text, value, &t.value); d != "" {
+		err = doubt(fmt.Sprintf("%s: %s", keytext.NameValue(text, len(value), &t.value), d))
+	}
+	return fmt.Sprintf("%#x", value), err
 }
 
 // showWrite prints the report of put, delete or load. It fails if this host's kernel map has

@@ -151,6 +151,7 @@ func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 		l.doubts.add(doubtMember, line, func() string { return fmt.Sprintf("key %s, with %s", p, f.membersIn(p)) })
 	}
 	l.realKeys++
+	l.spellings.addresses = true
 	if f.Shape.Type == mapwatch.TypeLPMTrie || p.IsSingleIP() {
 		l.hostKey = f.Declared.AppendPrefix(l.hostKey[:0], p, &f.Shape)
 		return l.addHost(l.hostKey, value, line)

@@ -164,7 +164,7 @@ func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
 	if force {
 		return nil
 	}
-	if l.len() == 0 || m.Format.Declared.Kind != "" && !l.isDump && l.realKeys == 0 {
+	if l.len() == 0 || (m.Format.Declared.Kind != "" || l.mayBeStrayNumber()) && !l.isDump && l.realKeys == 0 {
 		return errors.New("the file has no usable key, so --replace would delete every entry: check the file, or add --force")
 	}
 	entries := 0

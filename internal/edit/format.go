@@ -38,6 +38,8 @@ func (f *Format) missingValue(text string) error {
 	switch size := f.Shape.ValueBytes; {
 	case f.ValueExample != "":
 		text += "; for example, " + f.ValueExample
+	case keytext.IsNumber(&f.Value), !f.Value.Known() && keytext.Decimal("1", size) != nil:
+		text += ", such as 1"
 	case 0 < size && size <= maxExampleBytes:
 		text += ", such as 0x01" + strings.Repeat("00", size-1)
 	}
@@ -50,7 +52,7 @@ func (l *list) value(text string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("value %q: %w", keytext.Shorten(text), err)
 	}
-	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, quoted("value", text))
+	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, func() string { return keytext.NameValue(text, len(value), &l.format.Value) })
 	return value, nil
 }
 
@@ -125,7 +127,10 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 			break
 		}
 	}
-	return fault
+	if fault != nil {
+		return fault
+	}
+	return l.checkSpellings()
 }
 
 func (l *list) addLine(find keyFinder, line string, value []byte, number int) error {

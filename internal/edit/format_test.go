@@ -116,7 +116,7 @@ func TestRead(t *testing.T) {
 		{array, "7", "00", "07000000= 0 skipped"},
 		{array, "100", "01", "index is 100"},
 		{ports, "443", "01", "bb01=01"},
-		{ports, "8080", "01", "0x8080 (32896) or 0x901f (8080)"},
+		{ports, "8080", "01", "901f=01 0 skipped"},
 		{pairs, "{\"a\": 1, \"b\": 2}\na=1,b=3", "01", "01000200=01 01000300=01"},
 		{pairs, "a=1", "01", "several keys"},
 		{trie, cleanDump + `{"key":"18000000c0000200","deleted":true}`, "", cleanKeys},

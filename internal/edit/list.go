@@ -34,7 +34,8 @@ type list struct {
 	// realKeys counts the keys that were addresses or parsed without a warning. If the map declares
 	// what its keys are and none is real, the file is probably the wrong one, and --replace refuses
 	// it without --force.
-	realKeys int
+	realKeys  int
+	spellings spellings
 
 	members, except prefixSet
 	doubts          doubts
@@ -138,6 +139,7 @@ func (l *list) addOther(text string, value []byte, line int) error {
 		l.realKeys++
 	}
 	l.doubts.add(doubt, line, quoted("key", text))
+	l.noteSpelling(text, key, doubt, line)
 	return l.addHost(key, value, line)
 }
 

@@ -21,24 +21,27 @@ var ErrFamily = errors.New("the map's keys are of the other address family: name
 // lengthBytes is the size of the prefix length with which the key of an LPM trie begins.
 const lengthBytes = 4
 
-// appendTyped parses a text that must name exactly one key, and appends that key to dst. The caller
-// handles IP addresses.
-func appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
+// appendTyped parses a text that must name exactly one key, and appends that key to dst. untyped
+// means that the text is a decimal number for a key without a type. The caller handles IP addresses.
+func (d Declaration) appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) (longer []byte, untyped bool, err error) {
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {
 		if explained := explainAddress(text); addressBytes(shape) > 0 && explained != nil {
-			return nil, explained
+			return nil, false, explained
 		}
-		return nil, withoutErrKey(err)
+		return nil, false, withoutErrKey(err)
 	}
 	if keys.Exact() == nil {
-		return nil, errors.New("it stands for several keys, and a write needs exactly one: give every field in full")
+		return nil, false, errors.New("it stands for several keys, and a write needs exactly one: give every field in full")
+	}
+	if d.Kind != "" { // The declaration says that the key is no plain number.
+		keys.number = nil
 	}
 	key, err := onlyReading(keys)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	return append(dst, key...), CheckRange(key, shape)
+	return append(dst, key...), keys.untyped, CheckRange(key, shape)
 }
 
 // addressBytes returns the size of the IP addresses that fit a map's keys, or 0 if none fit.
@@ -106,6 +109,16 @@ func CheckRange(key []byte, shape *mapwatch.Shape) error {
 	return nil
 }
 
+// NameValue quotes a value for a warning of OfDigits. Without a type, it adds how to write the number
+// that the digits look like.
+func NameValue(text string, size int, by *layout.Layout) string {
+	name := fmt.Sprintf("value %q", Shorten(text))
+	if number := Decimal(strings.TrimSpace(text), size); number != nil && !by.Known() {
+		name += fmt.Sprintf(" (for that number, write %#x)", number)
+	}
+	return name
+}
+
 // Value parses a value of the given size, in any form that Parse accepts. Fields that the text
 // omits are zero.
 func Value(text string, size int, by layout.Layout) ([]byte, error) {
@@ -121,9 +134,12 @@ func Value(text string, size int, by layout.Layout) ([]byte, error) {
 	return onlyReading(values)
 }
 
-// onlyReading returns the bytes of k if its text was unambiguous, or else an error that lists the
-// possible readings.
+// onlyReading returns the bytes of k if its text was unambiguous or a decimal number, or else an
+// error that lists the possible readings.
 func onlyReading(k Keys) ([]byte, error) {
+	if k.number != nil {
+		return k.number, nil
+	}
 	if len(k.readings) == 1 {
 		return First(k), nil
 	}

@@ -114,16 +114,6 @@ func nativeNumber(b []byte) (n uint64) {
 	return n
 }
 
-func appendNative(dst []byte, n uint16, size int) []byte {
-	switch size {
-	case 2:
-		return binary.NativeEndian.AppendUint16(dst, n)
-	case 4:
-		return binary.NativeEndian.AppendUint32(dst, uint32(n))
-	}
-	return binary.NativeEndian.AppendUint64(dst, uint64(n))
-}
-
 // AppendPrefix appends the key of a prefix, which must have the family of the map's keys. Outside
 // an LPM trie, the prefix must be a single address.
 func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwatch.Shape) []byte {
@@ -159,8 +149,7 @@ const (
 	// DoubtOrder warns about the byte order of an address in a key whose type is a plain integer.
 	DoubtOrder Doubt = "the address is stored in network byte order, but the key is a plain integer, which programs often keep in host order: " +
 		"give the map the option key=ipv4 or key=ipv4-host-order"
-	doubtDigits Doubt = "these digits are read as hex bytes, and not as a decimal number: write 0x before hex, or declare a port by the map's option key"
-	doubtForm   Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
+	doubtForm Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
 )
 
 // OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a
@@ -170,17 +159,6 @@ func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 		return DoubtOrder
 	}
 	return ""
-}
-
-// OfDigits returns a warning if a text of decimal digits was read as hex bytes, or else "". read
-// has the parsed bytes. Digits with a leading zero are taken for hex without a warning.
-func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
-	text = strings.TrimSpace(text)
-	n, err := strconv.ParseUint(text, 10, 8*min(len(read), 8))
-	if err != nil || text[0] == '0' || len(read) > 8 || by.Known() || n == nativeNumber(read) {
-		return ""
-	}
-	return doubtDigits
 }
 
 // Append parses text as exactly one key, and appends its bytes to dst. Unlike Parse, it refuses a
@@ -201,12 +179,14 @@ func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *
 	if d.Kind != "" && !d.Implied && !isHex {
 		return nil, "", d.refusal(text)
 	}
-	longer, err := appendTyped(dst, text, shape, by)
+	longer, untyped, err := d.appendTyped(dst, text, shape, by)
 	switch {
-	case err != nil && d.Kind != "" && !isHex:
+	case (err != nil || untyped) && d.Kind != "" && !isHex:
 		return nil, "", d.refusal(text)
 	case err != nil:
 		return nil, "", err
+	case untyped:
+		return longer, DoubtUntyped, nil
 	case d.Kind == "":
 		return longer, OfDigits(text, longer[len(dst):], by), nil
 	case isHex:
@@ -226,7 +206,7 @@ func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bo
 	if wasHex := d.Implied && len(text) > len("65535"); !d.isPort() || err != nil || wasHex {
 		return nil, false
 	}
-	return appendNative(nil, d.swapPort(uint16(port)), shape.KeyBytes), true
+	return appendNative(nil, uint64(d.swapPort(uint16(port))), shape.KeyBytes), true
 }
 
 // isHex reports whether a text spells out all bytes of a key. If the key is a port, plain digits

@@ -24,6 +24,8 @@ var ErrKey = errors.New("malformed key")
 type Keys struct {
 	readings []reading
 	by       layout.Layout
+	number   []byte // number is the result of Number.
+	untyped  bool   // untyped means that the text is a decimal number, and that no type gives its byte order.
 }
 
 // reading is one interpretation of a text. It matches the keys that equal key in the bits of mask.
@@ -38,6 +40,8 @@ type reading struct{ key, mask []byte }
 //     of 16 bytes
 //   - an address and a prefix length, which is one key in an LPM trie, and all keys within the
 //     prefix in another map
+//   - a decimal number, in host order, for a key of 2, 4 or 8 bytes that has no type, unless the
+//     digits are all of its bytes in hex
 //   - KEY/MASK, both in full hex, which matches all keys that agree in the masked bits
 //
 // All other texts are parsed according to the type (layout.Layout.Parse). A text that leaves out
@@ -45,7 +49,7 @@ type reading struct{ key, mask []byte }
 //
 // The text 8080 is both the two bytes of a port in hex and the way that port 8080 is printed. So it
 // has two readings, as has every text that is the hex of one key and the printed form of another.
-// With the prefix 0x, a text is always hex.
+// A write takes the number (see Number). With the prefix 0x, a text is always hex.
 //
 // In the key of an LPM trie, the bits after the prefix become 0. Errors wrap ErrKey.
 func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
@@ -63,7 +67,7 @@ func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 			p.found[i].key = shape.Canonical(r.key)
 		}
 	}
-	return Keys{p.found, by}, nil
+	return Keys{p.found, by, p.number, p.untyped}, nil
 }
 
 // keyParser collects the readings of a text.
@@ -71,6 +75,9 @@ type keyParser struct {
 	bytes int // bytes is the size of a key.
 	trie  bool
 	found []reading
+	// number and untyped are those of Keys.
+	number  []byte
+	untyped bool
 }
 
 func (p *keyParser) parse(text string, by layout.Layout) error {
@@ -79,7 +86,9 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	if digits, is := layout.Hex(text); is && len(digits) == p.bytes {
 		p.whole(digits)
 		if isTyped && isWhole(mask) && by.Format(typed) == text {
-			p.whole(typed)
+			if p.whole(typed); len(p.found) > 1 && IsNumber(&by) && strings.Trim(text, "0123456789") == "" {
+				p.number = typed
+			}
 		}
 		return nil
 	}
@@ -89,11 +98,21 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	p.masked(text)
 	p.octets(text)
 	p.address(text)
+	if len(p.found) == 0 && !by.Known() && !p.trie {
+		if number := Decimal(text, p.bytes); number != nil {
+			p.whole(number)
+			p.untyped = true
+		}
+	}
 	switch {
 	case !by.Known() && p.trie:
 		return fmt.Errorf("%w: want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", ErrKey, p.bytes)
 	case !by.Known():
-		return fmt.Errorf("%w: want %s in hex, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, phrase.Count(p.bytes, "byte"))
+		forms := phrase.Count(p.bytes, "byte") + " in hex"
+		if Decimal("0", p.bytes) != nil {
+			forms += ", a decimal number that fits them"
+		}
+		return fmt.Errorf("%w: want %s, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, forms)
 	case err == nil:
 		err = fmt.Errorf("it makes %s", phrase.Count(len(typed), "byte"))
 	default:
