@@ -320,6 +320,12 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	}
 }
 
+// layoutRemedy says how the entries of a map get into its new layout.
+func layoutRemedy(name string) string {
+	return fmt.Sprintf("unless a member with the new layout has the entries, run 'mapgossip dump %s -o json' on a host with the old layout, or take a backup, "+
+		"and give that file to 'mapgossip load %[1]s FILE' here, which converts it by the names of the struct members", name)
+}
+
 // setOutline records and announces the field layout (package outline) that fits the entries of b.
 // The second store, which holds the map's counters, uses the same keys and so gets the same layout.
 func (bd *binder) setOutline(b *binding, text string) {

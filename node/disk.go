@@ -382,7 +382,11 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		now += ", " + moved
 	}
 	if now != before {
-		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
+		log := d.log
+		if !same { // If only the fields have changed, the kernel map keeps its elements.
+			log = log.With("remedy", layoutRemedy(b.Name))
+		}
+		log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
 		if b.since = d.clock.time().UnixNano(); same {
 			for e := range saved.Entries(*was.Entries) {
 				b.State.Conns.Preexisting.Recall(e.Entry)

@@ -367,7 +367,11 @@ func (bd *binder) forget(b *binding) {
 	for _, f := range bd.on.Removed {
 		f(&b.Map)
 	}
-	switch c, wanted := bd.maps.target(b.Name); {
+	c, wanted := bd.maps.target(b.Name)
+	if wanted && b.next != nil && b.next.Shape().ID != b.Shape.ID { // If only the fields have changed, the kernel map keeps its elements.
+		bd.log.Warn("map has another layout: it starts without its entries", "map", b.Name, "why", b.gone, "remedy", layoutRemedy(b.Name))
+	}
+	switch {
 	case wanted && b.next != nil && b.SameMap(c):
 		next := bd.addLate(c, b.next)
 		if next.since = bd.clock.time().UnixNano(); next.Shape.ID == b.Shape.ID {

@@ -9,13 +9,16 @@ import (
 	"regexp"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // dumpedEntry is the part of an inspect.Entry that a restore needs.
 type dumpedEntry struct {
 	Key          string `json:"key"`
 	Value        string `json:"value"`
+	KeyText      string `json:"key_text"`
+	KeyAs        string `json:"key_as"`
+	ValueText    string `json:"value_text"`
 	Deleted      bool   `json:"deleted"`
 	SharedKey    string `json:"shared_key"`
 	SharedValue  string `json:"shared_value"`
@@ -69,10 +72,20 @@ func (l *list) readDump(in *lines, array bool) error {
 // addDumped adds one entry of a dump. fingerprint identifies the map's current fields.
 func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	host := &l.format.Shape
+	keyPart, err := l.readKey(e, line)
+	if err != nil {
+		return err
+	}
+	valuePart, err := l.readPart("value", e.Value, e.ValueText, host.ValueBytes, &l.format.Value, line)
+	if err != nil {
+		return err
+	}
 	mapTranslates := l.format.Fields.Translates()
 	dumpTranslates := e.SharedFields != "" && (e.SharedKey != e.Key || e.SharedValue != e.Value)
 	sameFields := e.SharedFields == fingerprint
 	switch {
+	case keyPart.moved() || valuePart.moved() || !sameFields && (keyPart.byName || valuePart.byName):
+		return l.addConverted(e, keyPart, valuePart, sameFields, line)
 	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil):
 		// The dump has the map's current fields, so its replicated bytes are used as they are.
 		// addHost would refuse an element that the option "only" excludes, even if it is replicated
@@ -80,6 +93,10 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
 		if err != nil {
 			return err
+		}
+		s := l.format.Fields.Schema()
+		if keyPart.Now != nil && !schema.Agree(&s.Key, keyPart.Now, key) || valuePart.Now != nil && !schema.Agree(&s.Value, valuePart.Now, value) {
+			l.doubts.add(doubtShared, line, quoted("the entry with the key", e.Key))
 		}
 		return l.add(key, value, line)
 	case mapTranslates && e.SharedFields == "":
@@ -99,7 +116,7 @@ func (l *list) decode(keyText, valueText string, keyBytes, valueBytes int) (key,
 	key, keyErr := hex.DecodeString(keyText)
 	value, valueErr := hex.DecodeString(valueText)
 	if keyErr != nil || valueErr != nil || len(key) != keyBytes || len(value) != valueBytes {
-		return nil, nil, fmt.Errorf("want a key of %d and a value of %s in hex: check that the dump is of this map", keyBytes, phrase.Count(valueBytes, "byte"))
+		return nil, nil, l.errSizes(keyBytes, valueBytes)
 	}
 	l.format.Shape.Canonicalize(key)
 	return key, value, keytext.CheckRange(key, &l.format.Shape)

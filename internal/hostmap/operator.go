@@ -1,6 +1,7 @@
 package hostmap
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -10,7 +11,9 @@ import (
 )
 
 var (
-	errUnnamed = errors.New("an interface index or a number in it has no name on this host: check it against the option fields")
+	errUnnamed    = errors.New("an interface index or a number in it has no name on this host: check it against the option fields")
+	errNotCarried = errors.New("the dump is of another layout, and its times, interfaces or row numbers do not match the map's fields: " +
+		"declare the same members in fields, with the sizes that they had")
 	errLeftOut = errors.New("the option only leaves this element out: write it with its program's tool, or change that option")
 )
 
@@ -23,17 +26,47 @@ func (m *Translated) AppendShared(dst, key, value []byte) ([]byte, error) {
 	}
 	at := len(dst)
 	dst, known := m.AppendSharedKey(dst, key)
-	if m.subset != nil {
-		matches := m.subset.InKey(key) && (value == nil || m.subset.Holds(key, value))
-		if !matches && !m.isHeld(key, m.Host()) || m.IsTaken(dst[at:]) {
-			return nil, errLeftOut
-		}
+	if m.leavesOut(key, value, dst[at:]) {
+		return nil, errLeftOut
 	}
 	if known && value != nil {
 		dst, known = m.appendSharedValue(dst, key, value)
 	}
 	if !known {
 		return nil, errUnnamed
+	}
+	return dst, nil
+}
+
+// leavesOut reports whether the option "only" excludes an element in host form. value is nil for a delete.
+func (m *Translated) leavesOut(key, value, sharedKey []byte) bool {
+	if m.subset == nil {
+		return false
+	}
+	matches := m.subset.InKey(key) && (value == nil || m.subset.Holds(key, value))
+	return !matches && !m.isHeld(key, m.Host()) || m.IsTaken(sharedKey)
+}
+
+// AppendCarried is AppendShared for an element of a dump that has another layout; see schema.Carry.
+// sameFields means that the dump has the map's Fingerprint, so that the option "only" has let the
+// element pass already. m may be nil.
+func (m *Translated) AppendCarried(dst []byte, key, value schema.Dumped, sameFields bool) ([]byte, error) {
+	if m == nil {
+		if !bytes.Equal(key.Host, key.Shared) || !bytes.Equal(value.Host, value.Shared) {
+			return nil, errNotCarried
+		}
+		return append(append(dst, key.Now...), value.Now...), nil
+	}
+	at := len(dst)
+	dst, carried := schema.Carry(&m.schema.Key, dst, nil, key)
+	if carried && !sameFields && m.leavesOut(key.Now, value.Now, dst[at:]) {
+		return nil, errLeftOut
+	}
+	if carried {
+		dst, carried = schema.Carry(&m.schema.Value, dst, key.Now, value)
+	}
+	if !carried {
+		return nil, errNotCarried
 	}
 	return dst, nil
 }
