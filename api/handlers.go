@@ -10,9 +10,11 @@ import (
 	"io"
 	"net/http"
 	"net/http/pprof"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -54,7 +56,11 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	}
 	status, err := query(r.Context())
 	advice := append([]string{}, finding.Advice(status, s.now())...)
-	answerOr(w, Status{status, append(advice, s.settingsAdvice()...), finding.Notices(status)}, err)
+	advice, notices := append(advice, s.settingsAdvice()...), finding.Notices(status)
+	if slices.Contains(advice, access.OpenWarning) {
+		notices = append(notices, access.OpenWarning)
+	}
+	answerOr(w, Status{status, advice, notices}, err)
 }
 
 func (s *Server) members(w http.ResponseWriter, _ *http.Request) {

@@ -3,6 +3,7 @@
 package api
 
 import (
+	"regexp"
 	"slices"
 	"testing"
 
@@ -19,7 +20,7 @@ func TestPageOfMember(t *testing.T) {
 	p.says("#member-todo li", "lb-3")
 	p.says("#member-facts", "Clock, minus that of lb-1+2.5s")
 	p.says("#member-maps tr", "flows10,0008,19200998877≠ differs")
-	p.says("#exchanges tr", "lb-5deadno")
+	p.says("#exchanges tr", "lb-5downno")
 	p.until(`document.title === '✗ lb-3 · lb-1 · mapgossip' && !document.querySelector('#members').checkVisibility()`)
 
 	p.follow("#exchanges a", "lb-2")
@@ -31,8 +32,8 @@ func TestPageOfMember(t *testing.T) {
 	p.says("#member-maps td", "it lacks the map")
 	eval[bool](p, `history.back() ?? true`)
 	p.follow("#exchanges a", "lb-5")
-	p.says("#member-title", "lb-5 is missed")
-	p.says("#exchanges-note", "lb-5 cannot be asked.")
+	p.says("#member-title", "lb-5 is down")
+	p.says("#exchanges-note", "lb-5 is down.")
 	eval[string](p, `location.hash = '#member=lb-99'`)
 	p.says("#member-title", "lb-1 knows no member named lb-99")
 	const mentions = `import('/page/groups.js').then(m => ['start lb-1.', 'lb-1: late', 'lb-10 is dead', 'xlb-1', 'lb-1.example'].map(line => m.mentions(line, 'lb-1')))`
@@ -42,7 +43,8 @@ func TestPageOfMember(t *testing.T) {
 	p.quiet(origin)
 }
 
-// TestPageOfDeadMember: a missed member counts for the maps that it had, and is their trouble.
+// TestPageOfDeadMember: a member that is down counts for the maps that it had, and is their trouble. The page has
+// no other word for it.
 func TestPageOfDeadMember(t *testing.T) {
 	a := wellFake()
 	dead := node.Member{Node: "lb-3", State: "dead", Absent: true, WhyNot: []string{"is dead"}, Room: []node.Room{{Map: "flows", MaxEntries: 8}}}
@@ -51,7 +53,12 @@ func TestPageOfDeadMember(t *testing.T) {
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.rows("#maps tbody tr", 2)
-	if got, want := p.text("#maps td:nth-child(2), #maps td:nth-child(4)"), []string{"2 of 3", "lb-3 is missed", "2 of 2", "none"}; !slices.Equal(got, want) {
+	if got, want := p.text("#maps td:nth-child(2), #maps td:nth-child(4)"), []string{"2 of 3", "lb-3 is down", "2 of 2", "none"}; !slices.Equal(got, want) {
 		t.Errorf("members and trouble: %q, want %q", got, want)
+	}
+	p.says("#headline", "Not in sync: 1 member is down")
+	p.says("#matrix", "= equal")
+	if other := regexp.MustCompile(`(?i).*(dead|missed|no answer|not answer).*`).FindAllString(eval[string](p, `document.body.innerText`), -1); other != nil {
+		t.Errorf("the page has other words for down: %q", other)
 	}
 }

@@ -29,22 +29,22 @@ func TestPage(t *testing.T) {
 			p := openTab(t, browser, s, origin+"/?every=0.2")
 			p.says("#headline", "Not in sync with 3 of 4 reachable members")
 			p.says("#because li", "lb-3 lacks 1808 of the entries in map flows; differs in acl, flows, last exchange at 11:59:48")
-			p.says("#because li", "lb-5 is dead, last exchange at 11:00:00")
+			p.says("#because li", "lb-5 is down, last exchange at 11:00:00")
 			p.says("#because li", "map acl: 2 entries are not in the kernel map: map is full")
 			advises(p, a)
 			p.says("#maps", "10 of 8")
 			p.says("#members", "differs in acl, flows")
 			p.says("#matrix", "≠ flows, acl")
-			p.says("#matrix-note", "No answer from 2 members: lb-5, lb-7.")
+			p.says("#matrix-note", "Down: lb-5. No answer: lb-7.")
 			drawn(p)
-			p.says("#maps td", "lb-5 is missed; lb-3 differs; lb-3 lacks entries")
+			p.says("#maps td", "lb-5 is down; lb-3 differs; lb-3 lacks entries")
 			p.fits()
 			p.shoot("sick")
 
 			p.follow("#maps a", "flows")
 			p.says("#matrix", "lb-3 998877")
 			p.says("#matrix", "≠ differs")
-			p.says("#matrix td", "dead")
+			p.says("#matrix td", "down")
 			p.do(chromedp.Click(chromedp.CSS("#follow")))
 			p.says("#live-note", "following: 6 shown, 7 skipped because they came too fast")
 			for _, want := range []string{"bpftool (4711), CPU 3", "program in an interrupt, CPU 0", "program run by nginx (815), CPU 1", "found by a comparison", "written on lb-4, by way of lb-2", "3.3ms"} {
@@ -60,11 +60,11 @@ func TestPage(t *testing.T) {
 
 			p.follow("#live a", "{saddr: 10.0.0.1")
 			p.says("#story-verdict", "Newest: written by lb-2 at 11:59:57. lb-1, lb-2 have it.")
-			p.says("#story-verdict", "No answer from lb-5.")
+			p.says("#story-verdict", "lb-5 is down.")
 			p.submit("#key", "nonsense=1")
 			p.says("#story-verdict", `parse key "nonsense=1": the fields are saddr, daddr`)
 			p.submit("#key", "dport=443,saddr=10.0.0.1")
-			for _, want := range []string{"Newest: written by lb-2 at 11:59:57", "Older by 37s: deleted by lb-4 at 11:59:20", "lb-3 has nothing.", "No answer from lb-7, lb-5."} {
+			for _, want := range []string{"Newest: written by lb-2 at 11:59:57", "Older by 37s: deleted by lb-4 at 11:59:20", "lb-3 has nothing.", "No answer from lb-7.", "lb-5 is down."} {
 				p.says("#story-verdict", want)
 			}
 			p.says("#story td", "another value: {packets: 65535}")
@@ -86,10 +86,18 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// advises checks that the page gives the same advice as 'mapgossip status'.
+// advises checks that the page gives the same advice as 'mapgossip status', without the notices.
 func advises(p *tab, a *agentFake) {
 	p.t.Helper()
-	got, want := p.text("#todo li"), finding.GroupByCause(finding.Advice(a.status, fake.Now()), a.status.Members)
+	advice := slices.DeleteFunc(finding.Advice(a.status, fake.Now()), func(line string) bool { return slices.Contains(finding.Notices(a.status), line) })
+	for _, m := range a.status.Members {
+		for i := range advice {
+			if rest, is := strings.CutPrefix(advice[i], m.Node+" does not answer:"); is && m.State == "dead" {
+				advice[i] = m.Node + " is down:" + rest
+			}
+		}
+	}
+	got, want := p.text("#todo li"), finding.GroupByCause(advice, a.status.Members)
 	if !slices.Equal(got, want) {
 		p.t.Errorf("what to do:\n%s\nthe command says:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
@@ -323,11 +331,26 @@ func TestPageOfStandby(t *testing.T) {
 	p.says("#story td.bad", "not there")
 }
 
+// TestPageShowsTrueValues: an entry has the local fields of the kernel map, and says when it expires.
+func TestPageShowsTrueValues(t *testing.T) {
+	a := wellFake()
+	e := entryOf("lb-2", "0102", time.Second)
+	e.ValueText, e.ValueShown, e.Expires = "{hits: 0}", "{hits: 500}", fake.Now().Add(49*time.Hour)
+	a.page.Entries, a.held = []node.Entry{e}, map[string][]node.Copy{"flows/0x0a000001": {{Node: "lb-1", Self: true, Entry: &e}}}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/#map=flows")
+	p.says("#entries td", "{hits: 500}")
+	p.says("#entries td", "expires in 2d1h")
+	p.follow("#entries a", "{saddr")
+	p.says("#story td", "{hits: 500}")
+	p.says("#story td", "expires in 2d1h")
+}
+
 // TestPageNotices: plain traffic and scans are no reasons for the verdict, and the cause of scans is the command's.
 func TestPageNotices(t *testing.T) {
 	const hooks = "capture by fexit and fentry: load the capture programs: "
 	a := sickFake()
-	a.status.Encrypted, a.status.Capture = false, "scan"
+	a.status.Encrypted, a.status.Stateless, a.status.Capture = false, true, "scan"
 	a.status.CaptureReason = hooks + "the kernel answered EPERM: this host's policy refuses trampolines (seccomp, an LSM); change the policy: " + mapwatch.ErrPermission.Error()
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
@@ -337,6 +360,10 @@ func TestPageNotices(t *testing.T) {
 	}
 	if got := strings.Join(p.text("#because li"), "\n"); strings.Contains(got, "encrypted") || strings.Contains(got, "captures") {
 		t.Errorf("notices are among the reasons:\n%s", got)
+	}
+	if todo, noted := strings.Join(p.text("#todo li"), "\n"), strings.Join(p.text("#notices li"), "\n"); strings.Contains(todo, "encrypted") ||
+		strings.Contains(todo, "keeps no state") || !strings.Contains(noted, "keeps no state") || strings.Count(noted, "not encrypted") != 1 {
+		t.Errorf("what to do:\n%s\nnotices:\n%s", todo, noted)
 	}
 	p.until(`document.querySelector('#zone').hidden && document.querySelector('#large').hidden`)
 	for _, reason := range []string{"", hooks + "bad address", hooks + "this kernel has no BTF: " + mapwatch.ErrUnsupported.Error(), hooks + mapwatch.ErrPermission.Error()} {
@@ -355,22 +382,22 @@ func TestPageOfLargeCluster(t *testing.T) {
 	}
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/?every=60")
-	p.says("#because li", "lb-3 is dead, last exchange at 11:59:57 (likewise lb-6, lb-9 and 47 others)")
+	p.says("#because li", "lb-3 is down, last exchange at 11:59:57 (likewise lb-6, lb-9 and 47 others)")
 	advises(p, a)
 	p.says("#members th", "47 more")
 	p.says("#members td", "west")
-	p.says("#matrix-note", "and 147 others")
+	p.says("#matrix-note", "Down: lb-102, lb-105 and 48 others. No answer: lb-10, lb-100 and 97 others.")
 	p.rows("#because li", 2)
 	p.rows("#members tbody tr", 13)
 	p.rows("#matrix tbody tr", 10)
 	p.says("#maps td", "100 of 150")
-	p.says("#maps td", "lb-3, lb-6 and 48 others are missed; lb-10, lb-20 and 8 others lack entries")
-	if got, want := p.text("#zone-list p"), []string{"east 40 alive, 10 late, 25 missed", "west 49 alive, 25 missed", "no zone 1 alive"}; !slices.Equal(got, want) {
+	p.says("#maps td", "lb-3, lb-6 and 48 others are down; lb-10, lb-20 and 8 others lack entries")
+	if got, want := p.text("#zone-list p"), []string{"east 40 alive, 10 late, 25 down", "west 49 alive, 25 down", "no zone 1 alive"}; !slices.Equal(got, want) {
 		t.Errorf("zones %q, want %q", got, want)
 	}
 	p.until(`(e => e.scrollWidth <= e.clientWidth)(document.querySelector('#maps').parentElement)`)
 	p.rows("#zone-list a.tile", 150)
-	p.rows("#zone-list a.missed", 50)
+	p.rows("#zone-list a.down", 50)
 	p.until(`document.querySelector('#zones').offsetHeight < innerHeight / 2`)
 	p.fits()
 	p.shoot("large")

@@ -76,8 +76,7 @@ func (l *sharedLog) count(text string) int {
 func TestAnotherLayoutNamesLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, log := nodetest.New(t, 1, nodetest.LAN), new(sharedLog)
-		h := r.StartHost(0)
-		h.Down(true)
+		h := r.PrepareHost(0)
 		h.Config.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		want := func(warnings int) {
 			t.Helper()
@@ -87,6 +86,7 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 			}
 		}
 		h.Up()
+		want(0)
 		h.Member.ReplaceMap(mapwatch.Shape{})
 		want(0)
 		h.Member.ReplaceMap(mapwatch.Shape{ValueBytes: 16})

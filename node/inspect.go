@@ -39,7 +39,7 @@ func (s source) Name() string { return s.name }
 
 func (s source) Read(ctx context.Context, f func(inspect.Map) error) error {
 	return s.n.maps.withMap(ctx, s.name, func(b *binding) error {
-		return f(inspect.Map{State: b.State, Shape: b.Shape, Kernel: b.Kernel, Declared: b.DeclaredKey(), Counts: b.counts, Incomplete: s.n.health.missing(b) != gossip.Missing{}})
+		return f(inspect.Map{State: b.State, Shape: b.Shape, Kernel: b.Kernel, Declared: b.DeclaredKey(), Expire: b.Expire, Counts: b.counts, Incomplete: s.n.health.missing(b) != gossip.Missing{}})
 	})
 }
 
@@ -153,7 +153,7 @@ func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (i
 	l := inspect.Lookup{Map: mapName, Key: key}
 	err := rp.maps.withMap(ctx, mapName, func(b *binding) error {
 		shape, kernel := b.Shape, b.Kernel
-		l.Declared = b.DeclaredKey()
+		l.Declared, l.Expire = b.DeclaredKey(), b.Expire
 		if len(key) != shape.KeyBytes {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), shape.KeyBytes)
 		}

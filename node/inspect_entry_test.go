@@ -298,3 +298,60 @@ func TestCopiesAges(t *testing.T) {
 		}
 	})
 }
+
+// TestEntryShowsLocalFieldsAndExpiry checks that people get the kernel map's local fields, and the
+// time of expiry.
+func TestEntryShowsLocalFieldsAndExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		var hosts []*nodetest.Member
+		for i, apply := range []node.Apply{"", node.ApplyTakeover} {
+			c, kernel, m := r.Prepare(i, mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
+			m.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, wideStruct("action", "hits"))
+			c.Maps[0].Fields, c.Maps[0].Expire, c.Maps[0].Apply = "value.hits: local", 2*time.Minute, apply
+			hosts = append(hosts, r.Start(c, kernel, m))
+		}
+		a, standby, key := hosts[0], hosts[1], binary.NativeEndian.AppendUint32(nil, 7)
+		nodetest.Pass(30 * time.Second)
+		wrote(t, "added=1")(a.Put(t.Context(), "flows", "7", "action=1"))
+		expires := time.Now().Add(2 * time.Minute)
+		value, _ := binary.Append(nil, binary.NativeEndian, []uint64{1, 500})
+		if err := a.Map.Write(key, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(10 * time.Second)
+		for host, want := range map[*nodetest.Member]string{a: "{action: 1, hits: 500}", standby: "{action: 1, hits: -}"} {
+			all := []node.Entry{host.EntryAt(t, key)}
+			if err := host.Entries(t.Context(), "flows", false, func(some []node.Entry) error {
+				all = append(all, some...)
+				return nil
+			}); err != nil || len(all) != 2 {
+				t.Fatal(all, err)
+			}
+			for _, e := range all {
+				if e.ValueShown != want || e.Expires.Sub(expires).Abs() > time.Second {
+					t.Errorf("%s has %+v, want %s until %s", host.Name, e, want, expires)
+				}
+			}
+		}
+	})
+}
+
+// TestEntryExpiresWhenItSays checks that an unused entry stays until Entry.Expires, and is deleted soon after.
+func TestEntryExpiresWhenItSays(t *testing.T) {
+	for _, fields := range []string{"", "value[4:8]: local"} {
+		synctest.Test(t, func(t *testing.T) {
+			r := nodetest.New(t, 1, nodetest.LAN)
+			expiring := func(c *node.Config) { c.Maps[0].Fields, c.Maps[0].Expire = fields, 2*time.Minute }
+			a, b := r.AddWith(expiring), r.AddWith(expiring)
+			nodetest.Pass(30 * time.Second)
+			wrote(t, "added=1")(a.Put(t.Context(), "flows", hexNumber(1), hexNumber(1)))
+			nodetest.Pass(time.Second)
+			nodetest.Pass(time.Until(b.EntryAt(t, nodetest.Number(1)).Expires) - time.Second)
+			before := a.Map.Len() + b.Map.Len()
+			if nodetest.Pass(time.Minute); before != 2 || a.Map.Len()+b.Map.Len() != 0 {
+				t.Errorf("fields %q: %d elements before the expiry, and %d after it", fields, before, a.Map.Len()+b.Map.Len())
+			}
+		})
+	}
+}

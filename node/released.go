@@ -80,6 +80,8 @@ func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
 //	Evicted      bool
 //	Kernel       *KernelValue // nil if the kernel map was not read
 //	ValueAges    string
+//	ValueShown   string
+//	Expires      time.Time
 //	SharedKey    string
 //	SharedValue  string
 //	SharedFields string

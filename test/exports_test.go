@@ -17,6 +17,8 @@ var newExports = []string{
 	"api.Client.PutCounters",
 	"api.Config.HTTPHosts",
 	"api.Status.Notices",
+	"inspect.Entry.Expires",
+	"inspect.Entry.ValueShown",
 	"mapgossip.FirstRead",
 	"mapwatch.TallyOp.Found",
 	"mapwatch.TallyOp.Mark",

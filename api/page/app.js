@@ -14,7 +14,7 @@ import {say, show as showStory} from './story.js';
 import {explainColumns, showMaps, showMembers} from './tables.js';
 import {byID, clock, list, rounded, setLink, write} from './text.js';
 import {notices, verdict} from './verdict.js';
-import {byName, showZones} from './zones.js';
+import {byName, isDown, sayDown, showZones} from './zones.js';
 
 const every = Math.min(Math.max(Number(new URLSearchParams(location.search).get('every')) || 2, 0.2), 60) * 1000;
 
@@ -38,6 +38,7 @@ async function look() {
   try {
     const answer = await ask('/v1/status');
     latest = await answer.json();
+    if (Array.isArray(latest?.members)) sayDown(latest);
     skew = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
   } catch (error) {
     return away(error);
@@ -117,7 +118,7 @@ function showView() {
     showZones(members, !isLarge(members));
     showMembers(groups, zoned, now());
   }
-  showMatrix(views ?? [], map, omitted, now());
+  showMatrix(views ?? [], map, omitted, new Set(members.filter(isDown).map(m => m.node)), now());
   rates.show(map, Date.now());
 }
 

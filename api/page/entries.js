@@ -3,7 +3,7 @@
 
 import {ask, mapPath, refusal} from './agent.js';
 import {keyOf, link, memberCell, query} from './route.js';
-import {ago, byID, clock, fill, keyText, thousands, write} from './text.js';
+import {ago, byID, clock, expiry, fill, keyText, thousands, valueText, write} from './text.js';
 
 export class Entries {
   #now;
@@ -83,10 +83,10 @@ export class Entries {
     const now = this.#now();
     fill(byID('entries').tBodies[0], (this.#page?.entries ?? []).map(e => [
       {text: keyText(e), tone: 'mono', href: link({...this.#route, key: keyOf(e)})},
-      e.deleted ? {text: 'deleted', tone: 'note'} : {text: e.value_ages || e.value_text || e.value, tone: 'mono', title: e.value},
+      e.deleted ? {text: 'deleted', tone: 'note'} : {text: valueText(e), tone: 'mono', title: e.value},
       e.node ? memberCell(e.node) : '',
       {text: e.node ? (e.found ? 'found ' : '') + ago(e.time, now) : '', title: e.time},
-      e.pending ? {text: 'not in the kernel map yet', tone: 'worry'} : e.evicted ? {text: 'evicted', tone: 'worry'} : '',
+      e.pending ? {text: 'not in the kernel map yet', tone: 'worry'} : e.evicted ? {text: 'evicted', tone: 'worry'} : {text: expiry(e, now), title: e.expires},
     ]));
   }
 

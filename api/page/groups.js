@@ -45,7 +45,7 @@ export function memberGroups(members, all) {
   if (all || !isLarge(members)) return [{shown: members, omitted: 0}];
   const groups = new Map();
   for (const m of members) {
-    const key = [m.self, m.state, m.in_sync, m.role].join();
+    const key = [m.self, m.state, Boolean(m.absent), m.in_sync, m.role].join();
     if (!groups.has(key)) groups.set(key, {shown: [], omitted: 0});
     const group = groups.get(key);
     if (group.shown.length < rowsPerGroup) group.shown.push(m);

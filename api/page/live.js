@@ -2,7 +2,7 @@
 
 import {mapPath} from './agent.js';
 import {keyOf, link} from './route.js';
-import {byID, clock, fill, keyText, rounded, write} from './text.js';
+import {byID, clock, fill, keyText, rounded, valueText, write} from './text.js';
 
 const shown = 100;   // rows
 const drawEvery = 250; // ms: a storm of changes must not stop the page
@@ -74,7 +74,7 @@ export class Live {
     fill(byID('live').tBodies[0], this.#rows.map(c => [
       clock(c.time, this.#now()),
       {text: keyText(c), tone: 'mono', href: link({map: this.#map, key: keyOf(c)})},
-      {text: c.deleted ? 'deleted' : c.value_text || c.value, tone: 'mono'},
+      {text: c.deleted ? 'deleted' : valueText(c), tone: 'mono'},
       c.origin === 'remote' ? `written on ${c.node}${c.from && c.from !== c.node ? `, by way of ${c.from}` : ''}` : 'this host',
       c.writer ? writer(c.writer) : c.origin === 'remote' ? '' : 'found by a comparison',
       // The delete of a connection has the time of its last use, so lag_ms would be its age.

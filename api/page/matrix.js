@@ -4,10 +4,10 @@
 
 import {named} from './groups.js';
 import {memberCell} from './route.js';
-import {byID, clock, count, fill, never, short} from './text.js';
+import {byID, clock, fill, never, short} from './text.js';
 
-// showMatrix gives no row or column to the members in the set omitted.
-export function showMatrix(views, map, omitted, now) {
+// showMatrix gives no row or column to the members in the set omitted. The set down has those that are down.
+export function showMatrix(views, map, omitted, down, now) {
   const left = new Set(views.find(v => v.self)?.members?.filter(m => m.state === 'left').map(m => m.node));
   const all = [...new Set(views.flatMap(v => [v.node, ...(v.members ?? []).map(m => m.node)]))].filter(node => !left.has(node)).sort();
   const nodes = all.filter(node => !omitted.has(node));
@@ -19,16 +19,18 @@ export function showMatrix(views, map, omitted, now) {
     const v = view.get(node), mine = digest(node);
     const head = {...memberCell(node, mine ? `${node} ${short(mine)}` : node), title: mine};
     return [head, ...nodes.map(other => {
+      if (down.has(node) && (!v || v.error)) return {text: 'down', tone: 'bad', title: `${node} is down`};
       if (other === node) return {text: v && !v.error ? '·' : 'no answer', tone: v && !v.error ? '' : 'worry', title: v?.error ?? 'it is not asked: it is not alive here'};
       return map ? ofOneMap(v, other, mine, digest(other)) : ofAllMaps(v, view.get(other), other, now);
     })];
   });
   fill(byID('matrix').tBodies[0], rows);
-  const silent = all.filter(node => !view.has(node) || view.get(node).error);
+  const viewless = all.filter(node => !view.has(node) || view.get(node).error);
+  const note = (words, nodes) => nodes.length ? ` ${words}: ${named(nodes, all)}.` : '';
   const asked = map ? `Digests of ${map} that the members answered a moment ago; while writes flow they may differ for a moment.`
     : 'A row is what that member found when it last exchanged with the others. The view of a map compares its digests now.';
   const part = nodes.length < all.length ? ` The table has ${nodes.length} of ${all.length} members.` : '';
-  byID('matrix-note').textContent = asked + part + (silent.length ? ` No answer from ${count(silent.length, 'member')}: ${named(silent, all)}.` : '');
+  byID('matrix-note').textContent = asked + part + note('Down', viewless.filter(node => down.has(node))) + note('No answer', viewless.filter(node => !down.has(node)));
 }
 
 // state returns how a view sees a member that is not alive, or undefined.
@@ -37,7 +39,8 @@ function state(v, other) {
   const m = (v.members ?? []).find(m => m.node === other);
   if (!m) return {text: 'unknown', tone: 'worry', title: `${v.node} does not know ${other}`};
   if (m.state === 'left') return {text: 'left', tone: ''};
-  if (m.state !== 'alive') return {text: m.state, tone: m.state === 'dead' ? 'bad' : 'worry', title: `${v.node} holds ${other} for ${m.state}`};
+  if (m.state === 'dead') return {text: 'down', tone: 'bad', title: `${v.node} sees ${other} as down`};
+  if (m.state !== 'alive') return {text: m.state, tone: 'worry', title: `${v.node} holds ${other} for ${m.state}`};
   return undefined;
 }
 

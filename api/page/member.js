@@ -5,9 +5,9 @@ import {link, memberCell} from './route.js';
 import {stateCell} from './tables.js';
 import {ago, byID, define, fill, list, never, rounded, short, signed, thousands, write} from './text.js';
 import {remedies} from './verdict.js';
-import {byName, standing} from './zones.js';
+import {byName, isDown, standing} from './zones.js';
 
-const tones = {alive: 'good', late: 'worry', missed: 'bad', left: ''};
+const tones = {alive: 'good', late: 'worry', down: 'bad', left: ''};
 
 // showMember shows the member of that name. views are the answers of all members, or null until they have come.
 export function showMember(node, status, views, now) {
@@ -25,13 +25,13 @@ export function showMember(node, status, views, now) {
 
   const measured = !m.self && m.rtt_ms > 0;
   define(byID('member-facts'), [
-    ['State', m.self ? `${m.state}; it serves this page` : m.state], ['Role', m.role], ['Zone', m.zone], ['Address', m.addr], ['Version', m.version],
+    ['State', m.self ? `${m.state}; it serves this page` : stateCell(m).text], ['Role', m.role], ['Zone', m.zone], ['Address', m.addr], ['Version', m.version],
     [`Last exchange with ${status.node}`, !m.self && ago(m.last_sync, now)],
     [`Clock, minus that of ${status.node}`, measured && signed(m.clock_offset_ms)], ['Round trip', measured && rounded(m.rtt_ms)],
   ].filter(([, text]) => text));
 
   const view = views?.find(v => v.node === node), answered = view && !view.error;
-  const silence = answered ? '' : !views ? `Asking ${node} …` : view ? `${node} does not answer: ${view.error}.` : `${node} cannot be asked.`;
+  const silence = answered ? '' : isDown(m) ? `${node} is down.` : !views ? `Asking ${node} …` : view ? `${node} does not answer: ${view.error}.` : `${node} cannot be asked.`;
   write(byID('member-maps-note'), silence && `${silence} The table has what ${status.node} last heard.`);
   write(byID('exchanges-note'), silence || (view.members?.length ? '' : `${node} knows no other member.`));
   showMaps(m, status, answered ? view : null, views?.find(v => v.self));
@@ -39,7 +39,7 @@ export function showMember(node, status, views, now) {
 }
 
 function headline(m) {
-  if (standing(m) === 'missed') return 'is missed';
+  if (standing(m) === 'down') return 'is down';
   if (m.state === 'left') return 'has left';
   if (m.state === 'suspect') return 'is late: it does not answer probes';
   return m.in_sync ? 'is in sync' : 'is not in sync';

@@ -2,14 +2,14 @@
 
 import {named} from './groups.js';
 import {memberCell} from './route.js';
-import {ago, byID, clock, count, fill, keyText, list, rounded, write} from './text.js';
-import {isMissed} from './zones.js';
+import {ago, byID, clock, count, expiry, fill, keyText, list, rounded, valueText, write} from './text.js';
+import {isDown} from './zones.js';
 
 // show prints the answers of all members. now is in ms. hasRoles says that the map can be on standby.
 export function show(answer, now, members, hasRoles) {
-  // The agent asks only living members, but a missed one must not drop out of the count.
-  const missed = members.filter(m => isMissed(m) && !answer.members.some(h => h.node === m.node)).map(m => ({node: m.node, error: 'it is missed, and was not asked'}));
-  const held = [...answer.members, ...missed], answered = held.filter(h => !h.error);
+  // The agent asks only living members, but one that is down must not drop out of the count.
+  const down = members.filter(m => isDown(m) && !answer.members.some(h => h.node === m.node)).map(m => ({node: m.node, error: 'it was not asked', down: true}));
+  const held = [...answer.members, ...down], answered = held.filter(h => !h.error);
   const standbys = members.filter(m => hasRoles && m.role === 'standby').map(m => m.node), known = held.find(h => h.entry)?.entry;
   if (known) write(byID('story-title'), `Key ${keyText(known)}`);
   const versions = new Map(); // id: {entry, nodes}, newest first
@@ -20,7 +20,7 @@ export function show(answer, now, members, hasRoles) {
   }
   const sorted = [...versions].sort(([a], [b]) => a < b ? 1 : -1).map(([, v]) => v);
   const without = answered.filter(h => !h.entry).map(h => h.node);
-  sentences(held, sorted, without, held.filter(h => h.error).map(h => h.node), now);
+  sentences(held, sorted, without, now);
   byID('story').hidden = false;
   fill(byID('story').tBodies[0], held.map(h => row(h, sorted[0]?.entry, now, standbys.includes(h.node))));
 }
@@ -33,7 +33,7 @@ function order(e) {
   return `${String(seconds).padStart(12, '0')}.${fraction.padEnd(9, '0')} ${String(e.logical).padStart(10, '0')} ${e.node}`;
 }
 
-function sentences(held, versions, without, silent, now) {
+function sentences(held, versions, without, now) {
   const texts = [], all = held.length;
   const did = e => `${e.found ? 'found' : e.deleted ? 'deleted' : 'written'} by ${e.node} at ${clock(e.time, now)}`;
   if (versions.length === 0) texts.push('No member that answered has this key.');
@@ -43,22 +43,24 @@ function sentences(held, versions, without, silent, now) {
     texts.push(`${i === 0 ? 'Newest' : `Older${behind > 0 ? ' by ' + rounded(behind) : ''}`}: ${did(v.entry)}. ${named(v.nodes, held)} ${v.nodes.length === 1 ? 'has' : 'have'} it.`);
   });
   if (versions.length > 0 && without.length > 0) texts.push(`${named(without, held)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
+  const down = held.filter(h => h.down).map(h => h.node), silent = held.filter(h => h.error && !h.down).map(h => h.node);
   if (silent.length > 0) texts.push(`No answer from ${named(silent, held)}.`);
+  if (down.length > 0) texts.push(`${named(down, held)} ${down.length === 1 ? 'is' : 'are'} down.`);
   list(byID('story-verdict'), texts);
 }
 
 function row(h, newest, now, standby) {
   const name = memberCell(h.node, h.self ? `${h.node} (this one)` : h.node);
-  if (h.error) return [name, {text: 'no answer', tone: 'bad', title: h.error}, {text: h.error, tone: 'long bad'}, '', '', ''];
+  if (h.error) return [name, {text: h.down ? 'down' : 'no answer', tone: 'bad', title: h.error}, {text: h.error, tone: 'long bad'}, '', '', ''];
   const e = h.entry;
   if (!e) return [name, {text: 'nothing', tone: newest ? 'bad' : ''}, '', '', '', ''];
   const latest = order(e) === order(newest);
   return [
     name,
     latest ? {text: e.deleted ? 'tombstone' : 'newest', tone: 'good'} : {text: e.deleted ? 'older tombstone' : 'older', tone: 'bad'},
-    {text: e.deleted ? 'deleted' : e.value_text || e.value, tone: 'mono', title: e.value},
+    {text: e.deleted ? 'deleted' : valueText(e), tone: 'mono', title: e.value},
     e.node ? memberCell(e.node) : '',
-    {text: `${e.found ? 'found ' : ''}${clock(e.time, now)}, ${ago(e.time, now)}`, title: `${e.time}, logical ${e.logical}`},
+    {text: `${e.found ? 'found ' : ''}${clock(e.time, now)}, ${ago(e.time, now)}${e.expires ? `; ${expiry(e, now)}` : ''}`, title: `${e.time}, logical ${e.logical}`},
     kernel(e, standby),
   ];
 }

@@ -3,7 +3,7 @@
 import {some} from './groups.js';
 import {link, memberCell} from './route.js';
 import {ago, byID, define, fill, never, rounded, short, signed, thousands} from './text.js';
-import {isMissed} from './zones.js';
+import {isDown} from './zones.js';
 
 // explainColumns repeats the titles of each table's columns below it, because a touch screen and a keyboard show no titles.
 export function explainColumns() {
@@ -32,15 +32,15 @@ export function showMaps(maps, members, now) {
   ]));
 }
 
-// missedBy returns the missed members that should have a map. The agent counts only living members, and
+// downWith returns the members that are down and should have a map. The agent counts only living members, and
 // knows of the others only which maps they last reported. One that reported none counts for a map that is for all members.
-function missedBy(map, members) {
+function downWith(map, members) {
   const isForAll = !map.members_expected || map.members_expected === map.members_alive;
-  return members.filter(m => isMissed(m) && (m.room?.length ? m.room.some(r => r.map === map.name) : isForAll));
+  return members.filter(m => isDown(m) && (m.room?.length ? m.room.some(r => r.map === map.name) : isForAll));
 }
 
 function holders(map, members) {
-  const expected = (map.members_expected || map.members_alive) + missedBy(map, members).length;
+  const expected = (map.members_expected || map.members_alive) + downWith(map, members).length;
   return {text: `${map.members} of ${expected}`, tone: map.members < expected ? 'number bad' : 'number', title: map.similar ? `no other member has a map of this name: did you mean ${map.similar}?` : ''};
 }
 
@@ -48,9 +48,9 @@ function holders(map, members) {
 function trouble(map, members) {
   const texts = [map.error || !map.bound && 'this host has no such kernel map', map.layouts].filter(Boolean);
   const add = (found, one, several) => found.length && texts.push(`${some(found.map(m => m.node))} ${found.length === 1 ? one : several}`);
-  const living = members.filter(m => !isMissed(m) && m.state !== 'left'), others = living.filter(m => !m.self);
+  const living = members.filter(m => !isDown(m) && m.state !== 'left'), others = living.filter(m => !m.self);
   const lists = items => items?.some(item => (item.map ?? item) === map.name);
-  add(missedBy(map, members), 'is missed', 'are missed');
+  add(downWith(map, members), 'is down', 'are down');
   add(others.filter(m => m.state === 'suspect'), 'is slow to answer', 'are slow to answer');
   add(others.filter(m => lists(m.lacks)), 'lacks the map', 'lack the map');
   add(others.filter(m => lists(m.differ)), 'differs', 'differ');
@@ -67,7 +67,7 @@ function notInKernel(m) {
   return {text, tone: m.pending_apply || held && !standby ? 'number bad' : 'number'};
 }
 
-const states = {alive: 'good', suspect: 'worry', dead: 'bad'};
+const states = {alive: 'good', suspect: 'worry'};
 
 // showMembers shows the result of memberGroups. With zoned, the table has a column for zones.
 export function showMembers(groups, zoned, now) {
@@ -77,7 +77,7 @@ export function showMembers(groups, zoned, now) {
 }
 
 const withRole = (name, m) => m.role ? `${name} (${m.role})` : name;
-export const stateCell = m => ({text: m.state, tone: states[m.state] ?? ''});
+export const stateCell = m => isDown(m) ? {text: 'down', tone: 'bad'} : {text: m.state, tone: states[m.state] ?? ''};
 
 function memberRow(m, now) {
   if (m.self) return [memberCell(m.node, withRole(m.node, m)), stateCell(m), 'this one', '', '', '', m.addr, m.version, m.zone];
@@ -101,8 +101,8 @@ function omittedRow(m, omitted) {
 }
 
 function equality(m) {
+  if (isDown(m)) return {text: 'no', tone: 'bad'};
   if (m.state === 'left') return '';
-  if (m.state === 'dead') return {text: 'no answer', tone: 'bad'};
   if (m.in_sync) return {text: 'yes', tone: 'good'};
   return {text: (m.why_not ?? []).join('; ') || 'no', tone: 'bad'};
 }

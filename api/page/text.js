@@ -88,6 +88,14 @@ export const signed = ms => Math.abs(ms) < 0.001 ? '0s' : (ms > 0 ? '+' : '') + 
 export const count = (n, noun) => n === 1 ? `1 ${noun}` : `${n} ${noun}s`;
 export const thousands = n => n.toLocaleString('en');
 export const keyText = entry => entry.key_as || entry.key_text || entry.key;
+export const valueText = entry => entry.value_shown || entry.value_ages || entry.value_text || entry.value;
+
+// expiry says when an entry expires unless it is written or used before. It is empty if the map has no such option.
+export function expiry(entry, now) {
+  if (!entry.expires) return '';
+  const left = Math.floor((Date.parse(entry.expires) - now) / 1000);
+  return left > 0 ? `expires in ${rounded(left * 1000)}` : 'expires now';
+}
 
 // short returns enough of a digest to compare it by eye.
 export const short = digest => digest.slice(0, 8);

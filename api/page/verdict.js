@@ -4,11 +4,12 @@
 
 import {groupByCause} from './groups.js';
 import {clock, count, never} from './text.js';
+import {isDown} from './zones.js';
 
 // verdict returns {tone, headline, because, todo} of a status.
 export function verdict(s, now) {
   const others = s.members.filter(m => !m.self), alive = others.filter(m => m.state === 'alive');
-  const behind = alive.filter(m => !m.in_sync).length;
+  const behind = alive.filter(m => !m.in_sync).length, down = others.filter(isDown).length;
   const because = groupByCause(s.members.flatMap(m => lagging(m, now)), s.members);
   const seen = new Set();
   for (const text of [...s.splits ?? [], ...s.conflicts ?? [], ...s.not_ready ?? [], ...s.unhealthy ?? [], s.state_error]) {
@@ -33,6 +34,7 @@ export function verdict(s, now) {
     if (behind > 0) headline = `Not in sync with ${behind} of ${count(alive.length, 'reachable member')}`;
     else if (!s.ready) headline = 'Not in sync: this member is not ready';
     else if (s.members.some(m => m.self && !m.in_sync)) headline = 'Not in sync: this member is not';
+    else if (down > 0) headline = `Not in sync: ${count(down, 'member')} ${down === 1 ? 'is' : 'are'} down`;
     else headline = 'Not in sync: some members do not answer';
   } else if (!s.healthy) {
     headline += ', but something needs you';
@@ -48,7 +50,8 @@ export function remedies(s) {
 // notices returns the facts of a status that are worth knowing, but do not decide the verdict.
 export function notices(s) {
   const texts = [...s.notices ?? []];
-  if (s.encrypted === false) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
+  const plain = 'not encrypted'; // The agent says so itself, unless it listens only on loopback.
+  if (s.encrypted === false && !texts.some(text => text.includes(plain))) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
   if (s.capture_reason) {
     const cause = s.capture ? captureCause(s.capture_reason) : s.capture_reason;
     texts.push(`captures by ${s.capture || 'nothing'}: ${cause}` + (cause === s.capture_reason ? '' : " (details: 'mapgossip status --wide')"));

@@ -1,16 +1,28 @@
-// One picture of all members, by zone: who is alive, late or missed.
+// One picture of all members, by zone: who is alive, late or down.
 
 import {link} from './route.js';
 import {byID, setLink, write} from './text.js';
 
 // Each standing has a sign, because a colour must not stand alone.
-const signs = {alive: '✓', late: '!', missed: '✗', left: '–'};
+const signs = {alive: '✓', late: '!', down: '✗', left: '–'};
 
-export const isMissed = m => m.absent || m.state === 'dead';
+// isDown reports whether a member has stopped answering, or was stopped and is expected back.
+export const isDown = m => m.absent || m.state === 'dead';
+
+// sayDown changes the sentences of a status, so that the page has one word for a member that is down.
+// The agent's own sentences stay, because scripts read them.
+export function sayDown(status) {
+  const reasons = new Map([['is dead', 'is down'], ['stopped, and is not back', 'is down after a clean stop']]);
+  for (const m of status.members.filter(isDown)) {
+    const silent = `${m.node} does not answer:`;
+    m.why_not = m.why_not?.map(why => reasons.get(why) ?? why);
+    status.advice = status.advice?.map(line => line.startsWith(silent) ? `${m.node} is down:${line.slice(silent.length)}` : line);
+  }
+}
 
 // standing returns one of the names of signs.
 export function standing(m) {
-  if (isMissed(m)) return 'missed';
+  if (isDown(m)) return 'down';
   if (m.state === 'left') return 'left';
   return m.state === 'alive' && m.in_sync ? 'alive' : 'late';
 }

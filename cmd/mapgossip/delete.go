@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func deleteCommand() command {
@@ -20,7 +22,10 @@ func runDelete(ctx context.Context, c *call) error {
 		return err
 	}
 	t := c.types(c.flags.Arg(0))
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warn)
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
+	if err == nil && c.Text("strict") == "true" {
+		err = t.checkKey(key, c.warnOrRefuse)
+	}
 	if err != nil {
 		return err
 	}
@@ -29,4 +34,20 @@ func runDelete(ctx context.Context, c *call) error {
 		defer t.nameCover(ctx, c.flags.Arg(1), c.warn)
 	}
 	return showWrite(ctx, c, a, err)
+}
+
+// checkKey passes doubt what the agent would warn of when it deletes a key. The agent reports a key
+// that it cannot read. Call known first.
+func (t *types) checkKey(text string, doubt func(string) error) error {
+	if t.failed != nil {
+		return t.failed
+	}
+	declared, shape, by := t.declared(), t.shape(), cmp.Or(t.about.KeyLayout, &layout.Layout{})
+	if prefix, _ := declared.ReadPrefix(text, &shape); prefix != prefix.Masked() {
+		return doubt(fmt.Sprintf("key %q: the prefix has host bits", text))
+	}
+	if _, d, _ := declared.Append(nil, text, &shape, by); d != "" {
+		return doubt(fmt.Sprintf("key %q: %s", text, d))
+	}
+	return nil
 }

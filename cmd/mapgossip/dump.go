@@ -67,7 +67,7 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 			_, err := fmt.Fprintln(out, of.listed(ctx, e))
 			return err
 		}
-		return t.row(shownKey(e), writtenWord(e, now), e.Node, hasWord(e, c.palette), abridged(cmp.Or(e.ValueAges, shownValue(e))))
+		return t.row(shownKey(e), writtenWord(e, now), e.Node, stateWords(e, now, c.palette), abridged(cmp.Or(e.ValueAges, shownValue(e))))
 	})
 	if err != nil && done.Load() == 0 {
 		return err // without the head of a table

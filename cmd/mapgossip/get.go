@@ -143,6 +143,7 @@ func writeEntry(w io.Writer, e node.Entry, now time.Time, p palette) {
 			row("written", ago(e.Time, now)+" on "+e.Node)
 		}
 	}
+	row("expires", expiryWord(e, now))
 	row("kernel", kernelWord(e, p))
 	if e.Kernel != nil && e.Kernel.Present && (e.Deleted || e.Kernel.Value != e.Value) {
 		row("", e.Kernel.Value)
@@ -168,6 +169,26 @@ func writtenWord(e node.Entry, now time.Time) string {
 		return "found " + ago(e.Time, now)
 	}
 	return ago(e.Time, now)
+}
+
+// expiryWord says when an entry expires unless it is written or used before, or returns "".
+func expiryWord(e node.Entry, now time.Time) string {
+	switch left := e.Expires.Sub(now).Truncate(time.Second); {
+	case e.Expires.IsZero():
+		return ""
+	case left <= 0:
+		return "now"
+	default:
+		return "in " + api.Rounded(left)
+	}
+}
+
+// stateWords is hasWord with the entry's expiry.
+func stateWords(e node.Entry, now time.Time, p palette) string {
+	if when := expiryWord(e, now); when != "" {
+		return hasWord(e, p) + ", expires " + when
+	}
+	return hasWord(e, p)
 }
 
 // kernelWord compares the kernel map with the entry.
@@ -223,7 +244,7 @@ func writeCopies(w io.Writer, held api.Copies, now time.Time, p palette) {
 				text = " " + e.KeyText
 			}
 			version := strings.TrimSuffix(versionOf(*e), "/"+e.Node) // it has a column of its own
-			t = append(t, []string{member, hasWord(*e, p), writtenWord(*e, now), e.Node, version, abridged(cmp.Or(e.ValueAges, shownValue(*e)))})
+			t = append(t, []string{member, stateWords(*e, now, p), writtenWord(*e, now), e.Node, version, abridged(cmp.Or(e.ValueAges, shownValue(*e)))})
 		}
 	}
 	fmt.Fprintf(w, "%s%s\n\n", held.Key, text)

@@ -21,7 +21,6 @@ import (
 func loadCommand() command {
 	return command{name: "load", run: runLoad, takes: []string{"NAME", "FILE"}, flags: func(flags *pflag.FlagSet) {
 		valueFlags(flags)
-		flags.Bool("strict", false, "")
 		flags.StringArray("except", nil, "")
 		flags.String("column", "", "")
 		flags.String("value", "", "")

@@ -29,6 +29,7 @@ func valueFlags(flags *pflag.FlagSet) {
 func writeFlags(flags *pflag.FlagSet) {
 	clientFlags(flags)
 	flags.String("wait", "", "")
+	flags.Bool("strict", false, "")
 }
 
 // runPut writes one entry through the agent. Without VALUE, the agent takes the default of the
@@ -54,7 +55,7 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 	if err := c.awaitMap(ctx, t.mapName); err != nil {
 		return a, err
 	}
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warn)
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
 	if err != nil {
 		return a, err
 	}
@@ -65,7 +66,14 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 	if err != nil {
 		return a, err
 	}
-	if c.Text("counters") == "true" {
+	counters := c.Text("counters") == "true"
+	if c.Text("strict") == "true" { // Only the agent knows all doubts, and each release can name them in a dry run.
+		o := node.LoadOptions{Value: value, Counters: counters, Strict: true, DryRun: true}
+		if _, err := c.agent.Load(ctx, t.mapName, strings.NewReader(key), o); err != nil {
+			return a, err
+		}
+	}
+	if counters {
 		return c.agent.PutCounters(ctx, t.mapName, key, value)
 	}
 	return c.agent.Put(ctx, t.mapName, key, value)
@@ -73,17 +81,19 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 
 // keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent
 // parses the text. It also gets each address as text, because it knows more doubts about addresses.
-func (t *types) keyForAgent(ctx context.Context, text string, warn func(string)) (string, error) {
+func (t *types) keyForAgent(ctx context.Context, text string, doubt func(string) error) (string, error) {
 	if text = strings.TrimSpace(text); !t.known(ctx) {
 		return text, nil
 	}
 	declared, shape := t.declared(), t.shape()
-	key, doubt, err := declared.Append(nil, text, &shape, &t.key)
+	key, d, err := declared.Append(nil, text, &shape, &t.key)
 	if err != nil {
 		return "", fmt.Errorf("map %s: key %q: %w", t.mapName, text, err)
 	}
-	if doubt != "" {
-		warn(fmt.Sprintf("key %q: %s", text, doubt))
+	if d != "" {
+		if err := doubt(fmt.Sprintf("key %q: %s", text, d)); err != nil {
+			return "", err
+		}
 	}
 	if prefix, _ := declared.ReadPrefix(text, &shape); prefix.IsValid() {
 		return text, nil
@@ -97,9 +107,9 @@ func (c *call) warn(text string) {
 	fmt.Fprintln(c.stderr, "warning:", text)
 }
 
-// warnOrRefuse warns about doubtful input that the agent will not see, or refuses it under --strict.
+// warnOrRefuse warns about doubtful input, or refuses it under --strict.
 func (c *call) warnOrRefuse(text string) error {
-	if c.flags.Lookup("strict") != nil && c.Text("strict") == "true" {
+	if c.Text("strict") == "true" {
 		return fmt.Errorf("%s; --strict refuses that; %w", text, node.ErrInput)
 	}
 	c.warn(text)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -148,5 +150,23 @@ func TestStatusCountsMissedMembers(t *testing.T) {
 		run(t.Context(), args, []string{"NO_COLOR=1"}, tty, os.Stderr)
 		check("terminal", shown(), "2 of 4, 2 of 3, 1 of 1")
 		check("pipe", invoke(t, nil, args...).stdout, "2 of 2, 2 of 2, 1 of 1")
+	}
+}
+
+// TestTerminalShowsTrueValues: a terminal gets local fields and the expiry, and a pipe keeps the released text.
+func TestTerminalShowsTrueValues(t *testing.T) {
+	e := node.Entry{Map: "m", Key: "07", Value: "00", ValueText: "{hits: 0}", ValueShown: "{hits: 500}", Node: "lb-1", Time: fake.Now(), Expires: fake.Now().Add(49 * time.Hour)}
+	line, _ := json.Marshal(e)
+	at := agentAt(t, answers{"GET /v1/maps/m": text(t, api.Map{MapStatus: node.MapStatus{Name: "m", KeyBytes: 1}}),
+		"GET /v1/maps/m/entries": string(line) + "\n", "GET /v1/maps/m/entries/07": text(t, e)})
+	for _, args := range [][]string{{"dump", "m", "--http", at}, {"get", "m", "07", "--http", at}} {
+		tty, shown := terminal(t)
+		run(t.Context(), args, []string{"NO_COLOR=1"}, tty, os.Stderr)
+		if screen := shown(); !regexp.MustCompile(`expires +in 2d1h`).MatchString(screen) || !strings.Contains(screen, "hits: 500") || strings.Contains(screen, "hits: 0") {
+			t.Errorf("%s on a terminal:\n%s", args[0], screen)
+		}
+		if piped := invoke(t, nil, args...).stdout; !strings.Contains(piped, "hits: 0") || strings.Contains(piped, "expires") {
+			t.Errorf("%s into a pipe:\n%s", args[0], piped)
+		}
 	}
 }

@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -105,8 +107,8 @@ func describe[T any](ctx context.Context, t *types, a *api.Answer[T]) error {
 		d.KeyText = cmp.Or(d.KeyText, textOf(t.key, d.Key))
 	}
 	for _, e := range entriesIn(&a.Value) {
-		if e != nil && t.terminal { // A pipe keeps the text that a map with a profile has always had.
-			e.KeyText = cmp.Or(e.KeyAs, e.KeyText)
+		if e != nil && !t.json {
+			t.adapt(e)
 		}
 	}
 	if !changed || !t.json {
@@ -126,6 +128,19 @@ func describe[T any](ctx context.Context, t *types, a *api.Answer[T]) error {
 		a.JSON = bytes.TrimSuffix(a.JSON, []byte("\n"))
 	}
 	return nil
+}
+
+// adapt prepares an entry for a table. A terminal gets what is truest, and a pipe keeps the texts that
+// it has always had.
+func (t *types) adapt(e *node.Entry) {
+	if !t.terminal {
+		e.Expires = time.Time{}
+		return
+	}
+	e.KeyText = cmp.Or(e.KeyAs, e.KeyText)
+	if e.ValueShown != "" {
+		e.ValueText, e.ValueAges = inspect.TypeShown(t.value, e.ValueShown), ""
+	}
 }
 
 // textOf formats bytes in hex by their type.

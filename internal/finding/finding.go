@@ -97,7 +97,7 @@ const (
 	StaleMap                                  // Programs use another kernel map than the replicated one.
 	LossRisk                                  // Entries or deletes can get lost although the agent works as configured.
 	HeldRollout                               // The configuration has switched to a target that no member has found.
-	notice                                    // An ordinary operation has a result that may surprise. See Notices.
+	notice                                    // A setting or an ordinary operation has a result that may surprise. See Notices.
 )
 
 // List holds findings in the order in which views show them.

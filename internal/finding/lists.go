@@ -24,7 +24,7 @@ func (c *collector) lossRisks() {
 		}
 	}
 	if c.Stateless {
-		c.add(Finding{Kind: LossRisk, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
+		c.add(Finding{Kind: notice, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
 	}
 }
 
@@ -39,14 +39,14 @@ func Purged(mapName, member string, deleted int) Finding {
 // MissedRenewals returns the finding that the agent cannot see a program write the same value
 // again, so that the option expire deletes entries which the program renews that way.
 func MissedRenewals(mapName string) Finding {
-	return Finding{Map: mapName, Kind: LossRisk,
+	return Finding{Map: mapName, Kind: notice,
 		Evidence: "map " + mapName + ": this agent cannot see a program write the same value again, so expire deletes entries that are renewed that way",
 		Remedy:   "renew them with 'mapgossip load' or 'mapgossip put'"}
 }
 
 // CounterFell returns the finding that a program on a member has lowered a plain count field.
 func CounterFell(mapName, member string) Finding {
-	return Finding{Map: mapName, Member: member, Kind: LossRisk,
+	return Finding{Map: mapName, Member: member, Kind: notice,
 		Evidence: fmt.Sprintf("map %s: a program on %s lowered a counter, which counts as a subtraction: resets on several hosts subtract the sum several times, "+
 			"and what a dead or rebooted host has added is never subtracted", mapName, member),
 		Remedy: "if only resets lower the counter, declare it 'count up'; if it counts things that are open, such as connections, " +

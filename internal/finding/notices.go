@@ -9,8 +9,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Notices returns the lines of Advice that report no fault, because ordinary operations cause them.
-func Notices(s status.Status) []string { return OfStatus(s, time.Time{}).OfKind(notice).Lines() }
+// Notices returns the lines of Advice that report no fault: they are about a choice in the
+// configuration, or about the result of an ordinary operation.
+func Notices(s status.Status) []string {
+	return OfStatus(s, time.Time{}).where(Finding.isNotice).Lines()
+}
+
+func (f Finding) isNotice() bool {
+	return f.Kind == notice || f.Kind == Encryption || f.Kind == UnsharedMap || f.Kind == EmptyPattern && f.Severity == Suspect
+}
 
 // notices adds the findings about results that may surprise the operator although nothing has
 // failed. These findings have no severity.

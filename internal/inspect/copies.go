@@ -3,6 +3,7 @@ package inspect
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -26,6 +27,7 @@ type Lookup struct {
 	Shape    mapwatch.Shape // Shape has the sizes of the shared form.
 	Kernel   hostmap.Map    // Kernel is nil while no kernel map is open.
 	Declared keytext.Declaration
+	Expire   time.Duration // Expire is the map's option.
 	Own      gossip.Copy
 }
 
@@ -56,7 +58,7 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 			return slices.Contains(o.Members, a.Node) && !slices.Contains(o.Members, self)
 		})
 		if c.Entry != nil && differs {
-			c.Entry.ValueAges = "" // That member declares other fields, so its times may be on another clock.
+			c.Entry.ValueAges, c.Entry.ValueShown = "", "" // That member declares other fields, so its times may be on another clock.
 		}
 		all = append(all, c)
 	}
@@ -64,7 +66,7 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 }
 
 func (l Lookup) printer() *printer {
-	p := &printer{mapName: l.Map, declared: l.Declared}
+	p := &printer{mapName: l.Map, declared: l.Declared, expire: l.Expire}
 	p.use(l.Kernel)
 	return p
 }

@@ -184,11 +184,11 @@ func (p *printer) difference(f differ) Difference {
 	key := p.absent(known.Key)
 	d := Difference{Key: key.Key, KeyText: key.KeyText, Newer: "here"}
 	if f.here != nil {
-		e := p.entry(*f.here)
+		e := p.passing(*f.here)
 		d.Here = &e
 	}
 	if f.there != nil {
-		e := p.entry(*f.there)
+		e := p.passing(*f.there)
 		d.There = &e
 		if f.here == nil || f.there.Compare(f.here.Entry) > 0 {
 			d.Newer = "there"

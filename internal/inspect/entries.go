@@ -36,8 +36,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 		p.use(kernel)
 		entries, fields := make([]Entry, len(copies)), p.fields.Fingerprint()
 		for i := range copies {
-			entries[i] = p.entry(copies[i])
-			entries[i].ValueAges = p.valueAges(copies[i].Entry)
+			entries[i] = p.listed(copies[i])
 			if e := &entries[i]; fields != "" && !e.Deleted {
 				e.SharedKey, e.SharedValue, e.SharedFields = hex.EncodeToString(copies[i].Key), hex.EncodeToString(copies[i].Value), fields
 			}
@@ -54,7 +53,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 			if !begun { // A fixed end stops the loop even if the map grows faster than fn reads.
 				end = m.State.Store.Slots()
 			}
-			kernel, p.declared, next = m.Kernel, m.Declared, c.fill(m, next, end, tombstones)
+			kernel, p.declared, p.expire, next = m.Kernel, m.Declared, m.Expire, c.fill(m, next, end, tombstones)
 			return nil
 		}); err != nil {
 			return err

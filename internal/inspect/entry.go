@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
@@ -32,7 +31,8 @@ type Map struct {
 	Kernel     hostmap.Map    // Kernel is nil while no kernel map is open.
 	Counts     Counts
 	Declared   keytext.Declaration
-	Incomplete bool // Incomplete means that the kernel map is missing entries that it should hold.
+	Expire     time.Duration // Expire is the map's option.
+	Incomplete bool          // Incomplete means that the kernel map is missing entries that it should hold.
 }
 
 // Counts are the sums of a map's count fields, which are stored apart from its entries.
@@ -64,6 +64,12 @@ type Entry struct {
 	Kernel  *KernelValue `json:"kernel"`  // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
+	// ValueShown is the value for people, if it has local fields: ValueAges, ValueText or Value with the kernel map's bytes in these
+	// fields. A dash stands for a field whose bytes are unknown, as in a Change or Difference.
+	ValueShown string `json:"value_shown,omitempty"`
+	// Expires is when the option "expire" deletes the entry, unless it is written or used before. It is zero without that option,
+	// and in a Change or Difference.
+	Expires time.Time `json:"expires,omitzero"`
 
 	// If a map has fields, a dump also has the host-independent form in hex, so that a load can restore the entry on any host.
 	SharedKey    string `json:"shared_key,omitempty"`
@@ -86,6 +92,7 @@ type printer struct {
 	kernel     hostmap.Map // kernel is the map whose types are in key and value. It may be nil.
 	key, value layout.Layout
 	declared   keytext.Declaration
+	expire     time.Duration
 	fields     *hostmap.Translated // fields translates the shared form into the host form of kernel.
 }
 
@@ -134,18 +141,6 @@ func (p *printer) entry(c reconcile.Copy) Entry {
 	return e
 }
 
-// valueAges returns Entry.ValueAges for an entry of the store.
-func (p *printer) valueAges(e crdt.Entry) string {
-	if e.Deleted || !p.fields.HasTimes() || !p.value.Known() {
-		return ""
-	}
-	ages := agesOf(&p.fields.Schema().Value, e.Value, p.fields.Now())
-	if ages == nil {
-		return ""
-	}
-	return layout.FormatWith(p.value, p.fields.ShowValue(e.Value), ages)
-}
-
 // agesOf returns the ages of the time fields of a value in shared form.
 func agesOf(of *schema.Part, value []byte, now time.Time) (ages []layout.Replacement) {
 	for place, at := range schema.Times(of, value) {
@@ -182,7 +177,11 @@ func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 	e := p.absent(key)
 	if h.Known {
 		e = p.entry(reconcile.Copy{Entry: h.Entry, Pending: h.Pending, Evicted: h.Evicted})
-		e.ValueAges = p.valueAges(h.Entry)
+		var element []byte
+		if h.Kernel.Present {
+			element = h.Kernel.Value
+		}
+		p.addDetails(&e, h.Entry.Value, element)
 	}
 	if h.Kernel.Read {
 		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})

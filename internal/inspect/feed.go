@@ -64,7 +64,7 @@ func (x *Notice) bytes() int { return len(x.Key) + len(x.Value) }
 func (p *printer) change(x Notice, lost uint64) Change {
 	p.use(x.Kernel)
 	p.declared = x.Declared
-	c := Change{Entry: p.entry(x.Copy), Origin: OriginLocal, Lost: lost}
+	c := Change{Entry: p.passing(x.Copy), Origin: OriginLocal, Lost: lost}
 	if x.From != "" {
 		c.Origin, c.From = OriginRemote, x.From
 	}

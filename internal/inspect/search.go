@@ -49,7 +49,7 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 	var next, end crdt.Slot
 	var counted []reconcile.Copy
 	if err := from.Read(ctx, func(now Map) error {
-		m, end, counted = Map{Shape: now.Shape, Kernel: now.Kernel, Declared: now.Declared}, now.State.Store.Slots(), now.Counts.Entryless()
+		m, end, counted = Map{Shape: now.Shape, Kernel: now.Kernel, Declared: now.Declared, Expire: now.Expire}, now.State.Store.Slots(), now.Counts.Entryless()
 		if host = m.Shape; m.Kernel != nil {
 			watched := m.Kernel.Watched()[0].Shape()
 			host.KeyBytes, host.ValueBytes = watched.KeyBytes, watched.ValueBytes
@@ -58,7 +58,7 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 	}); err != nil {
 		return Page{}, err
 	}
-	p.declared = m.Declared
+	p.declared, p.expire = m.Declared, m.Expire
 	p.use(m.Kernel)
 	wanted, err := parseFilter(q.Text, types{host, m.Declared, p.key, p.value})
 	if err != nil {
@@ -161,8 +161,7 @@ func (s *selection) page(p *printer) Page {
 		page.Offset = s.matches - s.behind - len(s.nearest)
 	}
 	for i, c := range s.nearest {
-		page.Entries[i] = p.entry(c)
-		page.Entries[i].ValueAges = p.valueAges(c.Entry)
+		page.Entries[i] = p.listed(c)
 	}
 	if n := len(s.nearest); n > 0 {
 		if page.Offset > 0 {

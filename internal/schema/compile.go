@@ -103,7 +103,7 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 		}
 		return nil
 	}
-	out := field{kind: f.Kind, initial: f.Initial, deadline: f.Deadline, up: f.Up, at: at.Offset / 8, bytes: at.Layout.Bytes, number: at.Layout}
+	out := field{kind: f.Kind, initial: f.Initial, deadline: f.Deadline, up: f.Up, bitRange: f.Bits != "", at: at.Offset / 8, bytes: at.Layout.Bytes, number: at.Layout}
 	out.unit, _ = parseUnit(f.Unit)
 	switch {
 	case at.Bits != 0 && (f.Kind != Local || f.Bits != ""):

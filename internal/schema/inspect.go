@@ -84,6 +84,25 @@ func Times(p *Part, value []byte) iter.Seq2[Place, time.Time] {
 	}
 }
 
+// LocalMask marks the Local fields of a value in either form, over the bytes of its host form. It
+// returns nil if there are none. It leaves out ranges of bits, because the rest of such an integer is
+// what people look for.
+func LocalMask(p *Part, value []byte) (mask []byte) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		if f.kind != Local || f.bitRange || !f.applies(value) {
+			continue
+		}
+		if mask == nil {
+			mask = make([]byte, p.hostBytes)
+		}
+		for j := range f.bytes {
+			mask[f.at+j] |= f.own(j)
+		}
+	}
+	return mask
+}
+
 // Monotonic returns a function that converts nanoseconds of the host's monotonic clock to a
 // Field.Unit. It returns nil if the unit is invalid, or needs jiffies that are not known.
 func Monotonic(h *Host, unit string) func(ns int64) uint64 {

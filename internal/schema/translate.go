@@ -35,6 +35,7 @@ type field struct {
 	initial   bool
 	deadline  bool
 	up        bool
+	bitRange  bool          // bitRange means that the field is a part of an integer (Field.Bits).
 	since     Counter       // the start time of a Count's window; zero if the counter is never reset
 	at, bytes int           // the offset and size in host form
 	number    layout.Layout // the type of the field's bytes
