@@ -345,7 +345,7 @@ func (bd *binder) rebind(b *binding) {
 	// Keys that only the new kernel map has get a version that loses to every write, because the
 	// cluster may have an entry for them that has not arrived yet.
 	importTime := crdt.Found(bd.clock.wall(now))
-	if filled, _ := bd.cluster.Filled(b.Name); filled {
+	if filled, _ := bd.cluster.Filled(b.Name); filled && !b.State.FirstRead.Isolated() {
 		// The store has all that the cluster knows, so these keys are new.
 		importTime = b.State.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
 	}

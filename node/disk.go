@@ -419,9 +419,6 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		}
 	}
 	b.State.EndRestore()
-	if !d.dir.OpenedBehind() {
-		b.State.FirstRead.Resume(was.Unstamped)
-	}
 	if pinned && b.State.ExpectReplay(d.clock.openedAt) {
 		d.replays = true
 	}
@@ -441,6 +438,9 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		b.State.Capacity.MayHaveEvicted()
 	}
 	b.State.Store.Resume(was.Progress, b.State.Busy)
+	if !d.dir.OpenedBehind() {
+		b.State.FirstRead.Resume(was.Unstamped)
+	}
 	if err := with.hlc.Resume(highest, d.clock.time().UnixNano()); err != nil {
 		d.log.Warn("the clock was set back since this member last ran, or was wrong then: the agent follows the clock", "map", b.Name, "error", err)
 	}

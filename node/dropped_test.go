@@ -90,6 +90,20 @@ func TestLoaderOfDroppedMapBringsNoDeletedKeyBack(t *testing.T) {
 	})
 }
 
+func TestMapWithFieldsReturnsWithNewKey(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		_, a, b, c := threeHosts(t, func(c *node.Config) {
+			mode(c)
+			c.Maps[0].Fields = "value[0:4]: local"
+		})
+		both := takeOut(t, c, byReload)
+		c.Write(t, 3, 30)
+		byReload(t, c, both)
+		wantEverywhere(t, map[int]int{1: 10, 2: 20, 3: 30}, a, b, c)
+	})
+}
+
 func TestOldStateIsNotWrittenIntoMapThatAllDropped(t *testing.T) {
 	t.Parallel()
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {

@@ -17,29 +17,35 @@ const firstReadShown = time.Hour
 // reports what the read has done, and has the new keys stamped. See reconcile.FirstRead.
 type firstReads struct {
 	host   feature.Host
-	shared func(name string) bool             // shared reports whether another living member has the map.
-	shown  map[*feature.Map]*status.FirstRead // The status shares these reports, so none may change.
+	shared func(name string) bool // shared reports whether another living member has the map.
+	shown  map[*feature.Map]shownRead
+}
+
+// shownRead is a report in the status.
+type shownRead struct {
+	*status.FirstRead       // Statuses share the report, so it must not change.
+	until             int64 // The report ends at this boot time.
 }
 
 func (f *firstReads) Subscribe(on *feature.Hooks) {
-	f.shown = make(map[*feature.Map]*status.FirstRead)
+	f.shown = make(map[*feature.Map]shownRead)
 	on.Removed.Add(func(m *feature.Map) { delete(f.shown, m) })
 	on.Maintain.Add(f.maintain)
 }
 
 func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
-	read, wall := &m.State.FirstRead, f.host.Wall(now)
-	// The report about a kernel map ends when a loader replaces that map.
-	if r := f.shown[m]; r != nil && (r.At.UnixNano() != read.Began() || time.Unix(0, wall).Sub(r.At) > firstReadShown) {
+	read := &m.State.FirstRead
+	// The report about a kernel map also ends when a loader replaces that map.
+	if r, has := f.shown[m]; has && (r.At.UnixNano() != read.Began() || now > r.until) {
 		delete(f.shown, m)
 	}
-	if read.Open() && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
-		f.report(m)
-		read.StampNew(wall, now)
+	if read.Open() && !read.Isolated() && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
+		f.report(m, now)
+		read.StampNew(f.host.Wall(now), now)
 	}
 }
 
-func (f *firstReads) report(m *feature.Map) {
+func (f *firstReads) report(m *feature.Map, now int64) {
 	o := m.State.FirstRead.Conclude()
 	if !f.shared(m.Name) {
 		o.Added = 0
@@ -47,12 +53,14 @@ func (f *firstReads) report(m *feature.Map) {
 	if o.Replaced+o.Deleted+o.Added == 0 {
 		return
 	}
-	example := o.Lost
-	if example == nil {
-		example = o.New
+	text := func(key []byte, count int) string {
+		if count == 0 {
+			return ""
+		}
+		return inspect.KeyText(m.Kernel, m.DeclaredKey(), key)
 	}
 	r := &status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Replaced: o.Replaced, Deleted: o.Deleted, Added: o.Added,
-		Example: inspect.KeyText(m.Kernel, m.DeclaredKey(), example)}
-	f.shown[m] = r
+		Example: text(o.Lost, o.Replaced+o.Deleted), AddedExample: text(o.New, o.Added)}
+	f.shown[m] = shownRead{r, now + int64(firstReadShown)}
 	f.host.Log.Warn(finding.FirstRead(m.Name, *r).String(), "map", m.Name, "replaced", o.Replaced, "deleted", o.Deleted, "added", o.Added)
 }

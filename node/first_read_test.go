@@ -90,6 +90,50 @@ func TestLoadersNewKeySurvivesLongAbsence(t *testing.T) {
 	}
 }
 
+// The seed is ready as soon as it runs, although only the other hosts know the latest writes.
+func TestLoneSeedDoesNotStampLoadersKeys(t *testing.T) {
+	t.Parallel()
+	for name, loaderFirst := range map[string]bool{"loader first": true, "agent first": false} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				r, a, b, c := threeHosts(t, mode)
+				a.Down(false)
+				b.Write(t, 3, 35)
+				r.Converge(t, time.Minute)
+				b.Down(false)
+				c.Down(false)
+				if !loaderFirst {
+					a.Up()
+					nodetest.Pass(20 * time.Second)
+				}
+				if runLoader(t, a, map[int]int{3: 30, 4: 40}); loaderFirst {
+					a.Up()
+				}
+				nodetest.Pass(20 * time.Second)
+				b.Up()
+				wantEverywhere(t, map[int]int{1: 10, 2: 20, 3: 35, 4: 40}, a, b)
+				if got := a.MapStatus(t).FirstRead; got == nil || got.Replaced != 1 || got.Added != 1 {
+					t.Errorf("the seed reports %+v, want one replaced and one added key", got)
+				}
+			})
+		})
+	}
+}
+
+func TestFirstReadOfArrayIsReported(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		shape := mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 8, MaxEntries: 4}
+		a, b := r.HostOf(r.Prepare(0, shape)), r.HostOf(r.Prepare(1, shape))
+		a.Up()
+		nodetest.Pass(10 * time.Second)
+		nodetest.WritePadded(t, b.Map, []byte{2}, []byte{7})
+		b.Up()
+		wantFirstRead(t, b, status.FirstRead{Added: 1, AddedExample: "02000000"})
+	})
+}
+
 func TestTombstoneWinsOverLoadersKey(t *testing.T) {
 	t.Parallel()
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -143,11 +187,11 @@ func TestFirstReadIsReported(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 				_, a, _, c := threeHosts(t, mode)
-				start(t, c, map[int]int{1: 11, 2: 20, 3: 30, 4: 40})
-				wantFirstRead(t, c, status.FirstRead{Replaced: 1, Added: 2, Example: hexKey(1)})
+				start(t, c, map[int]int{1: 11, 2: 20, 3: 30})
+				wantFirstRead(t, c, status.FirstRead{Replaced: 1, Added: 1, Example: hexKey(1), AddedExample: hexKey(3)})
 				start(t, c, nil)
 				wantFirstRead(t, c, status.FirstRead{})
-				start(t, c, map[int]int{1: 10, 2: 20, 3: 30, 4: 40})
+				start(t, c, map[int]int{1: 10, 2: 20, 3: 30})
 				wantFirstRead(t, c, status.FirstRead{})
 				c.RemoveKeys(t, 2, 3)
 				nodetest.Until(t, "the delete has arrived", func() bool { return a.At(2) < 0 })

@@ -253,6 +253,9 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 		}
 	}
 	pr.warnOfForgotten(b, r)
+	if complete {
+		b.State.FirstRead.Exchanged()
+	}
 	b.State.Store.Learn(r, complete, wall, pr.busy(&b.Map))
 	b.State.Stamps.SetWatermark(pr.promise)
 }

@@ -107,7 +107,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	}
 	s.UndoingFor = b.State.Conns.Undone.Owner(n.clock.now())
 	s.Purged, s.MissesRenewals = n.lists.maps[&b.Map].purged, n.lists.maps[&b.Map].missesRenewals
-	s.FirstRead = n.firstReads.shown[&b.Map]
+	s.FirstRead = n.firstReads.shown[&b.Map].FirstRead
 	s.CounterFell = b.counts.hasFallen(n.clock.now())
 	if d := b.DeclaredKey(); d.Implied {
 		s.ProfileKey = d.Kind
@@ -245,7 +245,7 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	s.Address, s.AddressFrom = n.Address()
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
 	s.Stateless = n.config.stateless()
-	s.Members, s.Stopped, s.Network = n.Members(), n.cluster.Stopped(), n.cluster.Stats()
+	s.Members, s.Stopped, s.Network = n.Members(), append([]string{}, n.cluster.Stopped()...), n.cluster.Stats()
 	s.Within = age.Seconds()
 	inspect.MarkUnproven(s.Members, outdated)
 	inspect.MarkReloading(s.Members, facts.Reloading)

@@ -34,6 +34,7 @@ var newExports = []string{
 	"status.Counters.MissedFound",
 	"status.FirstRead",
 	"status.FirstRead.Added",
+	"status.FirstRead.AddedExample",
 	"status.FirstRead.At",
 	"status.FirstRead.Deleted",
 	"status.FirstRead.Example",

@@ -65,17 +65,20 @@ func TestWaitReadsOnceAndThenCompares(t *testing.T) {
 	}
 }
 
-// TestWaitNamesStoppedMembers: a write names each stopped member once, whether or not the status
-// still lists the member, and succeeds.
+// TestWaitNamesStoppedMembers: a write names the members that are expected back, and succeeds. The
+// list of members also has those that left for good, so it serves only with an older agent.
 func TestWaitNamesStoppedMembers(t *testing.T) {
-	n := new(waitedNode)
-	n.State = node.Status{Node: "self", Cluster: "test", Stopped: []string{"a", "b"},
-		Members: []node.Member{{Node: "self", Self: true, State: "alive"}, {Node: "b", State: "left"}, {Node: "c", State: "left"}}}
-	var stderr strings.Builder
-	c := &call{stderr: &stderr, wait: time.Minute}
-	c.agent.At = []api.Endpoint{{Network: "tcp", Address: agentAt(t, newMux(n))}}
-	if err := c.awaitMembers(t.Context(), "bans"); err != nil || !strings.Contains(stderr.String(), "when they return: a, b and c\n") {
-		t.Errorf("%v: %s", err, &stderr)
+	for want, stopped := range map[string][]string{"a and b": {"a", "b"}, "": {}, "b and c": nil} {
+		n := new(waitedNode)
+		n.State = node.Status{Node: "self", Cluster: "test", Stopped: stopped,
+			Members: []node.Member{{Node: "self", Self: true, State: "alive"}, {Node: "b", State: "left"}, {Node: "c", State: "left"}}}
+		var stderr strings.Builder
+		c := &call{stderr: &stderr, wait: time.Minute}
+		c.agent.At = []api.Endpoint{{Network: "tcp", Address: agentAt(t, newMux(n))}}
+		err := c.awaitMembers(t.Context(), "bans")
+		if _, got, _ := strings.Cut(strings.TrimSpace(stderr.String()), "when they return: "); err != nil || got != want {
+			t.Errorf("want %q, got %v: %s", want, err, &stderr)
+		}
 	}
 }
 

@@ -44,16 +44,20 @@ func FirstRead(mapName string, r status.FirstRead) Finding {
 		lost = append(lost, fmt.Sprintf("deleted %d", r.Deleted))
 	}
 	if len(lost) > 0 {
-		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values")
+		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values"+forExample(r.Example))
 		remedies = append(remedies, "the cluster wins over what a loader writes at its start, so write settings after /fitz?map="+mapName+" answers 200, or use 'mapgossip put'")
 	}
 	if r.Added > 0 {
-		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster")
+		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster"+forExample(r.AddedExample))
 		remedies = append(remedies, "an old image or file can bring back keys that the cluster deleted long ago, so check the added keys, and empty the map before a host joins")
 	}
 	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ")
-	if r.Example != "" {
-		evidence += " (for example, key " + r.Example + ")"
-	}
 	return Finding{Map: mapName, Kind: notice, Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
+}
+
+func forExample(key string) string {
+	if key == "" {
+		return ""
+	}
+	return " (for example, key " + key + ")"
 }

@@ -43,9 +43,9 @@ func Unconfirmed(s *status.Status, name string) (reasons []string) {
 
 // StoppedWarning returns the warning for a confirmed write that stopped members lack, or "".
 func StoppedWarning(s *status.Status) string {
-	stopped := slices.Clone(s.Stopped)
+	stopped := s.Stopped
 	for _, m := range s.Members { // An agent before 0.7.0 names stopped members only here.
-		if m.State == gossip.StateLeft && !slices.Contains(stopped, m.Node) {
+		if s.Stopped == nil && m.State == gossip.StateLeft {
 			stopped = append(stopped, m.Node)
 		}
 	}

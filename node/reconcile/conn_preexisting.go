@@ -353,6 +353,7 @@ func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // The only error is a wrong size, and cur comes from the store.
+		m.FirstRead.prevailed(slot, cur)
 		// If the element was replicated from another host, its timer is stopped. As the new owner,
 		// this host must start it.
 		if m.changed(slot, ""); adopted && m.options.movesTimers() {

@@ -15,7 +15,11 @@ import (
 // other members answer its pre-existing elements with tombstones (Map.Receive). That is a guess. A
 // member with a complete state knows better: each element that it has ever replicated has its old
 // version, so any other key is new. It ignores those answers, and stamps the new keys once the map is
-// filled. An earlier stamp could win over an entry or a tombstone that has not arrived yet.
+// filled. An earlier stamp could win over an entry or a tombstone that has not arrived yet. A seed that
+// starts alone counts as filled, so the stamp also waits for a complete exchange with another member.
+//
+// HAZARD: all members that know a key are down, and two that do not know it start together. The
+// element of a loader is then stamped, and wins.
 //
 // None of this applies to tables of connections, see conn_preexisting.go.
 
@@ -33,6 +37,7 @@ type FirstRead struct {
 	complete bool             // The store or earlier knows each key that this member has replicated.
 	earlier  *crdt.Store      // See Remember.
 	replaced bool             // The kernel map is another one than that of earlier.
+	isolated bool             // See Isolated.
 	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
 	next     crdt.Slot        // StampNew continues at this slot.
 }
@@ -40,7 +45,7 @@ type FirstRead struct {
 // Outcome is what the first read of a kernel map has done.
 type Outcome struct {
 	Replaced, Deleted int    // The cluster's entries have replaced or deleted this many elements.
-	Added             int    // The cluster did not know this many keys.
+	Added             int    // The cluster has taken this many keys from this host.
 	Lost, New         []byte // These are the keys of one replaced or deleted element, and of one added element.
 }
 
@@ -53,7 +58,16 @@ func (f *FirstRead) Begin(wall int64) { f.began, f.read, f.outcome = wall, nil, 
 func (f *FirstRead) Began() int64 { return f.began }
 
 // Resume notes that the store has the complete state of an earlier run. pending is that run's Pending.
-func (f *FirstRead) Resume(pending []crdt.Timestamp) { f.complete, f.pending = true, pending }
+func (f *FirstRead) Resume(pending []crdt.Timestamp) {
+	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member }
+	f.complete, f.pending, f.isolated = true, pending, slices.ContainsFunc(f.m.Store.Progress().Report().Marks, isOther)
+}
+
+// Exchanged notes that the store has all entries of another member.
+func (f *FirstRead) Exchanged() { f.isolated = false }
+
+// Isolated reports whether a filled store may still lack what the cluster wrote during this member's absence.
+func (f *FirstRead) Isolated() bool { return f.isolated && f.applies() }
 
 // Pending returns what the next run must know about the new keys that are not stamped yet.
 func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
@@ -64,7 +78,7 @@ func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 // over, unless replaced is set: a loader has then written the elements, and the old entries win.
 func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
 	if f.applies() {
-		f.complete, f.earlier, f.replaced = true, earlier, replaced
+		f.complete, f.isolated, f.earlier, f.replaced = true, true, earlier, replaced
 	}
 }
 
@@ -75,7 +89,7 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 	}
 	m := f.m
 	e, known := f.earlier.Get(key)
-	unchanged := m.Values.Same(kernel, contentOf(e))
+	unchanged := known && m.Values.Same(kernel, contentOf(e))
 	if !known || Dropped(e) || !unchanged && !f.replaced {
 		return false
 	}
@@ -90,10 +104,14 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 	return true
 }
 
-// saw notes an element of unknown age whose key has the given slot. The zeros of an array are no
-// element that anybody has written.
+// isBlank reports whether a value is the zeros of an array, which nobody has written.
+func (f *FirstRead) isBlank(value []byte) bool {
+	return f.m.array && !slices.ContainsFunc(value, func(b byte) bool { return b != 0 })
+}
+
+// saw notes an element of unknown age whose key has the given slot.
 func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
-	if !f.applies() || f.m.array && !slices.ContainsFunc(kernel.Value, func(b byte) bool { return b != 0 }) {
+	if !f.applies() || f.isBlank(kernel.Value) {
 		return
 	}
 	if missing := int(slot) + 1 - len(f.read); missing > 0 {
@@ -104,7 +122,7 @@ func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
 
 // imported is saw for an element that has just become the entry e.
 func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
-	if !f.applies() {
+	if !f.applies() || f.isBlank(e.Value) {
 		return
 	}
 	f.saw(slot, contentOf(e))
@@ -113,6 +131,15 @@ func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
 		f.countAdded(e)
 	case f.complete && e.Version.Time == t && !slices.Contains(f.pending, t):
 		f.pending = append(f.pending, t)
+	}
+}
+
+// prevailed notes that the element of e has won over another host's pre-existing value, such as the
+// zeros of an array. That counts as an added key.
+func (f *FirstRead) prevailed(slot crdt.Slot, e crdt.Entry) {
+	if int(slot) < len(f.read) && f.read[slot] != 0 {
+		f.read[slot] = 0
+		f.countAdded(e)
 	}
 }
 
@@ -129,8 +156,8 @@ func (f *FirstRead) ignores(cur, e crdt.Entry, from string) bool {
 // Open reports whether Conclude or StampNew has work to do.
 func (f *FirstRead) Open() bool { return len(f.read)+len(f.pending) > 0 }
 
-// Conclude returns what the first read has done, once. Call it when the map is filled and no dispute
-// is open, and before StampNew. It reads each entry whose element the first read has found.
+// Conclude returns what the first read has done, once. Call it before StampNew, when the map is
+// filled and not Isolated, and no dispute is open. It reads the entry of each element found.
 func (f *FirstRead) Conclude() Outcome {
 	for slot := range crdt.Slot(len(f.read)) {
 		f.judge(slot)
@@ -167,10 +194,9 @@ func (f *FirstRead) judge(slot crdt.Slot) {
 }
 
 // countAdded counts a key that the cluster did not know, unless this member has founded the cluster.
-// Origins are whole seconds, so members that start together are all founders. An array has all of its
-// keys on each host.
+// Origins are whole seconds, so members that start together are all founders.
 func (f *FirstRead) countAdded(e crdt.Entry) {
-	if origin := f.m.Store.Progress().Report().Origin; f.m.array || f.began-origin < int64(time.Second) {
+	if origin := f.m.Store.Progress().Report().Origin; f.began-origin < int64(time.Second) {
 		return
 	}
 	if f.outcome.Added++; f.outcome.New == nil {

@@ -44,7 +44,7 @@ type Status struct {
 	Unjoined      bool         `json:"unjoined"`                 // this member has no seed, and knows no other member
 	HandoverTo    string       `json:"handover_to"`              // this host has handed over to that member, which has not completed the handover
 	HandoverFrom  string       `json:"handover_from"`            // that member has handed over to this host, which has not completed the handover
-	Stopped       []string     `json:"stopped,omitempty"`        // node IDs of the members that stopped cleanly and are expected back; Members lists them only briefly
+	Stopped       []string     `json:"stopped,omitzero"`         // node IDs of the members that stopped cleanly and are expected back; Members lists them only briefly
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -186,11 +186,12 @@ type MapStatus struct {
 // FirstRead says what happened to the elements that a kernel map held when the agent first read it.
 // It is no fault, and changes no verdict. The JSON names are a contract.
 type FirstRead struct {
-	At       time.Time `json:"at"`
-	Replaced int       `json:"replaced"` // values of this host that the cluster's entries replaced
-	Deleted  int       `json:"deleted"`  // values of this host that the cluster's deletes removed
-	Added    int       `json:"added"`    // keys that this host added to a running cluster
-	Example  string    `json:"example"`  // one of these keys, as people read it
+	At           time.Time `json:"at"`
+	Replaced     int       `json:"replaced"`      // values of this host that the cluster's entries replaced
+	Deleted      int       `json:"deleted"`       // values of this host that the cluster's deletes removed
+	Added        int       `json:"added"`         // keys that this host added to a running cluster
+	Example      string    `json:"example"`       // one of the replaced or deleted keys, as people read it
+	AddedExample string    `json:"added_example"` // one of the added keys
 }
 
 // Counters of one map since the agent started. They never decrease.
