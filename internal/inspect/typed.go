@@ -18,6 +18,7 @@ type TypedEntry struct {
 	Deleted bool              `json:"deleted"`
 	Node    string            `json:"node"`
 	Time    time.Time         `json:"time"`
+	Expires time.Time         `json:"expires,omitzero"`
 	Logical uint32            `json:"logical,omitempty"`
 	Found   bool              `json:"found,omitempty"`
 	Pending bool              `json:"pending,omitempty"`
@@ -50,7 +51,7 @@ func Typed(t *keytext.Types, e *Entry) TypedEntry {
 		}
 		return t.ValueJSON(bytesOf(inHex))
 	}
-	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: value(e.Value), Deleted: e.Deleted, Node: e.Node, Time: e.Time,
+	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: value(e.Value), Deleted: e.Deleted, Node: e.Node, Time: e.Time, Expires: e.Expires,
 		Logical: e.Logical, Found: e.Found, Pending: e.Pending, Evicted: e.Evicted}
 	if k := e.Kernel; k != nil {
 		typed.Kernel = &TypedKernelValue{k.Present, value(k.Value), k.Alike}
