@@ -45,7 +45,7 @@ import (
 //	check readiness       WaitReady, Ready, ReadyForRollout, Healthy
 //	read the status       Status, StatusWithin, Maps, Members, Address, Ways
 //	monitor               Collector, Observe, UntilBeat
-//	read entries          Entry, Entries, Follow, Read
+//	read entries          Entry, Entries, Follow, FollowAfter, Read
 //	parse keys            ParseKey, Layouts
 //	write entries         Put, PutCounters, Delete, Load
 //	compare members       Copies, Diff, Views, Survey
