@@ -117,6 +117,9 @@ func TestWriteNamesIgnoredCounter(t *testing.T) {
 		if r, err := a.Put(t.Context(), "flows", keyText(1), countedText(0, 0, 8)); err != nil || r.Warnings != "" {
 			t.Errorf("put without a number: %+v, %v", r, err)
 		}
+		if r, err := a.Put(t.Context(), "flows", keyText(1), countedText(0, 0, 0)); err != nil || !strings.Contains(r.Warnings, "add --counters") {
+			t.Errorf("put of zeros, as for a reset: %+v, %v", r, err)
+		}
 		wrote(t, "add --counters")(a.Load(t.Context(), "flows", strings.NewReader(jsonDump(t, a.Member)), node.LoadOptions{}))
 	})
 }

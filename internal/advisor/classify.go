@@ -182,7 +182,7 @@ func (c *candidate) setField(f sample.Advised) {
 func (c *candidate) proposePerCPU() {
 	switch c.PerCPU = PerCPUFor(c.samples, c.Advice); c.PerCPU {
 	case option.PerCPUSame:
-		c.explain("percpu", "all CPUs had the same value, so the agent writes it to all CPUs")
+		c.explain("percpu", "apart from local fields, all CPUs had the same value, so the agent writes it to all CPUs")
 	case option.PerCPUSum:
 		c.explain("percpu", "each CPU counts a part")
 	case option.PerCPUAny:

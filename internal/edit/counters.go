@@ -59,15 +59,17 @@ func (m *Map) checkCounters() error {
 	return nil
 }
 
-// noteIgnored records a warning if the write ignores a nonzero counter of a value.
+// noteIgnored records a warning if the write ignores a nonzero counter of a value. Omitted fields are
+// zero, too, so a zero counts only in a value of all zeros, which is what people type for a reset.
 func (l *list) noteIgnored(value []byte, line int) {
-	if l.setsCounters || len(value) == 0 {
+	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 {
 		return
 	}
 	i := slices.IndexFunc(l.counters, func(c schema.Counter) bool { return c.Load(value) != 0 })
-	if i < 0 {
+	if i < 0 && slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
 		return
 	}
+	i = max(i, 0)
 	why, c := ignoredCounter, l.counters[i]
 	if l.format.hasWindows() {
 		why = ignoredWindow
