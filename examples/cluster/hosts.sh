@@ -19,8 +19,12 @@ cat <&3 >/run/bin/mapgossip
 chmod +x /run/bin/mapgossip
 ip link add switch up type bridge
 
-trap 'trap - EXIT; exit 130' INT TERM # The first process of a PID namespace ignores signals without a handler.
-trap '[ $? = 0 ] || tail -v -n 20 /run/*.log >&2' EXIT
+# end_processes ends all other processes of this PID namespace. If agents with hooks end only with
+# their namespace, Linux 6.1 can hang while it detaches the hooks.
+end_processes() { while [ $$ = 1 ] && kill -KILL -1; do sleep 0.1; done 2>/dev/null; }
+
+trap 'trap - EXIT; end_processes; exit 130' INT TERM # The first process of a PID namespace ignores signals without a handler.
+trap '[ $? = 0 ] || tail -v -n 20 /run/*.log >&2; end_processes' EXIT
 
 declare -A host_pid
 
