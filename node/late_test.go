@@ -9,8 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// TestLateEntryLosesToUnseenWrite cuts a host off while another one writes. The host reads its map, and its programs then write
-// the same keys. The older entries arrive before the next scan, and must lose.
+// TestLateEntryLosesToUnseenWrite cuts a host off while another one writes. The host reads its map,
+// and its programs then write the same keys. The older entries arrive before the next scan, and
+// must lose.
 func TestLateEntryLosesToUnseenWrite(t *testing.T) {
 	const updated, deletedThere, untouched, untouchedDeleted, deletedHere, inserted = 1, 2, 3, 4, 5, 6
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash} {

@@ -15,8 +15,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// BenchmarkLateFill fills an empty map of this machine's kernel with late entries, and another one with fresh entries. x-fresh is
-// the ratio of the two times. Without hooks, it is what the lookups before the writes cost a fill that has no network to wait for.
+// BenchmarkLateFill fills an empty map of this machine's kernel with late entries, and another one
+// with fresh entries. x-fresh is the ratio of the two times. Without hooks, it is what the lookups
+// before the writes cost a fill that has no network to wait for.
 func BenchmarkLateFill(b *testing.B) {
 	const entries = 200_000
 	fill := func(age time.Duration) time.Duration {

@@ -64,11 +64,12 @@ type Entry struct {
 	Kernel  *KernelValue `json:"kernel"`  // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
-	// ValueShown is the value for people, if it has local fields: ValueAges, ValueText or Value with the kernel map's bytes in these
-	// fields. A dash stands for a field whose bytes are unknown, as in a Change or Difference.
+	// ValueShown is the value for people, if it has local fields: ValueAges, ValueText or Value with
+	// the kernel map's bytes in these fields. A dash stands for a field whose bytes are unknown, as in
+	// a Change or Difference.
 	ValueShown string `json:"value_shown,omitempty"`
-	// Expires is when the option "expire" deletes the entry, unless it is written or used before. It is zero without that option,
-	// and in a Change or Difference.
+	// Expires is when the option "expire" deletes the entry, unless it is written or used before. It
+	// is zero without that option, and in a Change or Difference.
 	Expires time.Time `json:"expires,omitzero"`
 
 	// If a map has fields, a dump also has the host-independent form in hex, so that a load can restore the entry on any host.

@@ -34,9 +34,9 @@ type FirstRead struct {
 	read    []fingerprint // read has the content of each slot's element, or 0, until Conclude.
 	outcome Outcome
 
-	complete bool             // The store or earlier knows each key that this member has replicated.
+	complete bool             // Resume or Remember was called, so an unknown key is new.
 	earlier  *crdt.Store      // See Remember.
-	replaced bool             // The kernel map is another one than that of earlier.
+	replaced bool             // See Remember.
 	isolated bool             // See Isolated.
 	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
 	next     crdt.Slot        // StampNew continues at this slot.
@@ -204,7 +204,7 @@ func (f *FirstRead) countAdded(e crdt.Entry) {
 	}
 }
 
-// StampNew gives new keys a version of the present wall time, some ten thousand in each call. Call it
+// StampNew gives new keys a version of the present wall time, at most stampLimit in each call. Call it
 // after Conclude, for as long as Open is true.
 func (f *FirstRead) StampNew(wall, now int64) {
 	m := f.m

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestLateEntry lets an entry arrive after a program has changed its key unseen. Each case says whether the key is looked up
-// first, and whether the program's change or the entry wins.
+// TestLateEntry lets an entry arrive after a program has changed its key unseen. Each case says
+// whether the key is looked up first, and whether the program's change or the entry wins.
 func TestLateEntry(t *testing.T) {
 	const (
 		stored  = int64(time.Hour)

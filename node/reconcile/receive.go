@@ -122,7 +122,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return slot, true, nil
 	}
 	m.Backlog.writeUnlessTaken(slot)
-	// The version of an expiry or of a connection's tombstone does not say whether it is late. Conns has its own lookup for these.
+	// The version of an expiry or of a connection's tombstone does not say whether it is late. Conns
+	// has its own lookup for these.
 	if in.how == endDeleted && !(e.Deleted && m.Conns.backdatesDeletes()) {
 		m.lookUpIfLate(slot, &e.Version)
 	}

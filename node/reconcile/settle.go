@@ -15,8 +15,8 @@ import (
 // next run would take the content for a change that a program made while the agent was down.
 //
 // Confirm also checks that a key is still absent before the agent inserts it: see Backlog.Retry and Backlog.writeUnlessTaken.
-// And it checks that a late entry replaces no write of a program, see late.go. Only that check uses others, the values of the
-// further CPUs of a per-CPU map whose CPUs differ.
+// And it checks that a late entry replaces no write of a program, see late.go. Only that check uses
+// others, the values of the further CPUs of a per-CPU map whose CPUs differ.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64, others ...Content) {
 	e, known := m.Store.At(slot)
 	if known && m.yieldsToWrite(slot, &e, append([]Content{kernel}, others...), now) || len(others) > 0 {
@@ -64,8 +64,8 @@ func (m *Map) Expects(key []byte, kernel Content) bool {
 	return known && m.keys.prior(slot) == f
 }
 
-// Precedes reports whether this content preceded the entry in a slot, which still waits to be written. If so, Expects is true,
-// too, but Precedes need not search for the key.
+// Precedes reports whether this content preceded the entry in a slot, which still waits to be
+// written. If so, Expects is true, too, but Precedes need not search for the key.
 func (m *Map) Precedes(slot crdt.Slot, kernel Content) bool {
 	return m.keys.prior(slot) == m.Values.fingerprint(kernel)
 }
