@@ -12,43 +12,7 @@ import (
 
 // newExports are the names that programs can reach besides those of testdata/api.txt. The next
 // release freezes each of them, even a method of an internal type that an offered signature leads to.
-var newExports = []string{
-	"api.Client.Flush",
-	"api.Client.PutCounters",
-	"api.Client.ViewsOf",
-	"api.Config.HTTPHosts",
-	"api.Status.Notices",
-	"inspect.Entry.Expires",
-	"inspect.Entry.ValueShown",
-	"mapgossip.FirstRead",
-	"mapwatch.TallyOp.Found",
-	"mapwatch.TallyOp.Mark",
-	"mapwatch.TallyOp.ReadOnly",
-	"mapwatch.TallyOp.Rising",
-	"metrics.Observation.Neighbours",
-	"node.FirstRead",
-	"node.LoadOptions.Counters",
-	"node.LoadOptions.Typed",
-	"node.Node.Flush",
-	"node.Node.FollowAfter",
-	"node.Node.OwnKeys",
-	"node.Node.PutCounters",
-	"node.Node.ViewsOf",
-	"schema.Field.Up",
-	"status.Counters.LoadsRefused",
-	"status.Counters.MissedFound",
-	"status.FirstRead",
-	"status.FirstRead.Added",
-	"status.FirstRead.AddedExample",
-	"status.FirstRead.At",
-	"status.FirstRead.Deleted",
-	"status.FirstRead.Example",
-	"status.FirstRead.Replaced",
-	"status.MapStatus.CounterFell",
-	"status.MapStatus.DifferingOptions",
-	"status.MapStatus.FirstRead",
-	"status.Status.Stopped",
-}
+var newExports = []string{}
 
 // TestExports: programs can reach and import only the released names and newExports.
 func TestExports(t *testing.T) {

@@ -32,7 +32,7 @@ const (
 
 // TestReleases: what was released stays in the list, in its place.
 func TestReleases(t *testing.T) {
-	first := []string{"e4603e4890da", "9fb8e93bb078", "7e80a18093e1", "54675af2d769", "8827b2b651bb", "77fac33a2610"}
+	first := []string{"e4603e4890da", "9fb8e93bb078", "7e80a18093e1", "54675af2d769", "8827b2b651bb", "77fac33a2610", "f440f127300a"}
 	releases := Releases()
 	for i, commit := range first {
 		if i >= len(releases) || !strings.HasPrefix(releases[i], commit) {

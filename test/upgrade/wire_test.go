@@ -34,6 +34,7 @@ func TestReleasedDecoders(t *testing.T) {
 		"54675af": wire.ImpliedCapabilities(wire.Protocol, "a-o123456789abcdef"),
 		"8827b2b": firstSet,
 		"77fac33": firstSet | wire.CapFoldedDigests,
+		"f440f12": firstSet | wire.CapFoldedDigests,
 		"today":   wire.AllCapabilities,
 	}
 	for _, commit := range append(Releases(), "today") {
