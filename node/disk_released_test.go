@@ -55,6 +55,10 @@ func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*no
 		c.Node, c.Cluster, c.StateDir, c.Maps = "h1", "mapgossip", dir, nil
 		newest := int64(0)
 		inKernel := make(map[string]*fake.Map)
+		savedIDs := make(map[uint32]bool)
+		for _, m := range meta.Maps {
+			savedIDs[m.ID] = true
+		}
 		for name, m := range meta.Maps {
 			for _, mark := range m.Progress.Marks {
 				newest = max(newest, mark.Seen, mark.Has)
@@ -68,8 +72,8 @@ func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*no
 				}
 			}
 			target := "/sys/fs/bpf/" + name
-			// With the saved ID, an empty map would be the agent's old one, which a program has flushed.
-			for inKernel[name] == nil || inKernel[name].Shape().ID == m.ID {
+			// With a saved ID, an empty map would be one of the agent's old maps, flushed or renamed.
+			for inKernel[name] == nil || savedIDs[inKernel[name].Shape().ID] {
 				inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
 			}
 			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: target, MapOptions: node.MapOptions{Fields: m.Configured, Types: m.Types}})
@@ -140,7 +144,7 @@ func versionOf(e node.Entry) string {
 // new kernel.
 func TestReleasedStates(t *testing.T) {
 	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 14 {
+	if err != nil || len(dirs) < 16 {
 		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
 	}
 	for _, dir := range dirs {
@@ -194,7 +198,7 @@ func differences(got, want map[string]string) (all []string) {
 // each map's role, the ports in use and the missing member.
 func TestReleasedRolesAndPorts(t *testing.T) {
 	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3,
-		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3} {
+		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3, "f440f12-killed": 2, "f440f12-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
 			var ports *fake.Map
 			var want [][]byte
@@ -247,7 +251,7 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 // TestReleasedCounts checks that a counter continues from the sum that a release stored. The sum is neither lost nor added twice.
 func TestReleasedCounts(t *testing.T) {
 	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16,
-		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16} {
+		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16, "f440f12-killed": 11, "f440f12-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
 				const more = 4
@@ -265,6 +269,48 @@ func TestReleasedCounts(t *testing.T) {
 				want := fmt.Sprintf("%x", binary.LittleEndian.AppendUint64(nil, stored+more))
 				if !strings.HasPrefix(entry.Value, want) || !strings.HasPrefix(entry.Kernel.Value, want) {
 					t.Errorf("the entry is %s and the element %s, want the counter %s\n%s", entry.Value, entry.Kernel.Value, want, log)
+				}
+			})
+		})
+	}
+}
+
+// TestReleasedResets checks that a 'count up' counter continues from the sum that a release stored
+// after a reset. The counts that the reset has wiped stay away, and a further reset takes effect.
+func TestReleasedResets(t *testing.T) {
+	// testdata/write-state.sh lets a program reset the first counter, and an operator the second.
+	const byProgram, byOperator = "\x10\x01\x00\x00", "\x20\x01\x00\x00"
+	for name, stored := range map[string]map[string]uint64{
+		"f440f12-killed":  {byProgram: 2 + 5 + 3, byOperator: 20 + 3},
+		"f440f12-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+				wantSum := func(when, key string, sum uint64) {
+					t.Helper()
+					entry, err := n.Entry(t.Context(), "quota", []byte(key))
+					if err != nil {
+						t.Fatal(err)
+					}
+					want := fmt.Sprintf("%x", binary.LittleEndian.AppendUint64(nil, sum))
+					if entry.Value != want || entry.Kernel.Value != want {
+						t.Errorf("%s, key %x has the entry %s and the element %s, want %s\n%s", when, key, entry.Value, entry.Kernel.Value, want, log)
+					}
+				}
+				write := func(key string, number uint64) {
+					t.Helper()
+					err := kernel["quota"].Write([]byte(key), binary.LittleEndian.AppendUint64(nil, number), 0)
+					if err != nil {
+						t.Fatal(err)
+					}
+					nodetest.Pass(10 * time.Second)
+				}
+				for _, key := range []string{byProgram, byOperator} {
+					wantSum("at the start", key, stored[key])
+					write(key, stored[key]+4)
+					wantSum("after an addition", key, stored[key]+4)
+					write(key, 1)
+					wantSum("after a further reset", key, 1)
 				}
 			})
 		})

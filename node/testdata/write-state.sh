@@ -1,7 +1,7 @@
 #!/bin/bash
 # Usage: write-state.sh MAPGOSSIP PREFIX
 #
-# Runs two agents of a released program, and copies the state directory of one to PREFIX-killed
+# Runs two agents of release 0.7.0 or later, and copies the state directory of one to PREFIX-killed
 # and, after a restart, to PREFIX-stopped. Needs root and bpftool. TestReleasedStates reads the copies.
 set -euo pipefail
 [ -n "${PRIVATE:-}" ] || PRIVATE=1 exec unshare --mount --net bash "$0" "$@"
@@ -23,7 +23,7 @@ start() {
 }
 keep() { # ends h1 by a signal
 	mkdir -p "$prefix-$2"
-	for map in allowed conns flows reverse spare; do ask h1 dump "$map" --tombstones -o json; done >"$prefix-$2/dump.ndjson"
+	for map in allowed conns flows quota reverse spare; do ask h1 dump "$map" --tombstones -o json; done >"$prefix-$2/dump.ndjson"
 	kill "-$1" "$h1"
 	wait "$h1" || [ "$1" = KILL ]
 	cp "$work"/h1/*.journal "$work"/h1/*.snapshot "$prefix-$2"
@@ -31,7 +31,7 @@ keep() { # ends h1 by a signal
 
 for h in h1 h2; do
 	mkdir "/sys/fs/bpf/$h"
-	for map in allowed:8 conns:8 spare:8 reverse:8 flows:24; do
+	for map in allowed:8 conns:8 spare:8 reverse:8 flows:24 quota:8; do
 		bpftool map create "/sys/fs/bpf/$h/${map%:*}" type hash key 4 value "${map#*:}" entries 64 name "${map%:*}"
 	done
 	bpftool map create "/sys/fs/bpf/$h/ports" type queue key 0 value 4 entries 64 name ports
@@ -51,6 +51,9 @@ maps:
       value[8:12]: interface
       value[12:16]: local
       value[16:24]: time
+  - target: /sys/fs/bpf/$h/quota
+    fields:
+      value[0:8]: count up
 END
 done
 
@@ -67,7 +70,17 @@ put h1/conns 10010000 4100000000000004
 put h2/spare 10010000 5100000000000005
 put h1/flows 10010000 0500000000000000010000000000000000ca9a3b00000000
 pop h1/ports && put h1/reverse 01040000 6100000000000006
+put h1/quota 10010000 6400000000000000 # h1 counts 100
+put h1/quota 20010000 1400000000000000 # h1 counts 20
 settle
+put h2/quota 10010000 8200000000000000 # h2 counts 30
+put h2/quota 20010000 1700000000000000 # h2 counts 3
+settle
+put h2/quota 10010000 0200000000000000 # h2 resets 130 to 2
+settle
+put h1/quota 10010000 0700000000000000 # h1 counts 5
+settle
+put h2/quota 10010000 0a00000000000000 # h2 counts 3
 delete h1/allowed 10030000
 put h2/flows 10010000 0b00000000000000010000000000000000ca9a3b00000000
 pop h2/ports && put h2/reverse 02040000 6200000000000006
@@ -77,6 +90,10 @@ keep KILL killed
 put h1/allowed 20010000 0500000000000001 # while the agent is down
 start h1 && h1=$!
 settle
+ask h1 put quota 0x20010000 0x0400000000000000 --counters # an operator resets 23 to 4
+settle
+put h1/quota 10010000 0c00000000000000 # h1 counts 2
+put h2/quota 20010000 0500000000000000 # h2 counts 1
 delete h2/allowed 10010000
 put h1/flows 10010000 1000000000000000010000000000000000ca9a3b00000000
 pop h2/ports && put h2/reverse 03040000 6300000000000006
