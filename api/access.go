@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -154,16 +153,6 @@ func (s *Server) settingsAdvice() (advice []string) {
 		advice = append(advice, access.OpenWarning)
 	}
 	return advice
-}
-
-// connKey is the context key of a request's connection.
-type connKey struct{}
-
-func withConn(ctx context.Context, conn net.Conn) context.Context {
-	if bounded, is := conn.(*boundedConn); is {
-		conn = bounded.Conn
-	}
-	return context.WithValue(ctx, connKey{}, conn)
 }
 
 // callerOf queries the kernel for the user who sent r. Only the name in the log depends on withConn, because

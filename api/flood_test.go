@@ -56,7 +56,7 @@ func TestFlood(t *testing.T) {
 		}
 	}
 	poll.Eventually(t, patience, "the server has looked at all of them", func() error {
-		if got := s.load.refusedConnections.Load(); got != 1000-maxConnections {
+		if got := s.load.connections.displaced.Load(); got != 1000-maxConnections {
 			return fmt.Errorf("%d refused", got)
 		}
 		return nil
@@ -66,7 +66,7 @@ func TestFlood(t *testing.T) {
 		c.Close()
 	}
 	closed := func() error {
-		if got := s.load.open(); got != 0 {
+		if got := s.load.connections.count(); got != 0 {
 			return fmt.Errorf("%d connections", got)
 		}
 		return nil

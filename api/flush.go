@@ -35,7 +35,7 @@ func (s *Server) flushing(h http.HandlerFunc) http.HandlerFunc {
 		case "", "0", "false":
 			h(w, r)
 		case "1", "true":
-			flushed(w, r)
+			reserved("flush", flushed)(w, r) // A flush takes long, and must not displace a plain status.
 		default:
 			answer(w, http.StatusBadRequest, Error{"flush: want 1 or 0"})
 		}

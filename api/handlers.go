@@ -236,9 +236,15 @@ func (s *Server) setRole(w http.ResponseWriter, r *http.Request) {
 		answerNoPath(w, r)
 		return
 	}
+	end := s.load.beginReserved(w, r, s.load.roles, s.load.requests)
+	if end == nil {
+		return
+	}
+	defer end()
 	// Whoever moves an address may end the command before a large map is scanned.
 	ctx := context.WithoutCancel(r.Context())
 	reports, err := s.node.SetRole(ctx, role, r.URL.Query()["map"]...)
+	end() // A client that does not read the answer must not occupy the reserve.
 	answerOr(w, Roles{append([]node.RoleReport{}, reports...)}, err)
 }
 

@@ -43,15 +43,15 @@ func TestClientsThatNeverSend(t *testing.T) {
 					t.Errorf("hung up on after %s, want %s", took, test.after)
 				}
 				synctest.Wait()
-				if s.load.open() != 0 {
-					t.Errorf("%d connections are left", s.load.open())
+				if s.load.connections.count() != 0 {
+					t.Errorf("%d connections are left", s.load.connections.count())
 				}
 			})
 		})
 	}
 }
 
-// TestConnectionsAreShared: a host that opens a thousand connections gets 32. Other hosts
+// TestConnectionsAreShared: a host that opens a thousand connections gets 64. Other hosts
 // get theirs, and this host always gets through.
 func TestConnectionsAreShared(t *testing.T) {
 	served(t, fake.Node{}, func(t *testing.T, l *wire, s *Server) {
@@ -63,16 +63,19 @@ func TestConnectionsAreShared(t *testing.T) {
 			synctest.Wait()
 		}
 		open(1000, "192.0.2.1:99")
-		if got := s.load.open(); got != maxHostConnections {
+		if got := s.load.connections.count(); got != maxHostConnections {
 			t.Errorf("one host has %d connections, want %d", got, maxHostConnections)
 		}
 		for i := range 1000 { // all of one network
 			open(1, fmt.Sprintf("[2001:db8::%x]:99", i+1))
 		}
+		if got := s.load.connections.count(); got != 2*maxHostConnections {
+			t.Errorf("a host and an IPv6 network have %d connections, want %d", got, 2*maxHostConnections)
+		}
 		for i := range 100 {
 			open(1, fmt.Sprintf("198.51.100.%d:99", i))
 		}
-		if got := s.load.open(); got != maxOthersConnections {
+		if got := s.load.connections.count(); got != maxOthersConnections {
 			t.Errorf("other hosts have %d connections, want %d", got, maxOthersConnections)
 		}
 		if c, response := l.request(t, http.MethodGet, "/healthz"); response.StatusCode != http.StatusServiceUnavailable {
@@ -82,15 +85,15 @@ func TestConnectionsAreShared(t *testing.T) {
 			synctest.Wait()
 		}
 		open(1000, "127.0.0.1:99")
-		if got := s.load.open(); got != maxConnections {
+		if got := s.load.connections.count(); got != maxConnections {
 			t.Errorf("%d connections, want %d", got, maxConnections)
 		}
 		for _, c := range all {
 			c.Close()
 		}
 		synctest.Wait()
-		if s.load.open() != 0 || len(s.load.hosts) != 0 || s.load.others != 0 {
-			t.Errorf("%d connections and %d hosts are left", s.load.open(), len(s.load.hosts))
+		if s.load.connections.count() != 0 {
+			t.Errorf("%d connections are left", s.load.connections.count())
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -45,20 +46,35 @@ func (s *Server) scrapes(ofNode prometheus.Collector) http.Handler {
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		gauge("mapgossip_http_connections", "Connections to the debug endpoint.",
-			func() float64 { return float64(s.load.open()) }),
+			func() float64 { return float64(s.load.connections.count()) }),
 		gauge("mapgossip_http_watchers", "Clients that follow the changes of a map.",
-			func() float64 { return float64(len(s.load.watchers.all)) }),
+			func() float64 { return float64(s.load.watchers.inProgress()) }),
 		count("mapgossip_http_connections_refused_total", "Connections to the debug endpoint that were over its bounds.",
-			func() float64 { return float64(s.load.refusedConnections.Load()) }),
+			func() float64 { return float64(s.load.connections.displaced.Load()) }),
 		count("mapgossip_http_requests_refused_total", "Requests that were over the bounds of what the debug endpoint does at once.",
 			func() float64 { return float64(s.load.refusedRequests.Load()) }),
 		count("mapgossip_log_lines_dropped_total", "Log lines that were dropped because the log's reader stalled or failed.",
 			func() float64 { return float64(stall.DroppedLines(s.log)) }),
 	)
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-		ErrorLog:            slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
-		ErrorHandling:       promhttp.ContinueOnError,
-		MaxRequestsInFlight: maxScrapes,
-		Timeout:             answerTimeout,
+	scrape := promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+		ErrorLog:      slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ErrorHandling: promhttp.ContinueOnError,
+	})
+	// TimeoutHandler buffers the answer, so a client that does not read it delays no other scrape.
+	return http.TimeoutHandler(queued(maxScrapes, scrape), answerTimeout, sentence(context.DeadlineExceeded)+"\n")
+}
+
+// queued lets h answer at most that many requests at once. Further requests wait in the order of
+// their arrival, because a refusal would let one busy client starve the others.
+func queued(most int, h http.Handler) http.Handler {
+	running := make(chan struct{}, most)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case running <- struct{}{}:
+			defer func() { <-running }()
+			h.ServeHTTP(w, r)
+		case <-r.Context().Done():
+			answerOr(w, nil, r.Context().Err())
+		}
 	})
 }

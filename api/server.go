@@ -189,7 +189,7 @@ func (s *Server) Run(l net.Listener) { s.serve(s.Server, l) }
 func (s *Server) RunProbes(l net.Listener) { s.serve(s.probes, l) }
 
 func (s *Server) serve(server *http.Server, l net.Listener) {
-	if err := server.Serve(s.load.bound(l)); !errors.Is(err, http.ErrServerClosed) {
+	if err := server.Serve(s.load.connections.bound(l)); !errors.Is(err, http.ErrServerClosed) {
 		s.log.Error("the HTTP endpoint has failed; restart the agent to restore it", "http", l.Addr(), "error", err)
 	}
 }
@@ -218,8 +218,15 @@ func (s *Server) handler() http.Handler {
 			mux.Handle("/debug/"+path, h)
 		}
 	}
+	// ordinary guards a route outside the reserve, which bounds.go explains.
+	ordinary := func(level access.Level, h http.HandlerFunc) http.HandlerFunc {
+		return s.load.within(s.load.requests, s.allow(level, h))
+	}
 	get := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(http.MethodGet, pattern, level, only(s.allow(level, h), http.MethodGet, http.MethodHead))
+		handle(http.MethodGet, pattern, level, only(ordinary(level, h), http.MethodGet, http.MethodHead))
+	}
+	getReserved := func(pattern string, h http.HandlerFunc) {
+		handle(http.MethodGet, pattern, access.Public, only(reserved(pattern, s.allow(access.Public, h)), http.MethodGet, http.MethodHead))
 	}
 	read := func(pattern string, level access.Level, h http.HandlerFunc) { get(pattern, level, timed(h)) }
 	// poll is read for a route that queries all members.
@@ -227,22 +234,25 @@ func (s *Server) handler() http.Handler {
 		get(pattern, level, s.load.asking(progressing(answerTimeout, h)))
 	}
 	change := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(http.MethodPost, pattern, level, only(s.allow(level, h), http.MethodPost))
+		handle(http.MethodPost, pattern, level, only(ordinary(level, h), http.MethodPost))
+	}
+	changeReserved := func(pattern string, level access.Level, h http.HandlerFunc) {
+		handle(http.MethodPost, pattern, level, only(reserved(pattern, s.allow(level, h)), http.MethodPost))
 	}
 
-	handle(http.MethodGet, "/{$}", access.Public, s.allow(access.Public, pageHandler().ServeHTTP))
-	handle(http.MethodGet, "/page/", access.Public, s.allow(access.Public, pageHandler().ServeHTTP))
+	handle(http.MethodGet, "/{$}", access.Public, ordinary(access.Public, pageHandler().ServeHTTP))
+	handle(http.MethodGet, "/page/", access.Public, ordinary(access.Public, pageHandler().ServeHTTP))
 	read("/index.txt", access.Public, answerIndex)
 	read("/openapi.json", access.Public, answerOpenAPI)
-	read("/healthz", access.Public, s.healthz)
-	read("/readyz", access.Public, s.readyz)
-	read("/fitz", access.Public, s.fitz)
-	get("/metrics", access.Public, s.metrics().ServeHTTP)
+	getReserved("/healthz", timed(s.healthz))
+	getReserved("/readyz", timed(s.readyz))
+	getReserved("/fitz", timed(s.fitz))
+	getReserved("/metrics", s.metrics().ServeHTTP)
 	for path, h := range profiles() {
-		handle(http.MethodGet, path, access.Command, only(s.allow(access.Command, profile(h)), http.MethodGet))
+		handle(http.MethodGet, path, access.Command, only(ordinary(access.Command, profile(h)), http.MethodGet))
 	}
 
-	get("/v1/status", access.Public, s.flushing(timed(s.status)))
+	getReserved("/v1/status", s.flushing(timed(s.status)))
 	read("/v1/overview", access.Public, s.overview)
 	read("/v1/members", access.Public, s.members)
 	read("/v1/maps", access.Public, s.maps)
@@ -257,7 +267,7 @@ func (s *Server) handler() http.Handler {
 	get("/v1/maps/{name}/diff", access.Content, s.diff)
 	get("/v1/rehearsal", access.Content, s.load.asking(progressing(longTimeout, s.rehearse)))
 	get("/v1/survey", access.Content, s.load.asking(long(s.survey)))
-	poll("/v1/convergence", access.Public, s.convergence)
+	getReserved("/v1/convergence", progressing(answerTimeout, s.convergence))
 	poll("/v1/keys", access.Public, s.keys)
 	read("/v1/config", access.Public, s.load.asking(s.configuration))
 
@@ -265,7 +275,7 @@ func (s *Server) handler() http.Handler {
 	change("/v1/maps/{name}/put", access.Restricted, s.editing(s.putEntry))
 	change("/v1/maps/{name}/delete", access.Restricted, s.editing(s.deleteEntry))
 	change("/v1/maps/{name}/load", access.Restricted, s.load.asking(s.editing(s.loadEntries)))
-	change("/v1/roles/{role}", access.Command, long(s.setRole))
+	changeReserved("/v1/roles/{role}", access.Command, long(s.setRole))
 	change("/v1/members/{node}/handover", access.Command, long(s.handover))
 	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))
 	change("/v1/leave", access.Command, long(s.leaveNow))
@@ -287,7 +297,7 @@ func (s *Server) probesHandler() http.Handler {
 		"/metrics": s.metrics().ServeHTTP, "/healthz": timed(s.healthz), "/readyz": timed(s.readyz),
 		"/fitz": timed(s.fitz),
 	} {
-		mux.Handle(path, only(h, http.MethodGet, http.MethodHead))
+		mux.Handle(path, only(reserved(path, h), http.MethodGet, http.MethodHead))
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, http.StatusNotFound, Error{"this address has /metrics, /healthz, /readyz and /fitz; everything else is at --http"})

@@ -161,8 +161,8 @@ func TestWatchers(t *testing.T) {
 			c.Close()
 		}
 		synctest.Wait()
-		if len(s.load.watchers.all) != 0 || s.load.open() != 0 || s.load.refusedRequests.Load() != 1 {
-			t.Errorf("%d watchers and %d connections are left, %d refused", len(s.load.watchers.all), s.load.open(), s.load.refusedRequests.Load())
+		if s.load.watchers.inProgress() != 0 || s.load.connections.count() != 0 || s.load.refusedRequests.Load() != 1 {
+			t.Errorf("%d watchers and %d connections are left, %d refused", s.load.watchers.inProgress(), s.load.connections.count(), s.load.refusedRequests.Load())
 		}
 	})
 }
@@ -250,8 +250,8 @@ func TestSlowReaders(t *testing.T) {
 					t.Error("entries were taken to the end")
 				}
 				synctest.Wait()
-				if len(s.load.streams.all) != 0 || s.load.open() != 0 {
-					t.Errorf("%d streams, %d connections are left", len(s.load.streams.all), s.load.open())
+				if s.load.streams.inProgress() != 0 || s.load.connections.count() != 0 {
+					t.Errorf("%d streams, %d connections are left", s.load.streams.inProgress(), s.load.connections.count())
 				}
 			})
 		})

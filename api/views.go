@@ -30,8 +30,29 @@ func (s *Server) convergence(w http.ResponseWriter, r *http.Request) {
 		}
 		ask = func(ctx context.Context) ([]node.View, error) { return n.ViewsOf(ctx, rows, query["member"]...) }
 	}
+	forStatus := asksForProgress(query)
+	var end func()
+	if forStatus {
+		end = s.load.beginReserved(w, r, s.load.progress, s.load.requests, s.load.asks)
+	} else {
+		end = s.load.begin(w, r, s.load.requests, s.load.asks)
+	}
+	if end == nil {
+		return
+	}
+	defer end()
 	views, err := ask(r.Context())
+	if forStatus { // The answer is small, and a client that does not read it must not occupy the reserve.
+		end()
+	}
 	answerOr(w, Views{append([]node.View{}, views...)}, err)
+}
+
+// asksForProgress reports whether a query is that by which the command status learns the progress
+// of the first exchange.
+func asksForProgress(query url.Values) bool {
+	named := len(query["member"])
+	return query.Get("rows") == "0" && named > 0 && named <= inspect.FillSources
 }
 
 // viewRows checks the parameters of /v1/convergence, and returns that of the rows.

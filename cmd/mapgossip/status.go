@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
@@ -383,9 +384,6 @@ func missedRuns(maps []node.MapStatus) (missed uint64) {
 // gives other members 3 s.
 const fillTimeout = 5 * time.Second
 
-// fillSources is the number of members whose entries status counts for that progress.
-const fillSources = 8
-
 // filling says for each map how many of the entries that other members have are here,
 // while this member is not ready. It returns nothing if no member answers.
 func filling(ctx context.Context, agent api.Client, s node.Status) []string {
@@ -396,7 +394,7 @@ func filling(ctx context.Context, agent api.Client, s node.Status) []string {
 	// The members of the latest exchanges are those from which this member fills its maps.
 	slices.SortStableFunc(others, func(a, b node.Member) int { return b.LastSync.Compare(a.LastSync) })
 	var sources []string
-	for _, m := range others[:min(len(others), fillSources)] {
+	for _, m := range others[:min(len(others), inspect.FillSources)] {
 		sources = append(sources, m.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)

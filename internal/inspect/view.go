@@ -51,3 +51,7 @@ func ViewOf(node string, view gossip.View, err error) View {
 	}
 	return v
 }
+
+// FillSources is the number of members whose entries the command status counts for the progress of
+// the first exchange.
+const FillSources = 8

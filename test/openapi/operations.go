@@ -12,6 +12,7 @@ import (
 const introduction = `The HTTP API of a mapgossip agent. docs/http.md has examples.
 
 A request that fails is answered with an Error. A stream that fails after its status line ends with an Error, and the connection is cut.
+A request over a limit of concurrent requests gets 503 with the header Retry-After, and has changed nothing. The probes, /metrics and /v1/status have no such limit.
 A body of the type application/x-ndjson has one object in each line, and x-line-schemas names their schemas.
 Later releases may add members to any answer. Each path that begins with /v1/ also answers below /debug/.`
 
