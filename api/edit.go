@@ -202,6 +202,7 @@ func (s *Server) loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	encoder := json.NewEncoder(w) // A write fails only if the client has gone, which ends ctx.
 	if progress {
 		w.Header().Set("Content-Type", lineStream)
+		forbidBuffering(w)
 		o.Progress = func(report node.WriteReport) {
 			if time.Since(sent) >= progressPause {
 				sent = time.Now()

@@ -219,9 +219,14 @@ func (s *stream) flush(ping bool) error {
 func (s *stream) begin() {
 	s.begun = true
 	s.w.Header().Set("Content-Type", s.kind)
+	forbidBuffering(s.w)
 	s.w.WriteHeader(http.StatusOK)
 	_ = s.push() // the next write fails too if the client has gone
 }
+
+// forbidBuffering makes nginx pass each piece of the answer on at once. By default, nginx waits until
+// its buffer is full.
+func forbidBuffering(w http.ResponseWriter) { w.Header().Set("X-Accel-Buffering", "no") }
 
 // extend gives the client stallLimit from now on. A connection without deadlines has no
 // such limit.

@@ -292,3 +292,19 @@ func (n scanningNode) Scan(ctx context.Context, _ string) (node.ScanReport, erro
 	n.given <- ctx.Err()
 	return node.ScanReport{}, ctx.Err()
 }
+
+// TestStreamsPassProxies: without the header, nginx holds events and reports of progress back.
+func TestStreamsPassProxies(t *testing.T) {
+	crowded(t, func(t *testing.T, c *crowd) {
+		for _, line := range []string{"GET " + watchPath, "GET /v1/maps/flows/entries", "POST /v1/maps/flows/load?progress=1"} {
+			conn := c.send(c.http, thisHost, requestText(line))
+			response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				t.Fatalf("%s: %v", line, err)
+			}
+			if response.StatusCode != http.StatusOK || response.Header.Get("X-Accel-Buffering") != "no" {
+				t.Errorf("%s: %s %v", line, response.Status, response.Header)
+			}
+		}
+	})
+}
