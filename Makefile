@@ -20,6 +20,7 @@ ROOT := $(if $(filter 0,$(shell id -u)),env,sudo -H env "PATH=$$PATH" CGO_ENABLE
 INSTALL := test/tools/install.sh
 CLUSTER_TOOLS := bpftool ip curl jq nsenter unshare
 EXAMPLE_TOOLS := clang libbpf bpftool ip tc socat nsenter unshare sysctl
+PROXY_TOOLS := nginx htpasswd openssl setsid
 TEST_TOOLS := ip nsenter keepalived systemd-analyze
 
 # Ends a test that hangs, with its goroutines. Tests take minutes, but a busy
@@ -41,7 +42,7 @@ STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-
 ROOTTEST = $(STRICT) $(GOTEST)
 RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
 
-.PHONY: help cluster cluster-tools check-tools test-readme test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -94,13 +95,13 @@ endif
 %-fexit:
 	@$(MAKE) --no-print-directory $* HOOKS=1
 
-GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-guides
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-proxy test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
 
 check-tools:
-	@$(INSTALL) shellcheck $(sort $(TEST_TOOLS) $(CLUSTER_TOOLS) $(EXAMPLE_TOOLS))
+	@$(INSTALL) shellcheck $(sort $(TEST_TOOLS) $(CLUSTER_TOOLS) $(EXAMPLE_TOOLS) $(PROXY_TOOLS))
 
 # In the gate, test-long does not repeat the stage test. It runs the tests that this stage has listed
 # in the file SKIPPED_TESTS, and those of the packages that the stage leaves out.
@@ -158,6 +159,10 @@ cluster: cluster-tools build ## three agents share a map, a fourth joins and one
 test-readme: build cluster-tools example-tools # the commands of README.md, in namespaces of this machine
 	@$(INSTALL) xdp-filter
 	$(ROOTTEST) -tags e2e ./test/manual/readme
+
+test-proxy: cluster-tools example-tools # the nginx configurations of docs/http.md, in namespaces of this machine
+	@$(INSTALL) $(PROXY_TOOLS)
+	$(ROOTTEST) -tags e2e ./test/manual/proxy
 
 test-guides: cluster-tools example-tools # examples/quota, and the commands of docs/your-program.md and docs/quotas.md
 	$(ROOTTEST) -tags e2e ./test/manual/quota

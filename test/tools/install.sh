@@ -18,12 +18,14 @@ busybox              true       busybox-static              busybox
 chromium             --version  chromium,fonts-dejavu-core  chromium,dejavu-sans-fonts
 curl                 --version  curl                        curl
 fail2ban-client      --version  fail2ban                    fail2ban-server
+htpasswd             -          apache2-utils               httpd-tools
 ip                   -V         iproute2                    iproute
 jq                   --version  jq                          jq
 keepalived           --version  keepalived                  keepalived
 libbpf               -          libbpf-dev                  libbpf-devel
 mke2fs               -V         e2fsprogs                   e2fsprogs
 nft                  --version  nftables                    nftables
+nginx                -v         nginx-light                 nginx
 nsenter              --version  util-linux                  util-linux
 pgrep                --version  procps                      procps-ng
 ping                 -V         iputils-ping                iputils
@@ -31,6 +33,7 @@ qemu-system-aarch64  --version  qemu-system-arm             qemu-system-aarch64
 qemu-system-x86_64   --version  qemu-system-x86             qemu-system-x86
 redis-check-rdb      -v         redis-tools                 /usr/bin/redis-check-rdb
 setpriv              --version  util-linux                  util-linux
+setsid               --version  util-linux                  util-linux
 shellcheck           --version  shellcheck                  ShellCheck
 socat                -V         socat                       socat
 ss                   -V         iproute2                    iproute
