@@ -289,12 +289,18 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 		// The clock is read once, after all lookups. With an earlier time, a key could be settled
 		// before its records have arrived.
 		at := rp.clock.now()
+		suspectsDelete := false
 		for i, key := range due {
 			if found := all[i]; found != nil {
 				b.State.Unsettled.LookedUp(key, found[0], at, found[1:]...)
+				suspectsDelete = suspectsDelete || b.State.SuspectsDelete(key)
 			} else {
 				b.State.Unsettled.Unreadable(key, at)
 			}
+		}
+		// A map that has evicted a key is still full after the lookup that has missed the key.
+		if suspectsDelete && hostmap.MayEvict(b.Kernel) {
+			b.State.Capacity.MayHaveEvicted()
 		}
 	}
 	rp.capture.Barrier()

@@ -55,6 +55,13 @@ func (m *Map) Evict(key []byte, cpu uint32) error {
 	return nil
 }
 
+// MayEvict reports whether the map has at least Shape.EvictsFrom elements.
+func (h *handle) MayEvict() bool {
+	h.k.mu.Lock()
+	defer h.k.mu.Unlock()
+	return h.shape.Evicts() && len(h.m.values) >= h.shape.EvictsFrom
+}
+
 // Use looks key up as a program does: an LRU hash map then evicts it last, and no capture
 // learns of it. Use reports whether the map has the key.
 func (m *Map) Use(key []byte) bool {

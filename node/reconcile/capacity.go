@@ -11,7 +11,8 @@ import (
 // the elements.
 //
 // The count decides why an element has vanished from an LRU map without a record. The kernel evicts nothing while the map has
-// few elements. So if the count has stayed low since the key was last seen, a program must have deleted the key.
+// few elements. So if the count has stayed low since the key was last seen, a program must have deleted the key. A scan misses
+// the inserts behind its position, so the caller checks the count against the kernel map, see Map.SuspectsDelete.
 //
 // HAZARD: between two scans and without records, programs fill an LRU map and empty it again. The keys that the kernel evicted
 // in that time count as deleted.
@@ -44,8 +45,8 @@ func (r *Capacity) SetSize(shape mapwatch.Shape) {
 // is the total capacity, and the second is how much of it the agent's writes can fill.
 func (r *Capacity) SetLimits(elements, writable int) { r.limit, r.writable = elements, writable }
 
-// MayHaveEvicted notes that the kernel may have evicted keys that the agent's earlier run still knew as present. The keys that
-// the first scan misses then count as evicted, not as deleted.
+// MayHaveEvicted notes that the kernel map is full enough to evict, or was in the agent's earlier run. The keys that are missing
+// until two scans later then count as evicted, not as deleted.
 func (r *Capacity) MayHaveEvicted() { r.had(math.MaxInt) }
 
 // elements returns an upper bound of the number of elements in the kernel map, as far as the store knows.
@@ -97,9 +98,28 @@ func (r *Capacity) private() int {
 // record, the key counts as deleted only if the map was too empty to evict. In doubt it counts as evicted, because a missed
 // delete does less harm than a false one.
 func (r *Capacity) mayHaveEvicted(u *unsettledKey, waits bool) bool {
-	deleted := u.scan == scanDrained || u.removedBy[byProgram] && !u.removedBy[byKernel]
 	// Only scans count the elements that are not replicated, so the map may be fuller than Capacity knows. An eviction that the
 	// kernel has recorded therefore counts as one, even if the map seems too empty to evict.
 	recorded := u.removedBy[byKernel] && r.Private != nil
-	return !deleted && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
+	return !u.hasRecordedDelete() && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
+}
+
+// hasRecordedDelete reports whether records show that a program has removed the key, and not the kernel.
+func (u *unsettledKey) hasRecordedDelete() bool {
+	return u.scan == scanDrained || (u.removedBy[byProgram] && !u.removedBy[byKernel])
+}
+
+// SuspectsDelete reports whether a key that was just passed to Unsettled.LookedUp is missing, and would count as deleted only
+// because the LRU map seems too empty to evict. A flood may have filled the map since its elements were counted. So before
+// Settle, the caller asks the kernel how full the map is, and calls Capacity.MayHaveEvicted if it can evict.
+func (m *Map) SuspectsDelete(key string) bool {
+	if !m.Capacity.evicts() {
+		return false
+	}
+	u := m.Unsettled.keys[key]
+	if u.lookup.Present || u.hasRecordedDelete() || m.Capacity.mayHaveEvicted(u, false) {
+		return false
+	}
+	e, known := m.Store.Get([]byte(key))
+	return known && !e.Deleted
 }
