@@ -72,7 +72,7 @@ func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 	slices.Sort(slots)
 	for _, slot := range slices.Compact(slots) {
 		if e, known := b.State.Store.At(slot); known {
-			d.write(d.dir.Append, b.entries, e, b.State.Backlog.Standing(slot, e))
+			d.write(d.dir.Append, b.entries, e, b.State.JournalStanding(slot, e))
 		}
 	}
 	d.dir.Flush()
@@ -180,15 +180,7 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 // standing returns what a snapshot records about an entry: whether the kernel map has it, still waits for it, or holds older
 // content.
 func (b *binding) standing(slot crdt.Slot, e crdt.Entry) reconcile.Standing {
-	if b.Stage != feature.Live { // every entry waits until the first scan; that is not worth saving
-		// A tombstone that only trims an LRU map's store leaves the element in the kernel map.
-		return reconcile.Standing{Outlived: reconcile.Dropped(e)}
-	}
-	s := b.State.Backlog.Standing(slot, e)
-	if pending, _ := b.State.Backlog.Lacks(slot); pending && !s.Outlived {
-		return reconcile.Standing{Waiting: true}
-	}
-	return s
+	return b.State.SnapshotStanding(slot, e, b.Stage == feature.Live)
 }
 
 // broken returns why the state directory does not keep the state at present, or "".

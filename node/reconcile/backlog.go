@@ -35,16 +35,14 @@ type Backlog struct {
 	retries crdt.Queue  // keys to look up before their entry is written again
 	writing []crdt.Slot // the slots of the writes that take returned last
 	second  []crdt.Slot // a buffer in which take collects the deletes that follow the updates, or vice versa
-	// restated are entries that must be saved again, because what the kernel holds in their place
-	// (their Standing) has changed. They are saved once nothing is left to write.
-	restated []crdt.Slot
-	refusal  error // the error of the latest write that the kernel refused
-	tries    int   // how many refused writes the kernel is likely to accept now, see Retry
+	refusal error       // the error of the latest write that the kernel refused
+	tries   int         // how many refused writes the kernel is likely to accept now, see Retry
 }
 
-// clear forgets all entries.
+// clear forgets all entries, but not what the disk says about them.
 func (b *Backlog) clear() {
-	*b.keys, b.writes, b.retries = keyTable{}, crdt.Queue{}, crdt.Queue{}
+	*b.keys = keyTable{saved: b.keys.saved}
+	b.writes, b.retries = crdt.Queue{}, crdt.Queue{}
 }
 
 // write queues a waiting entry for the kernel map. Every write passes through here. A drop, the
@@ -59,7 +57,7 @@ func (b *Backlog) write(slot crdt.Slot) {
 		// connection, which another host's tombstone must not delete.
 		if e, _ := b.store.At(slot); e.Deleted {
 			b.keys.synced(slot)
-			b.restated = append(b.restated, slot)
+			b.keys.saved.restate(slot)
 			return
 		}
 	}
@@ -142,13 +140,12 @@ func (b *Backlog) next() (crdt.Slot, bool) {
 func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	if u := b.unsettled.find(key); u != nil && u.older != nil {
 		u.older = nil
-		b.restated = append(b.restated, slot)
+		b.keys.saved.restate(slot)
 	}
 	if b.keys.alsoPreexisting(slot) {
-		b.restated = append(b.restated, slot)
+		b.keys.saved.restate(slot)
 	}
 	if b.keys.is(slot, flagFailed) {
-		b.restated = append(b.restated, slot)
 		b.gainCapacity(2) // The kernel has accepted an entry that it refused before, so it will probably accept more.
 	}
 }
@@ -170,14 +167,14 @@ func (b *Backlog) refused(slot crdt.Slot, why error, excused, ignorable bool) {
 		b.tries = 0
 	}
 	if b.keys.set(slot, flagFailed) {
-		b.restated = append(b.restated, slot)
+		b.keys.saved.restate(slot)
 	}
 	b.postpone(slot)
 }
 
 // appendRefused appends the refused entries that are not saved as such yet to slots.
 func (b *Backlog) appendRefused(slots []crdt.Slot) []crdt.Slot {
-	for _, slot := range b.restated {
+	for _, slot := range b.keys.saved.restated {
 		if b.keys.is(slot, flagFailed) {
 			slots = append(slots, slot)
 		}

@@ -183,9 +183,6 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
 		return
 	}
-	if m.keys.is(slot, flagFailed) {
-		m.Backlog.restated = append(m.Backlog.restated, slot)
-	}
 	m.keys.synced(slot)
 	m.Backlog.evict(slot)
 	m.keys.set(slot, flagLapsed)

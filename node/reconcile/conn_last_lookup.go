@@ -184,7 +184,7 @@ func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	default:
 		e.unsettled.remove(key, u)
 		if u.older != nil {
-			e.backlog.restated = append(e.backlog.restated, slot)
+			e.keys.saved.restate(slot)
 		}
 		e.backlog.write(slot)
 		if kernel[0].Present {

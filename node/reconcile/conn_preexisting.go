@@ -162,7 +162,7 @@ func (f *Preexisting) changed(slot crdt.Slot) {
 func (f *Preexisting) deleted(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		f.m.keys.setAlsoPreexisting(slot, false)
-		f.m.Backlog.restated = append(f.m.Backlog.restated, slot)
+		f.m.keys.saved.restate(slot)
 		f.changes.Shared++
 	}
 }

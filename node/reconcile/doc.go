@@ -55,6 +55,7 @@
 //	lru*.go      LRU: which entries an LRU map should hold, and which the store drops
 //	standby*.go  Standby: the roles of two hosts, takeovers and handovers
 //	restart*.go  the state of an earlier run, a replaced kernel map, and a reload
+//	standing.go  Standing: what the disk says about an entry and the kernel map
 //	first_read.go  FirstRead: what becomes of the elements that a loader has written
 //	scan_*.go    change scans, the pace of a scan, and reads of recently inserted keys
 //	copies*.go   a key with several copies, or with a value for each CPU

@@ -29,6 +29,8 @@ type keyTable struct {
 	lapsed    int // evicted keys that stay out because their connection is over
 	retained  int // keys with flagRetained: the store has dropped the entry, but the kernel map still has the element
 
+	saved savedStandings
+
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
 
@@ -205,6 +207,7 @@ func (t *keyTable) applied(slot crdt.Slot, a lastApply) {
 	p.since[slot%pageKeys], p.waits[slot%pageKeys] = a.applyStart, 0
 	p.waiting--
 	t.waiting--
+	t.saved.arrived(slot)
 }
 
 // replaced returns the fingerprint of what the agent's latest write of a per-CPU key replaced, or 0 if that is forgotten.
@@ -271,9 +274,14 @@ func (t *keyTable) wait(slot crdt.Slot, prior fingerprint) {
 
 // synced notes that the kernel has the key's entry.
 func (t *keyTable) synced(slot crdt.Slot) {
-	if !t.waits(slot) {
-		return
+	if t.waits(slot) {
+		t.endWait(slot)
+		t.saved.arrived(slot)
 	}
+}
+
+// endWait forgets that a waiting key waits, and leaves its Standing on disk as it is.
+func (t *keyTable) endWait(slot crdt.Slot) {
 	t.unset(slot, flagFailed)
 	t.unset(slot, flagEvicted)
 	t.unset(slot, flagWithheld)
@@ -385,6 +393,7 @@ func (t *keyTable) lost() int { return t.evicted - t.retained }
 
 // clear forgets all about a key that does not wait, so that the store can reuse its slot.
 func (t *keyTable) clear(slot crdt.Slot) {
+	t.saved.noted.remove(slot)
 	p := t.page(slot)
 	if p == nil {
 		return

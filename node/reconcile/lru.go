@@ -66,7 +66,7 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 		return false
 	}
 	b.retain(slot)
-	b.restated = append(b.restated, slot)
+	b.keys.saved.restate(slot)
 	return true
 }
 

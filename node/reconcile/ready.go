@@ -13,7 +13,7 @@ import (
 //	Found       look these keys up in the kernel, and pass all results to ConfirmFound; then call Ready again
 //	Lookup      look these keys up in the kernel, and pass each to Confirm; then call Ready again
 //	LastLookup  look these keys up before they are deleted, and pass each to LastLookups.LookedUp; then call Ready again
-//	Save        write these entries to disk, each with its Standing, a note of what the kernel map holds in its place
+//	Save        write these entries to disk, each with its JournalStanding, a note of what the kernel map holds in its place
 //	Dropped     the store no longer has these keys and values, but the fallback map of Options.Apart may
 //	TimedOut    the agent or its timer may have deleted these entries: pass their dependents to ImpliedExpiry.Release
 //	Spread      send these entries to all members but From; they are on disk now
@@ -69,7 +69,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 			return Ready{LastLookup: keys}, true
 		}
 	}
-	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.out.Adopted)+len(m.Backlog.restated) == 0 {
+	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.out.Adopted)+len(m.keys.saved.restated) == 0 {
 		return Ready{}, false // This is the common case.
 	}
 	if m.unbound {
@@ -85,8 +85,8 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	}
 	// Only once all writes are done is it known what the kernel holds in place of each entry, which is saved with the entry.
 	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 {
-		m.out.Save = append(m.out.Save, m.Backlog.restated...)
-		m.Backlog.restated = m.Backlog.restated[:0]
+		m.out.Save = append(m.out.Save, m.keys.saved.restated...)
+		m.keys.saved.restated = m.keys.saved.restated[:0]
 	} else if len(m.out.Save) > 0 { // A save tells the next run that the kernel has taken all earlier writes, except those saved as refused.
 		m.out.Save = m.Backlog.appendRefused(m.out.Save)
 	}

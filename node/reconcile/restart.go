@@ -6,34 +6,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Standing is saved with an entry, and tells the agent's next run what the kernel holds in its place. The zero value means that
-// the kernel has the entry, or is about to get it.
-type Standing struct {
-	Waiting bool // the kernel refused the entry, or the agent is configured never to write to the kernel map
-	// Outlived has one of three meanings. With Older, the kernel holds older content after concurrent writes. For an entry that
-	// was removed from the store only to save memory (see Dropped), the kernel still has the element. Otherwise, the entry is
-	// another host's pre-existing element, and the key pre-existed on this host, too.
-	Outlived bool
-	Older    []Content // what the kernel may hold instead of the entry
-}
-
-// Standing returns the Standing of e, the entry in slot.
-func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
-	if b.keys.is(slot, flagFailed) || b.options.SendOnly && b.keys.waits(slot) {
-		return Standing{Waiting: true}
-	}
-	if b.keys.is(slot, flagRetained) {
-		// The entry was dropped from the store to save memory, and its element must stay in the kernel map. With Waiting or Older
-		// set, an earlier release would delete the element.
-		return Standing{Outlived: true}
-	}
-	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
-		return Standing{Outlived: true, Older: []Content{*u.older}}
-	}
-	// An earlier release can read this Standing safely, because it ignores Outlived if Older is empty.
-	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)}
-}
-
 // restored is the state that the agent's earlier run has left. Once the first scan of the kernel map is over, Map.restored is
 // nil, and its methods return false.
 type restored struct {
@@ -154,6 +126,9 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if err != nil || !won {
 		return err
 	}
+	if !s.isPlain() {
+		m.keys.saved.noted.add(slot)
+	}
 	m.LRU.restored(slot, &e)
 	if Dropped(e) {
 		// The entry was dropped from the store to save memory, and its element stayed in the kernel map. The element's content
@@ -188,6 +163,7 @@ func (m *Map) Imported() {
 	m.restored, m.FirstRead.earlier = nil, nil
 	m.LRU.imported()
 	m.Conns.imported()
+	m.restateImported()
 }
 
 // Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.

@@ -43,7 +43,7 @@ func (m *Map) forgetFingerprints() {
 		m.keys.see(slot, 0)
 		if m.Values.steady != nil && m.keys.prior(slot)&presence != 0 {
 			m.restored.keys[slot] = Standing{Waiting: true}
-			m.keys.synced(slot)
+			m.keys.endWait(slot)
 		}
 	}
 }

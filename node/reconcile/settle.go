@@ -121,7 +121,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	}
 	m.Unsettled.remove(key, u)
 	if u.older != nil && known {
-		m.Backlog.restated = append(m.Backlog.restated, slot)
+		m.keys.saved.restate(slot)
 	}
 	u.findings.settled(v)
 	if u.touchedAgain {

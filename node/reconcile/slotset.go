@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"iter"
 	"math/bits"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -33,6 +34,19 @@ func (s slotSet) word(i int) uint64 {
 		return s[i]
 	}
 	return 0
+}
+
+// all yields the slots in ascending order.
+func (s slotSet) all() iter.Seq[crdt.Slot] {
+	return func(yield func(crdt.Slot) bool) {
+		for i, word := range s {
+			for ; word != 0; word &= word - 1 {
+				if !yield(crdt.Slot(64*i + bits.TrailingZeros64(word))) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func (s slotSet) len() (n int) {
