@@ -23,7 +23,7 @@ type LoadOptions struct {
 	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
 	DryRun   bool              // DryRun checks and counts, and writes nothing.
 	Progress func(WriteReport) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
-	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings, except for the warning about ignored counters.
+	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings, except for the warnings that 'mapgossip load --help' exempts.
 	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.

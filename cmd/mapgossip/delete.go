@@ -24,7 +24,7 @@ func runDelete(ctx context.Context, c *call) error {
 	t := c.types(c.flags.Arg(0))
 	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
 	if err == nil && c.Text("strict") == "true" {
-		err = t.checkKey(key, c.warnOrRefuse)
+		err = t.checkStrictKey(key)
 	}
 	if err != nil {
 		return err
@@ -36,18 +36,19 @@ func runDelete(ctx context.Context, c *call) error {
 	return showWrite(ctx, c, a, err)
 }
 
-// checkKey passes doubt what the agent would warn of when it deletes a key. The agent reports a key
-// that it cannot read. Call known first.
-func (t *types) checkKey(text string, doubt func(string) error) error {
+// checkStrictKey returns an error if --strict refuses the delete of a key. The agent gives the other
+// warnings, and reports a key that it cannot read. Call known first.
+func (t *types) checkStrictKey(text string) error {
 	if t.failed != nil {
 		return t.failed
 	}
 	declared, shape, by := t.declared(), t.shape(), cmp.Or(t.about.KeyLayout, &layout.Layout{})
 	if prefix, _ := declared.ReadPrefix(text, &shape); prefix != prefix.Masked() {
-		return doubt(fmt.Sprintf("key %q: the prefix has host bits", text))
+		return strictRefusal(fmt.Sprintf("key %q: the prefix has host bits", text))
 	}
-	if _, d, _ := declared.Append(nil, text, &shape, by); d != "" {
-		return doubt(fmt.Sprintf("key %q: %s", text, d))
+	_, d, _ := declared.Append(nil, text, &shape, by)
+	if d.RefusedByStrict() {
+		return strictRefusal(fmt.Sprintf("key %q: %s", text, d))
 	}
 	return nil
 }

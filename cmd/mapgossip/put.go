@@ -81,7 +81,7 @@ func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteRep
 
 // keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent
 // parses the text. It also gets each address as text, because it knows more doubts about addresses.
-func (t *types) keyForAgent(ctx context.Context, text string, doubt func(string) error) (string, error) {
+func (t *types) keyForAgent(ctx context.Context, text string, doubt func(string, keytext.Doubt) error) (string, error) {
 	if text = strings.TrimSpace(text); !t.known(ctx) {
 		return text, nil
 	}
@@ -91,7 +91,7 @@ func (t *types) keyForAgent(ctx context.Context, text string, doubt func(string)
 		return "", fmt.Errorf("map %s: key %q: %w", t.mapName, text, err)
 	}
 	if d != "" {
-		if err := doubt(fmt.Sprintf("key %q: %s", text, d)); err != nil {
+		if err := doubt(fmt.Sprintf("key %q", text), d); err != nil {
 			return "", err
 		}
 	}
@@ -107,17 +107,22 @@ func (c *call) warn(text string) {
 	fmt.Fprintln(c.stderr, "warning:", text)
 }
 
-// warnOrRefuse warns about doubtful input, or refuses it under --strict.
-func (c *call) warnOrRefuse(text string) error {
-	if c.Text("strict") == "true" {
-		return fmt.Errorf("%s; --strict refuses that; %w", text, node.ErrInput)
+// warnOrRefuse warns about doubtful input, unless --strict refuses that kind of input.
+func (c *call) warnOrRefuse(subject string, d keytext.Doubt) error {
+	text := fmt.Sprintf("%s: %s", subject, d)
+	if c.Text("strict") == "true" && d.RefusedByStrict() {
+		return strictRefusal(text)
 	}
 	c.warn(text)
 	return nil
 }
 
+func strictRefusal(warning string) error {
+	return fmt.Errorf("%s; --strict refuses that; %w", warning, node.ErrInput)
+}
+
 // valueForAgent is keyForAgent for a value. An empty text stays empty.
-func (t *types) valueForAgent(ctx context.Context, text string, doubt func(string) error) (string, error) {
+func (t *types) valueForAgent(ctx context.Context, text string, doubt func(string, keytext.Doubt) error) (string, error) {
 	if text == "" || !t.known(ctx) {
 		return text, nil
 	}
@@ -126,7 +131,7 @@ func (t *types) valueForAgent(ctx context.Context, text string, doubt func(strin
 		return "", fmt.Errorf("map %s: value %q: %w", t.mapName, text, err)
 	}
 	if d := keytext.OfDigits(text, value, &t.value); d != "" {
-		err = doubt(fmt.Sprintf("%s: %s", keytext.NameValue(text, len(value), &t.value), d))
+		err = doubt(keytext.NameValue(text, len(value), &t.value), d)
 	}
 	return fmt.Sprintf("%#x", value), err
 }

@@ -103,3 +103,53 @@ func TestStrictWrites(t *testing.T) {
 		}
 	}
 }
+
+// The command judges keys and values itself if only its user can read the map's types.
+func TestStrictWithLocalTypes(t *testing.T) {
+	var stderr strings.Builder
+	c := newCall("put", nil, io.Discard, &stderr)
+	if err := c.flags.Set("strict", "true"); err != nil {
+		t.Fatal(err)
+	}
+	u32 := layout.Layout{Kind: layout.Int, Bytes: 4}
+	local := &types{asked: true, key: u32, value: u32}
+	local.about.KeyBytes = 4
+	local.about.ValueBytes = 4
+
+	key, keyErr := local.keyForAgent(t.Context(), "0x901f0000", c.warnOrRefuse)
+	value, valueErr := local.valueForAgent(t.Context(), "0x901f0000", c.warnOrRefuse)
+	if key != "0x901f0000" || value != key || strings.Count(stderr.String(), "memory order") != 2 {
+		t.Errorf("key %s (%v), value %s (%v), warnings:\n%s", key, keyErr, value, valueErr, &stderr)
+	}
+	if err := errors.Join(keyErr, valueErr); err != nil {
+		t.Error(err)
+	}
+	_, err := local.keyForAgent(t.Context(), "192.0.2.1", c.warnOrRefuse)
+	if !errors.Is(err, node.ErrInput) {
+		t.Errorf("an address in a plain integer: got %v, want a refusal", err)
+	}
+}
+
+// portsNode is an agent whose map has 16-bit keys and values. It warns once in each delete.
+type portsNode struct{ doubtingNode }
+
+func (portsNode) Layouts(context.Context, string) (key, value layout.Layout, err error) {
+	u16 := layout.Layout{Kind: layout.Int, Bytes: 2}
+	return u16, u16, nil
+}
+
+func (n portsNode) Delete(_ context.Context, name, _ string) (node.WriteReport, error) {
+	n.writes.Add(1)
+	return node.WriteReport{Map: name, Warnings: "the digits are read in memory order"}, nil
+}
+
+// Release 0.6.0 has printed the port 8080 as 0x901f, and scripts pass that text with --strict.
+func TestStrictDeletesHexNumber(t *testing.T) {
+	s := fake.Well()
+	s.Maps[0].KeyBytes = 2
+	n := portsNode{doubtingNode{fake.Node{State: s}, new(atomic.Int32)}}
+	r := invoke(t, nil, "delete", "flows", "0x901f", "--strict", "--http", agentAt(t, newMux(n)))
+	if r.code != exitOK || n.writes.Load() != 1 || strings.Count(r.stderr, "memory order") != 1 {
+		t.Errorf("%d writes, want one write and one warning: %+v", n.writes.Load(), r)
+	}
+}

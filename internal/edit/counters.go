@@ -16,8 +16,7 @@ import (
 // them alone unless it has Options.Counters. In an array, an element whose only nonzero bytes are
 // counters has sums but no live entry.
 
-// These warnings name a number that a write ignores. Releases have ignored it under --strict, too,
-// so they are no reason for a refusal.
+// These warnings name a number that a write ignores. They pass --strict.
 const (
 	ignoredCounter keytext.Doubt = "a write ignores count fields: add --counters to set them"
 	ignoredWindow  keytext.Doubt = "a write ignores 'count since' fields, because each host's program starts its own windows"
@@ -74,7 +73,7 @@ func (l *list) noteIgnored(value []byte, line int) {
 	if l.format.hasWindows() {
 		why = ignoredWindow
 	}
-	l.ignored.add(why, line, func() string {
+	l.doubts.add(why, line, func() string {
 		return fmt.Sprintf("the number %d for the counter %s", c.Load(value), l.format.counterName(c))
 	})
 }

@@ -18,6 +18,9 @@ const (
 	doubtReplace  keytext.Doubt = "check whether the file is complete"
 )
 
+// linesAsKeys is the subject of the warning about a tool's output, whose text names the tool.
+const linesAsKeys = "each line is taken for a key"
+
 // doubts collects warnings about ambiguous input. It keeps the first case of each kind, and counts
 // the rest.
 type doubts []doubtCase
@@ -39,6 +42,27 @@ func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
 		return
 	}
 	*ds = append(*ds, doubtCase{doubt: d, subject: subject(), line: line})
+}
+
+// refusedByStrict reports whether --strict refuses a file with this warning. The list is closed,
+// because scripts depend on what release 0.7.0 has accepted: a new warning only warns. For the same
+// reason, input that has passed must not get a warning of this list.
+func (c doubtCase) refusedByStrict() bool {
+	switch c.doubt {
+	case doubtHostBits, doubtMember, doubtColumn, doubtReplace, doubtMixed, doubtCPUs, doubtPermanent,
+		doubtExpires, doubtGone, doubtRenamed, doubtHexWins, doubtTextWins, doubtShared:
+		return true
+	}
+	return c.doubt.RefusedByStrict() || c.subject == linesAsKeys
+}
+
+// strictFault returns why --strict refuses the input, or nil if all warnings pass.
+func (ds doubts) strictFault() error {
+	i := slices.IndexFunc(ds, doubtCase.refusedByStrict)
+	if i < 0 {
+		return nil
+	}
+	return fmt.Errorf("%w; --strict refuses that", ds[i].err())
 }
 
 func (c doubtCase) err() error {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -133,8 +132,8 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	if fault == nil && o.Replace {
 		fault = m.checkReplace(ctx, l, o.Force)
 	}
-	if fault == nil && o.Strict && len(l.doubts) > 0 {
-		fault = fmt.Errorf("%w; --strict refuses that", l.doubts[0].err())
+	if fault == nil && o.Strict {
+		fault = l.doubts.strictFault()
 	}
 	if ctx.Err() != nil {
 		return Report{}, context.Cause(ctx)
@@ -206,7 +205,7 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 		return Report{}, err
 	}
 	w := writer{Map: m, list: l, progress: o.Progress,
-		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: slices.Concat(l.doubts, l.ignored).String(), DryRun: o.DryRun, Partial: true}}
+		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: l.doubts.String(), DryRun: o.DryRun, Partial: true}}
 	var err error
 	if o.Replace {
 		if err = w.deleteUnlisted(ctx); err == nil {

@@ -141,7 +141,7 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 		return errExpanded
 	}
 	if tool := explainTool(head); tool != nil && column == "" { // Any line is a key where keys are strings.
-		l.doubts.add(keytext.Doubt(tool.Error()), 0, func() string { return "each line is taken for a key" })
+		l.doubts.add(keytext.Doubt(tool.Error()), 0, func() string { return linesAsKeys })
 	}
 	return l.checkSpellings()
 }

@@ -35,9 +35,9 @@ type list struct {
 	refused               bool // refused means that a line was bad, and the rest is read only for renewals.
 	otherFamily, excepted int
 	expanded              int // expanded counts the keys that prefixes stand for, beyond one for each line.
-	// realKeys counts the keys that were addresses or parsed without a warning. If the map declares
-	// what its keys are and none is real, the file is probably the wrong one, and --replace refuses
-	// it without --force.
+	// realKeys counts the keys that were addresses or would pass --strict. If the map declares what
+	// its keys are and none is real, the file is probably the wrong one, and --replace refuses it
+	// without --force.
 	realKeys  int
 	spellings spellings
 
@@ -46,8 +46,7 @@ type list struct {
 	doubts          doubts
 
 	counters     []schema.Counter
-	setsCounters bool   // setsCounters is Options.Counters.
-	ignored      doubts // ignored names the counters that the write leaves alone.
+	setsCounters bool // setsCounters is Options.Counters.
 
 	hostKey, shared []byte // These buffers are reused for each line.
 }
@@ -140,7 +139,8 @@ func (l *list) addOther(text string, value []byte, line int) error {
 	if err != nil {
 		return err
 	}
-	if l.hostKey = key; doubt == "" {
+	l.hostKey = key
+	if !doubt.RefusedByStrict() {
 		l.realKeys++
 	}
 	l.doubts.add(doubt, line, quoted("key", text))

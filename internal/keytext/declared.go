@@ -152,6 +152,12 @@ const (
 	doubtForm Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
 )
 
+// RefusedByStrict reports whether --strict refuses input that gets this warning. The list is closed,
+// because scripts depend on what release 0.7.0 has accepted: a new warning only warns.
+func (d Doubt) RefusedByStrict() bool {
+	return d == DoubtOrder || d == doubtForm || d == DoubtUntyped || d == doubtDigits
+}
+
 // OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a
 // plain 32-bit integer, and nothing declares their order. Otherwise it returns "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {

@@ -15,7 +15,8 @@ const (
 	// DoubtUntyped warns about a decimal key in a map without types.
 	DoubtUntyped Doubt = "the map has no types, so the number is stored in host byte order: declare a port by the map's option key, or write 0x and all bytes in hex"
 	doubtDigits  Doubt = "these digits are read as hex bytes, and not as a decimal number: write 0x before hex, and a number as its bytes with colons between them, or declare a port by the map's option key"
-	doubtHex     Doubt = "two hex digits for each byte are read in memory order, and not as a number: write the number in decimal, or the bytes with colons between them"
+	// doubtHex passes --strict, because release 0.6.0 has printed numbers in this form.
+	doubtHex Doubt = "two hex digits for each byte are read in memory order, and not as a number: write the number in decimal, or the bytes with colons between them"
 )
 
 // IsNumber reports whether a type is a single number.

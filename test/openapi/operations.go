@@ -154,7 +154,7 @@ func operations() map[string]operation {
 			query: []parameter{{"typed", boolean, "The body has Writes. Otherwise it is a list of keys, or a dump in hex."}, wait, counters,
 				{"value", text, "The value for the keys of a list, and for Writes without one."},
 				{"replace", boolean, "Delete the entries that the body lacks."}, {"force", boolean, "Let replace empty the map."},
-				{"dry_run", boolean, "Check and count, but write nothing."}, {"strict", boolean, "Refuse input that would get a warning."},
+				{"dry_run", boolean, "Check and count, but write nothing."}, {"strict", boolean, "Refuse doubtful input, as the help of the command load lists it. Other warnings pass."},
 				{"except", text, "Addresses and prefixes to cut out of a list, between commas."}, {"column", text, "The number or heading of the column that has the keys."},
 				{"progress", boolean, "Answer in lines: partial reports, and then the last report or an Error."}}},
 		"/v1/maps/{name}/scan": {id: "scanMap", summary: "Compare the kernel map with the store now.", answer: object(node.ScanReport{})},
