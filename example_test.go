@@ -46,6 +46,8 @@ func Example() {
 	for _, node := range []*mapgossip.Node{first, second} {
 		go func() { ended <- node.Run(running) }()
 	}
+	// ctx limits the wait, because the other hosts may be off. After the limit, a real loader
+	// logs the error, and attaches its program with what the map has.
 	if err := second.WaitReady(ctx); err != nil {
 		log.Fatal(err)
 	}

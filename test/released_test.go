@@ -377,7 +377,7 @@ func program(block string) string {
 	}
 	var b strings.Builder
 	b.WriteString("package main\n")
-	for _, path := range []string{"fmt", "log", module + "/api", module + "/node", "github.com/prometheus/client_golang/prometheus"} {
+	for _, path := range []string{"errors", "fmt", "log", "time", module + "/api", module + "/node", "github.com/prometheus/client_golang/prometheus"} {
 		if strings.Contains(block, filepath.Base(path)+".") {
 			fmt.Fprintf(&b, "import %q\n", path)
 		}

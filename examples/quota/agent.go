@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,22 +14,26 @@ import (
 // fitURL answers 200 once the agent has filled these maps with the cluster's entries.
 const fitURL = "http://127.0.0.1:7947/fitz?map=settings&map=rules&map=clients"
 
-// waitForAgent returns once the maps are filled. The agent may start before or after this process.
+// waitForAgent returns nil once the maps are filled. If ctx ends first, it returns the last reason
+// why they are not. The agent may start before or after this process.
 func waitForAgent(ctx context.Context) error {
-	var logged string
+	var reason error
 	for {
 		err := checkFilled(ctx)
 		if err == nil {
 			return nil
 		}
-		if err.Error() != logged {
-			logged = err.Error()
+		if ctx.Err() != nil {
+			return cmp.Or(reason, err) // An interrupted request says less than the previous answer.
+		}
+		if reason == nil || reason.Error() != err.Error() {
 			log.Printf("waiting for the agent: %v", err)
 		}
+		reason = err
 		select {
 		case <-time.After(250 * time.Millisecond):
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return reason
 		}
 	}
 }

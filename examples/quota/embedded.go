@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"golang.org/x/sync/errgroup"
@@ -10,8 +11,8 @@ import (
 )
 
 // runEmbedded does the agent's work in this process, until ctx ends or an operator runs
-// 'mapgossip leave'. It calls filled once, when the maps have the cluster's entries.
-func runEmbedded(ctx context.Context, configFile string, filled func() error) error {
+// 'mapgossip leave'. It calls start once, with the function that waits until the maps are filled.
+func runEmbedded(ctx context.Context, configFile string, start func(context.Context, waitFunc) error) error {
 	config, err := mapgossip.LoadConfig(configFile)
 	if err != nil {
 		return err
@@ -28,10 +29,11 @@ func runEmbedded(ctx context.Context, configFile string, filled func() error) er
 		return mapgossip.Serve(ctx, node, mapgossip.DefaultHTTP)
 	})
 	group.Go(func() error {
-		if node.WaitReady(ctx) != nil {
-			return nil // The Node has stopped, and Serve returns the reason.
+		err := start(ctx, node.WaitReady)
+		if ctx.Err() != nil || errors.Is(err, mapgossip.ErrStopped) {
+			return nil // The Node stops, and Serve returns the reason.
 		}
-		return filled()
+		return err
 	})
 	return group.Wait()
 }

@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -31,16 +32,17 @@ func main() {
 	device := flag.String("device", "", "attach to the network `interface` with this name (required)")
 	quota := flag.Int64("quota", -1, "set the cluster's default quota to so many `packets`; 0 is unlimited, and -1 keeps the quota")
 	embed := flag.String("embed", "", "share the maps from this process, with this configuration `file`")
+	limit := flag.Duration("wait", 30*time.Second, "wait at most this `duration` for the cluster's entries, and then attach with what the maps have")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *device, *quota, *embed); err != nil {
+	if err := run(ctx, *device, *quota, *embed, *limit); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, device string, quota int64, configFile string) error {
+func run(ctx context.Context, device string, quota int64, configFile string, limit time.Duration) error {
 	iface, err := net.InterfaceByName(device)
 	if err != nil {
 		return fmt.Errorf("-device %q: %w", device, err)
@@ -59,9 +61,13 @@ func run(ctx context.Context, device string, quota int64, configFile string) err
 	}
 	defer objs.Close()
 
-	// start must wait until the maps have the cluster's entries. These would overwrite a setting
-	// that was written earlier, and an empty map of rules would let blocked clients pass.
-	start := func() error {
+	// start first waits for the cluster's entries. These would overwrite a setting that was written
+	// earlier, and the program would judge clients without their rules and counters.
+	start := func(ctx context.Context, wait waitFunc) error {
+		err := waitAtMost(ctx, limit, wait)
+		if err != nil {
+			return err
+		}
 		if quota >= 0 {
 			if err := objs.Settings.Put(uint32(0), bpfSettings{Quota: uint64(quota)}); err != nil {
 				return fmt.Errorf("set the quota: %w", err)
@@ -77,10 +83,27 @@ func run(ctx context.Context, device string, quota int64, configFile string) err
 	if configFile != "" {
 		return runEmbedded(ctx, configFile, start)
 	}
-	if err := waitForAgent(ctx); err != nil {
-		return err
+	return start(ctx, waitForAgent)
+}
+
+// A waitFunc returns nil once the maps are filled. If ctx ends first, its error says why they are not.
+type waitFunc func(ctx context.Context) error
+
+// waitAtMost returns nil once the maps are filled, or the limit has passed. The other hosts may be
+// off, or the agent may be down, and without a program even blocked clients pass.
+func waitAtMost(ctx context.Context, limit time.Duration, wait waitFunc) error {
+	log.Printf("waiting up to %s for the cluster's entries", limit)
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err := wait(limited)
+	if ctx.Err() != nil {
+		return fmt.Errorf("stopped before attaching: %w", context.Cause(ctx))
 	}
-	return start()
+	if err != nil && limited.Err() != nil {
+		log.Printf("the maps are not filled after %s, so the program starts with what they have; check 'mapgossip status': %v", limit, err)
+		return nil
+	}
+	return err
 }
 
 // attach makes program the interface's XDP program. It replaces the program of an earlier start

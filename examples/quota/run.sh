@@ -14,7 +14,7 @@ mode=$3 hosts=(lb-1 lb-2 lb-3) client=203.0.113.7 pins=/sys/fs/bpf/quota
 
 # start HOST [FLAGS] starts the loader.
 start() {
-	local line="quota -device front${2:+ $2}"
+	local line="quota -device front -wait 5m${2:+ $2}"
 	[ "$mode" = agent ] || line+=" -embed /run/mapgossip.yaml"
 	echo "$1# $line"
 	rm -f "/run/$1-quota.log"

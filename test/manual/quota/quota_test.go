@@ -90,7 +90,7 @@ SEC("tc") int count(struct __sk_buff *skb)
 	return dir + "/guide.o"
 }
 
-// TestGuides runs scripts that check each step in the kernel maps of three hosts. The scripts mostly
+// TestGuides runs scripts that check each step in the kernel maps of their hosts. The scripts mostly
 // wait, so they run in parallel.
 func TestGuides(t *testing.T) {
 	need.Root(t)
@@ -102,10 +102,12 @@ func TestGuides(t *testing.T) {
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
 
 	for name, line := range map[string][]string{
-		"agent":    {"examples/quota/run.sh", agent, loader, "agent"},
-		"embedded": {"examples/quota/run.sh", agent, loader, "embedded"},
-		"program":  append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown)}, blocks(t, guide, "sh", 6)...),
-		"quotas":   {"test/manual/quota/testdata/quotas.sh", agent, loader, blocks(t, quotas, "yaml", 2)[0], blocks(t, quotas, "sh", 1)[0]},
+		"agent":          {"examples/quota/run.sh", agent, loader, "agent"},
+		"embedded":       {"examples/quota/run.sh", agent, loader, "embedded"},
+		"alone-agent":    {"test/manual/quota/testdata/alone.sh", agent, loader, "agent"},
+		"alone-embedded": {"test/manual/quota/testdata/alone.sh", agent, loader, "embedded"},
+		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown)}, blocks(t, guide, "sh", 6)...),
+		"quotas":         {"test/manual/quota/testdata/quotas.sh", agent, loader, blocks(t, quotas, "yaml", 2)[0], blocks(t, quotas, "sh", 1)[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

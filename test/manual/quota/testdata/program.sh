@@ -22,7 +22,11 @@ done
 on lb-1 "$5"
 for host in "${hosts[@]}"; do has "$host" rules '{"action": 1}'; done
 on lb-2 "$6" | grep '^203\.0\.113\.7 '
-on lb-3 "$7"
+on lb-3 "$7" >/run/fitz.log
+if grep 'not filled' /run/fitz.log; then exit 1; fi
+
+# The host lb-4 has no agent. Its wait ends, says so, and lets the loader continue.
+on lb-4 "${7/timeout 30/timeout 2}" | grep 'not filled'
 
 # The flag has declared the counter, so the hosts add their counts.
 # The program takes the client's address from the mark, which follows two members of the context.

@@ -20,7 +20,7 @@ for host in "${hosts[@]}"; do
 	ip link add "to-$host" up type veth peer name front netns "${host_pid[$host]}"
 	on "$host" "ip address add 203.0.113.1/24 dev front; ip link set front up
 		mapgossip agent --config /run/mapgossip.yaml >/run/$host.log 2>&1 &
-		timeout 5m quota -device front"
+		quota -device front -wait 5m"
 	for client in 203.0.113.{7,8}; do
 		ip route replace 203.0.113.1 dev "to-$host" src "$client"
 		for _ in {1..20}; do echo >/dev/udp/203.0.113.1/9; done
