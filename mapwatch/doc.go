@@ -136,9 +136,13 @@
 // only when the kernel has detached the hooks. Watch.Close waits at most two
 // seconds for that.
 //
-// HAZARD: if the first process of a PID namespace exits while another process in
-// it has hooks, Linux 6.1 can deadlock: zap_pid_ns_processes waits for that
-// process, whose detach waits in synchronize_rcu_tasks for the first one to exit.
+// HAZARD: many kernels before Linux 6.9 deadlock if a container ends while a
+// process in it detaches hooks. Where a dying process would do that, ModeAuto
+// scans, and ModeFexit and ModeFentry warn in Host.Log.
+//
+// HAZARD: on those kernels, Options.Pins protects a container only while the
+// hooks are pinned. The kernel can still deadlock if the container is killed
+// while a Watch starts or removes pins, or if the BPF file system ends with it.
 //
 // HAZARD: Change.Source says what the CPU was doing, not who wrote, and for an
 // interrupt PID and Comm name the interrupted process. Show these fields to

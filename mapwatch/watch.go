@@ -21,7 +21,8 @@ const (
 // Watch implements Kernel. This Host must have opened all maps, and no kernel
 // map may be listed twice. With ModeAuto, a host without trampolines is no
 // error: Reason then says why the Watch only scans, and Capture which maps it
-// leaves to the scan.
+// leaves to the scan. ModeAuto also scans in a container whose end could
+// deadlock the kernel.
 //
 // Several watches can run at the same time; each has its own ring and programs.
 // Close them before the Host. The first Watch warns in Log about pinned captures that nobody reads.

@@ -17,9 +17,9 @@
 //  5. That goroutine advances the watermark, Batch.Upto, once all earlier writes have finished and
 //     their records were read (watermark.go, with inflight.go or grace.go).
 //
-// Start reading in start.go. It chooses a mode, loads the programs (capture.go) and tests them
-// (selftest.go, silence.go), or takes over the programs that an earlier agent pinned (pins.go,
-// ledger.go).
+// Start reading in start.go. It chooses a mode that cannot deadlock the kernel (deadlock.go). It
+// loads the programs (capture.go) and tests them (selftest.go, silence.go), or takes over the
+// programs that an earlier agent pinned (pins.go, ledger.go).
 //
 // # Terms
 //

@@ -36,8 +36,8 @@ func (h *Host) warn(message string, attributes ...any) {
 
 // Watch attaches and tests hooks, and starts to capture changes of distinct maps. The options must
 // be valid and have their defaults filled in. With ModeScan, or if ModeAuto finds that no hooks
-// work, w is nil and whyScan says why the caller must scan. Errors include ErrInUse, ErrPermission
-// and ErrUnsupported.
+// work or that they can deadlock the kernel, w is nil and whyScan says why the caller must scan.
+// Errors include ErrInUse, ErrPermission and ErrUnsupported.
 func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan string, err error) {
 	var p *pins
 	if options.Pins != "" {
@@ -97,6 +97,9 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	if errors.Is(fexitErr, errNotPinned) {
 		return nil, "", fexitErr
 	}
+	if risk, risky := errors.AsType[deadlockRisk](fexitErr); risky {
+		return fallBackToScan(risk.Error(), p)
+	}
 	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects
 	// only fexit.
 	w, fentryErr := h.watchHooks(bpfmap.ModeFentry, shapes, p, options)
@@ -129,11 +132,18 @@ func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) 
 }
 
 // watchHooks starts a watch in one mode. A map type that cannot be hooked is an error, unless the
-// caller asked for ModeAuto.
+// caller asked for ModeAuto. Only ModeAuto refuses hooks that can deadlock the kernel.
 func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*Watch, error) {
 	plan, err := h.planCapture(mode, shapes, options.RingBytes, p != nil)
 	if err != nil {
 		return nil, err
+	}
+	err = checkDeadlock(plan.kernel, p != nil)
+	if err != nil && options.Mode == bpfmap.ModeAuto {
+		return nil, err
+	}
+	if risk, risky := errors.AsType[deadlockRisk](err); risky {
+		h.warn(risk.Error() + "; with --capture auto, the agent scans instead")
 	}
 	if err := sys.SetVariable(plan.spec, captureVarWakeBytes, wakeBytes(options.RingBytes, options.Poll)); err != nil {
 		return nil, err

@@ -1,0 +1,169 @@
+//go:build guest
+
+package capture_test
+
+import (
+	"bufio"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf/features"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/capture"
+	"github.com/mapgossip/mapgossip/test/need"
+)
+
+// These environment variables configure TestContainerVictim.
+const (
+	containerSteps = "MAPGOSSIP_TEST_CONTAINER_STEPS"
+	containerMode  = "MAPGOSSIP_TEST_CONTAINER_MODE"
+	containerPins  = "MAPGOSSIP_TEST_CONTAINER_PINS"
+)
+
+// Each step starts a process as the child of the previous process.
+const (
+	stepContainer = "C" // The process is PID 1 of a new container with its own /proc.
+	stepChild     = "c" // The process stays in its parent's container.
+)
+
+// victimCommand returns the command for the first of the steps.
+func victimCommand(steps string) *exec.Cmd {
+	victim := exec.Command(os.Args[0], "-test.run=^TestContainerVictim$")
+	victim.Env = append(os.Environ(), containerSteps+"="+steps)
+	victim.Stderr = os.Stderr
+	if strings.HasPrefix(steps, stepContainer) {
+		victim.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Unshareflags: unix.CLONE_NEWNS}
+	}
+	return victim
+}
+
+// TestContainerVictim starts the process of the next step. The last process watches a map, prints
+// its capture mode, and waits to be killed.
+func TestContainerVictim(t *testing.T) {
+	steps := os.Getenv(containerSteps)
+	if steps == "" {
+		return // only for TestKilledContainerEnds
+	}
+	if os.Getpid() == 1 {
+		must(t, unix.Mount("proc", "/proc", "proc", 0, ""))
+	}
+	if len(steps) > 1 {
+		next := victimCommand(steps[1:])
+		next.Stdout = os.Stdout
+		must(t, next.Run())
+		return
+	}
+	h := openTestHost(t)
+	h.Log = slog.New(slog.NewTextHandler(os.Stdout, nil))
+	_, opened := newTestMap(t, h, 4, 4, 4)
+	options := mapwatch.Options{Mode: mapwatch.Mode(os.Getenv(containerMode)), Pins: os.Getenv(containerPins)}
+	w := startTestWatch(t, h, options, opened)
+	fmt.Printf("victim: %s %s\n", w.Mode(), w.Reason())
+	if options.Mode != mapwatch.ModeAuto {
+		return // Killing the container could deadlock the kernel.
+	}
+	time.Sleep(2 * guestPatience)
+}
+
+// runVictim returns what the victim has printed, up to the line with its capture mode.
+func runVictim(t *testing.T, victim *exec.Cmd) string {
+	t.Helper()
+	out, err := victim.StdoutPipe()
+	must(t, err)
+	must(t, victim.Start())
+	var said string
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		said += lines.Text() + "\n"
+		if strings.HasPrefix(lines.Text(), "victim: ") {
+			go func() {
+				for lines.Scan() {
+				}
+			}()
+			return said
+		}
+	}
+	t.Fatalf("the victim ended with %v:\n%s", victim.Wait(), said)
+	return ""
+}
+
+// awaitVictim fails the test unless the victim ends. PID 1 ends only after all other processes of
+// its container.
+func awaitVictim(t *testing.T, victim *exec.Cmd) {
+	t.Helper()
+	ended := make(chan error, 1)
+	go func() { ended <- victim.Wait() }()
+	select {
+	case <-ended:
+	case <-time.After(guestPatience):
+		t.Fatal("the container has not ended: the kernel is deadlocked")
+	}
+}
+
+// detachCanDeadlock uses other evidence than the code under test: the kernel's symbols instead of
+// its BTF. The guest's /sys/fs/bpf is writable.
+func detachCanDeadlock(t *testing.T) bool {
+	t.Helper()
+	symbols, err := os.ReadFile("/proc/kallsyms")
+	must(t, err)
+	version, err := features.LinuxVersionCode()
+	must(t, err)
+	return strings.Contains(string(symbols), " tasks_rcu_exit_srcu\n") && version < capture.FileLinkSince
+}
+
+// TestKilledContainerEnds checks that ModeAuto scans exactly where hooks could deadlock the kernel,
+// as on Debian's Linux 6.1, and that SIGKILL ends each kind of container.
+func TestKilledContainerEnds(t *testing.T) {
+	need.Guest(t) // A failure leaves the kernel deadlocked.
+	canDeadlock := detachCanDeadlock(t)
+	for _, test := range []struct {
+		name, steps     string
+		pinned, exposed bool
+	}{
+		{name: "no container", steps: stepChild},
+		{name: "PID 1", steps: stepContainer},
+		{name: "child with pins", steps: stepContainer + stepChild, pinned: true},
+		{name: "child", steps: stepContainer + stepChild, exposed: true},
+		{name: "nested PID 1", steps: stepContainer + stepContainer, exposed: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			victim := victimCommand(test.steps)
+			victim.Env = append(victim.Env, containerMode+"="+string(mapwatch.ModeAuto))
+			if test.pinned {
+				victim.Env = append(victim.Env, containerPins+"="+need.BPFFS(t))
+			}
+			want := `^victim: fexit `
+			if test.exposed && canDeadlock {
+				want = `^victim: scan hooks can deadlock .*PID 1.*--capture-pins`
+			}
+			said := runVictim(t, victim)
+			if !regexp.MustCompile(want).MatchString(said) {
+				t.Errorf("the victim said %q, want %q", said, want)
+			}
+			must(t, victim.Process.Kill())
+			awaitVictim(t, victim)
+		})
+	}
+}
+
+func TestExplicitHooksWarnOfDeadlock(t *testing.T) {
+	need.Guest(t)
+	victim := victimCommand(stepContainer + stepChild)
+	victim.Env = append(victim.Env, containerMode+"="+string(mapwatch.ModeFexit))
+	said := runVictim(t, victim)
+	awaitVictim(t, victim)
+	if !strings.Contains(said, "victim: fexit ") {
+		t.Errorf("the victim has no hooks: %s", said)
+	}
+	warned := strings.Contains(said, `level=WARN msg="hooks can deadlock`)
+	if want := detachCanDeadlock(t); warned != want {
+		t.Errorf("warned: %v, want %v: %s", warned, want, said)
+	}
+}
