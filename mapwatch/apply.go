@@ -215,5 +215,5 @@ func verbOf(op Op) string {
 	if op.Delete {
 		return "delete from"
 	}
-	return "update"
+	return verbUpdate
 }

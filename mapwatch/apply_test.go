@@ -5,9 +5,11 @@ package mapwatch_test
 import (
 	"errors"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -140,6 +142,39 @@ func TestApplyWhereMemoryIsShort(t *testing.T) {
 	for i, op := range ops {
 		if errors.Is(op.Err, mapwatch.ErrBusy) != (i%2 == 0) {
 			t.Errorf("op %d: %v", i, op.Err)
+		}
+	}
+}
+
+// TestApplyNamesMemoryLimit checks the advice for ENOMEM. Only a map that allocates its elements
+// one by one runs into the memory limit of its creator, which no retry lifts.
+func TestApplyNamesMemoryLimit(t *testing.T) {
+	for flags, preallocated := range map[uint32]bool{0: true, unix.BPF_F_NO_PREALLOC: false} {
+		pin := filepath.Join(need.BPFFS(t), "map")
+		created, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 4, MaxEntries: 16, Flags: flags})
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = errors.Join(created.Pin(pin), created.Close())
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, err := openHost(t).Open(pin)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		mapwatch.RefuseWrites(m, func([]byte) error { return unix.ENOMEM })
+		ops := tenUpdates()
+		m.Apply(ops)
+		refusal := ops[0].Err
+		if !errors.Is(refusal, mapwatch.ErrBusy) {
+			t.Fatalf("flags %d: got %v, want ErrBusy, after which the agent retries", flags, refusal)
+		}
+		namesLimit := strings.Contains(refusal.Error(), "memory limit of the loader's cgroup")
+		advisesRetry := strings.Contains(refusal.Error(), "try again")
+		if namesLimit == preallocated || advisesRetry != preallocated {
+			t.Errorf("flags %d: %v", flags, refusal)
 		}
 	}
 }

@@ -17,6 +17,9 @@ import (
 // errNotSupp is ENOTSUPP, an internal error of the kernel that bpf(2) returns.
 const errNotSupp = unix.Errno(524)
 
+// verbUpdate is the verb of explain for a write that can insert an element.
+const verbUpdate = "update"
+
 // explain turns the answer of bpf(2) to an operation on m into a sentence that
 // wraps a sentinel. Hold m.mu.
 func (m *hostMap) explain(verb string, err error) error {
@@ -34,12 +37,18 @@ func (m *hostMap) explain(verb string, err error) error {
 		return fmt.Errorf("%s map %s: %w: others change it faster than it can be read; try again", verb, s.Target, ErrBusy)
 	case transient(err):
 		return fmt.Errorf("%s map %s: %w: other writers hold the bucket (%w); try again", verb, s.Target, ErrBusy, err)
+	case errors.Is(err, unix.ENOMEM) && verb == verbUpdate && m.allocatesOnInsert():
+		return fmt.Errorf("%s map %s: %w: the kernel has no memory for the element (%w); raise the memory limit of the loader's cgroup, which created the map and is charged for its elements", verb, s.Target, ErrBusy, err)
 	case errors.Is(err, unix.ENOMEM):
 		return fmt.Errorf("%s map %s: %w: the kernel has no memory for the element at the moment (%w); try again", verb, s.Target, ErrBusy, err)
 	default:
 		return fmt.Errorf("%s map %s: %w", verb, s.Target, err)
 	}
 }
+
+// allocatesOnInsert reports whether the kernel allocates each new element, as in every trie. Since
+// Linux 5.11, it charges the cgroup that created the map, whoever writes.
+func (m *hostMap) allocatesOnInsert() bool { return m.m.Flags()&unix.BPF_F_NO_PREALLOC != 0 }
 
 func (m *hostMap) explainPermission(verb string) error {
 	s := m.shape
