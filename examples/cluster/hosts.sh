@@ -10,20 +10,23 @@ if [ -z "${IN_NAMESPACES:-}" ]; then
 		exit 2
 	fi
 	# The empty environment keeps the caller's proxies and MAPGOSSIP_ settings from the hosts.
+	# If unshare dies, as by a closed terminal, SIGTERM lets the script end its processes first.
 	exec env -i IN_NAMESPACES=1 PATH="/run/bin:$PATH:/usr/sbin:/sbin" \
-		unshare --net --pid --mount-proc --kill-child bash "$0" "$@" 3<"$1"
+		unshare --net --pid --mount-proc --kill-child=TERM bash "$0" "$@" 3<"$1"
 fi
+
+# end_processes ends all other processes of this PID namespace. Some kernels can deadlock if the
+# namespace ends while an agent attaches or detaches hooks.
+end_processes() { while [ $$ = 1 ] && kill -KILL -1; do sleep 0.1; done 2>/dev/null; }
+
+# The first process of a PID namespace ignores signals without a handler.
+trap 'trap - EXIT; end_processes; exit 130' HUP INT TERM
+
 mount -n -t tmpfs tmpfs /run
 mkdir /run/bin /run/mapgossip
 cat <&3 >/run/bin/mapgossip
 chmod +x /run/bin/mapgossip
 ip link add switch up type bridge
-
-# end_processes ends all other processes of this PID namespace. If agents with hooks end only with
-# their namespace, Linux 6.1 can hang while it detaches the hooks.
-end_processes() { while [ $$ = 1 ] && kill -KILL -1; do sleep 0.1; done 2>/dev/null; }
-
-trap 'trap - EXIT; end_processes; exit 130' INT TERM # The first process of a PID namespace ignores signals without a handler.
 trap '[ $? = 0 ] || tail -v -n 20 /run/*.log >&2; end_processes' EXIT
 
 declare -A host_pid
