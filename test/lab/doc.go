@@ -45,7 +45,8 @@
 // # Environment
 //
 // MAPGOSSIP_LAB=guests or native overrides Config.Mode. Without either, hosts
-// are native if [NativeTrampolines] finds no obstacle, and guests otherwise.
+// are native if neither [NativeDeadlock] nor [NativeTrampolines] finds an
+// obstacle, and guests otherwise.
 // MAPGOSSIP_LABINIT names a labinit program to use instead of building one, for
 // machines without Go.
 //

@@ -334,9 +334,12 @@ func TestNativeInGuest(t *testing.T) {
 	}
 }
 
-// TestChoice: Auto is native exactly if trampolines are allowed.
+// TestChoice: Auto is native exactly if trampolines are allowed and safe.
 func TestChoice(t *testing.T) {
-	obstacle := lab.NativeTrampolines()
+	obstacle := lab.NativeDeadlock()
+	if obstacle == nil {
+		obstacle = lab.NativeTrampolines()
+	}
 	t.Logf("trampolines on this machine: %v", obstacle)
 	if os.Getenv(inGuest) != "" && obstacle != nil {
 		t.Errorf("a guest should allow them: %v", obstacle)

@@ -1,12 +1,15 @@
 package lab
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -51,10 +54,40 @@ func tryTrampoline(kind ebpf.AttachType) error {
 	return l.Close()
 }
 
+// NativeDeadlock returns an error if this machine's kernel can deadlock when a native host stops,
+// or if it cannot tell. Such a host is a PID namespace, and its processes may have hooks
+// (docs/kernels.md).
+func NativeDeadlock() error {
+	symbols, err := os.Open("/proc/kallsyms")
+	if err != nil {
+		return fmt.Errorf("find out whether hooks can deadlock this kernel: %w", err)
+	}
+	defer symbols.Close()
+	if hasExitLock(symbols) {
+		return errors.New("this kernel can deadlock when a PID namespace with hooks ends")
+	}
+	return nil
+}
+
+// hasExitLock searches a list like /proc/kallsyms for the lock that causes the deadlock.
+func hasExitLock(symbols io.Reader) bool {
+	lines := bufio.NewScanner(symbols)
+	for lines.Scan() {
+		if strings.HasSuffix(lines.Text(), " tasks_rcu_exit_srcu") {
+			return true
+		}
+	}
+	return false
+}
+
 // choose chooses the mode, and checks that this machine supports it.
 func choose(c Config) (Mode, error) {
 	switch c.Mode {
 	case Native:
+		risk := NativeDeadlock()
+		if risk != nil {
+			fmt.Fprintf(c.Progress, "warning: %v; agents in native hosts must not insist on hooks\n", risk)
+		}
 		return Native, nativePossible()
 	case Guests:
 		return Guests, guestsPossible(c)
@@ -64,6 +97,9 @@ func choose(c Config) (Mode, error) {
 		return Guests, guestsPossible(c)
 	}
 	native := nativePossible()
+	if native == nil {
+		native = NativeDeadlock()
+	}
 	if native == nil {
 		native = NativeTrampolines()
 	}
