@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf/features"
+	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -122,6 +123,8 @@ func detachCanDeadlock(t *testing.T) bool {
 // as on Debian's Linux 6.1, and that SIGKILL ends each kind of container.
 func TestKilledContainerEnds(t *testing.T) {
 	need.Guest(t) // A failure leaves the kernel deadlocked.
+
+	must(t, rlimit.RemoveMemlock()) // Before Linux 5.11, need.BPFFS fails without it.
 	canDeadlock := detachCanDeadlock(t)
 	for _, test := range []struct {
 		name, steps     string
