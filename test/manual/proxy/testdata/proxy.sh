@@ -10,7 +10,7 @@ printf '#include <linux/bpf.h>\n#include <bpf/bpf_helpers.h>\n%s\nSEC("xdp") int
 	clang -O2 -g -target bpf -I "/usr/include/$(uname -m)-linux-gnu" -x c -c - -o /run/rules.o
 echo "$settings" >/run/agent.yaml
 on lb-1 "bpftool prog load /run/rules.o /sys/fs/bpf/pass pinmaps /sys/fs/bpf
-	mapgossip agent --config /run/agent.yaml --bind 192.0.2.1 --map /sys/fs/bpf/rules,key=ipv4 &" >/run/agent.log 2>&1
+	mapgossip agent --config /run/agent.yaml --bind 192.0.2.1 &" >/run/agent.log 2>&1
 on lb-1 "mapgossip status --wait 5m" >/run/status.log
 
 # The host gets the machine's nginx.conf, but none of its sites.
