@@ -27,8 +27,8 @@ func (r *typeReader) layouts(m *ebpf.Map, info mapInfo) (key, value layout.Layou
 
 // FileLayouts returns the types of a map's key and value from an object file that declares the
 // map (ELF, compiled with -g). Unlike Map.Layouts, it needs no privilege. name is the map's
-// name in the kernel: the first NameBytes of the one in the file. A type that the file does not
-// have gives a zero Layout.
+// name in the kernel: the first NameBytes of the one in the file, or a data section's name after
+// any prefix. A type that the file does not have gives a zero Layout.
 func FileLayouts(file, name string) (key, value layout.Layout, err error) {
 	spec, err := ebpf.LoadCollectionSpec(file)
 	if err != nil {
@@ -44,11 +44,15 @@ func FileLayouts(file, name string) (key, value layout.Layout, err error) {
 		}
 		found = m
 	}
+	if dot := strings.LastIndexByte(name, '.'); found == nil && dot > 0 {
+		found = spec.Maps[name[dot:]] // libbpf puts the object's name before .bss, .data and .rodata.
+	}
 	if found == nil {
 		return key, value, fmt.Errorf("read types from %s: it has no map %s, but %s", file, name, strings.Join(slices.Sorted(maps.Keys(spec.Maps)), ", "))
 	}
 	convert := func(t btf.Type) layout.Layout {
-		if t == nil {
+		_, isVoid := t.(*btf.Void) // A data section has no key type.
+		if t == nil || isVoid {
 			return layout.Layout{}
 		}
 		return (&layoutBuilder{left: mostLayouts}).convert(t)
@@ -123,10 +127,7 @@ func (b *layoutBuilder) convert(t btf.Type) layout.Layout {
 	case *btf.Union:
 		b.fields(&l, layout.Union, t.Name, t.Members)
 	case *btf.Datasec:
-		l.Kind = layout.Struct
-		for _, v := range t.Vars {
-			b.field(&l, layout.Field{Name: v.Type.TypeName(), Offset: int(v.Offset) * 8}, v.Type)
-		}
+		b.variables(&l, t)
 	case *btf.Array:
 		element := b.convert(t.Type)
 		if element.Bytes > 0 && element.Bytes*int(t.Nelems) == size {
@@ -161,6 +162,22 @@ func (b *layoutBuilder) fields(l *layout.Layout, kind, name string, members []bt
 	l.Kind = kind
 	for _, m := range members {
 		b.field(l, layout.Field{Name: m.Name, Offset: int(m.Offset), Bits: int(m.BitfieldSize)}, m.Type)
+	}
+}
+
+// variables makes the global variables of a data section the members of l. Static variables of
+// linked files can share a name, which identifies none of them, so their bytes stay unnamed.
+func (b *layoutBuilder) variables(l *layout.Layout, section *btf.Datasec) {
+	l.Kind = layout.Struct
+	named := make(map[string]int)
+	for _, v := range section.Vars {
+		named[v.Type.TypeName()]++
+	}
+	for _, v := range section.Vars {
+		variable, is := v.Type.(*btf.Var)
+		if is && named[variable.Name] == 1 {
+			b.field(l, layout.Field{Name: variable.Name, Offset: int(v.Offset) * 8}, variable.Type)
+		}
 	}
 }
 
@@ -240,7 +257,7 @@ func nameOfType(t btf.Type) string {
 }
 
 // unqualified returns t without const and similar qualifiers, but with
-// typedefs. For a variable it returns the variable's type.
+// typedefs.
 func unqualified(t btf.Type) btf.Type {
 	for {
 		switch under := t.(type) {
@@ -251,8 +268,6 @@ func unqualified(t btf.Type) btf.Type {
 		case *btf.Restrict:
 			t = under.Type
 		case *btf.TypeTag:
-			t = under.Type
-		case *btf.Var:
 			t = under.Type
 		default:
 			return t

@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 
@@ -104,5 +105,58 @@ func TestFileLayouts(t *testing.T) {
 	}
 	if _, _, err := FileLayouts("layout_btf_test.go", "flows"); err == nil {
 		t.Error("Go source was read as an object file")
+	}
+}
+
+// TestLayoutOfGlobals checks that the variables of a data section are the members of its value.
+func TestLayoutOfGlobals(t *testing.T) {
+	u8 := &btf.Int{Name: "unsigned char", Size: 1}
+	pair := &btf.Struct{Name: "pair", Size: 2, Members: []btf.Member{{Name: "a", Type: u8}, {Name: "b", Type: u8, Offset: 8}}}
+	section := &btf.Datasec{Name: ".bss"}
+	for _, v := range []*btf.Var{
+		{Name: "packets", Type: &btf.Volatile{Type: u8}},
+		{Name: "pairs", Type: &btf.Array{Type: pair, Index: u8, Nelems: 2}},
+		{Name: "run.last", Type: pair},
+		{Name: "run.last.1", Type: u8},
+		{Name: "twice", Type: u8},
+		{Name: "twice", Type: u8},
+	} {
+		size, _ := btf.Sizeof(v.Type)
+		section.Vars = append(section.Vars, btf.VarSecinfo{Type: v, Offset: section.Size, Size: uint32(size)})
+		section.Size += uint32(size)
+	}
+	l := convertAlone(section)
+	for path, want := range map[string]int{"packets": 0, "pairs[1].b": 4, "run.last": 5, "run.last.b": 6, "run.last.1": 7} {
+		if p, err := l.Find(path); err != nil || p.Offset != 8*want {
+			t.Errorf("%s is at bit %d, want byte %d: %v", path, p.Offset, want, err)
+		}
+	}
+	if _, err := l.Find("twice"); err == nil {
+		t.Error("a name that two variables have selects one of them")
+	}
+
+	value := []byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
+	const text = "{packets: 1, pairs: [{a: 2, b: 3}, {a: 4, b: 5}], run.last: {a: 6, b: 7}, run.last.1: 8, (padding): 0000000000000000090a}"
+	if got := l.Format(value); got != text {
+		t.Errorf("shown as\n%s, want\n%s", got, text)
+	}
+	const released = "{(padding): 0102030405060708090a}" // Release 0.7.0 printed and took this form.
+	for input, want := range map[string][]byte{text: value, released: value, "run.last.b=7": {6: 7, 9: 0}} {
+		if got, err := l.Parse(input); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s is read as %x: %v", input, got, err)
+		}
+	}
+	if got, _, err := layout.ParseJSON(&l, []byte(`{"(padding)": "0102030405060708090a"}`)); err != nil || !bytes.Equal(got, value) {
+		t.Errorf("the JSON of release 0.7.0 is read as %x: %v", got, err)
+	}
+}
+
+// TestFileLayoutsOfGlobals finds a data section by the names that loaders give to its map.
+func TestFileLayoutsOfGlobals(t *testing.T) {
+	for _, name := range []string{".bss", "capture.bss"} {
+		key, value, err := FileLayouts("internal/capture/capture_bpfel.o", name)
+		if err != nil || key.Known() || value.Type != ".bss" || len(value.Fields) == 0 {
+			t.Errorf("%s: key %+v, value %q with %d members, %v", name, key, value.Type, len(value.Fields), err)
+		}
 	}
 }

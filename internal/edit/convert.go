@@ -50,6 +50,11 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 	if fits && printed == text {
 		return p, nil
 	}
+	// Releases up to 0.7.0 printed global variables as padding. Such a text only repeats the hex.
+	unnamed := layout.Layout{Kind: layout.Struct, Bytes: size}
+	if fits && unnamed.Format(p.Host) == text {
+		return p, nil
+	}
 	c, err := layout.Convert(*by, text)
 	warn := func(d keytext.Doubt) {
 		l.doubts.add(d, line, func() string {

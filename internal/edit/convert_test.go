@@ -107,3 +107,13 @@ func FuzzDumpTexts(f *testing.F) {
 		}
 	})
 }
+
+// TestDumpOfUnnamedGlobals loads a dump of release 0.7.0, which printed global variables as padding.
+func TestDumpOfUnnamedGlobals(t *testing.T) {
+	globals := structOf("packets:2 limit:2")
+	globals.Type = ".bss"
+	got := parsed(t, typedFormat(u16, globals), dumpLine("0000", "0", "01002c01", "{(padding): 01002c01}"), "")
+	if entries, warning, _ := strings.Cut(got, "\n"); !strings.HasPrefix(entries, "0000=01002c01 ") || warning != "" {
+		t.Errorf("got %s and the warning %q", entries, warning)
+	}
+}

@@ -32,11 +32,9 @@ func (l Layout) Find(path string) (Part, error) {
 			rest = after
 			continue
 		}
-		name := strings.TrimPrefix(rest, ".")
-		if end := strings.IndexAny(name, ".["); end >= 0 {
-			name = name[:end]
-		}
-		rest = strings.TrimPrefix(rest, ".")[len(name):]
+		rest = strings.TrimPrefix(rest, ".")
+		name := p.Layout.firstName(rest)
+		rest = rest[len(name):]
 		m, found := p.Layout.member(name)
 		if !found {
 			names := p.Layout.fieldNames()
@@ -48,6 +46,22 @@ func (l Layout) Find(path string) (Part, error) {
 		p = Part{Offset: p.Offset + m.offset, Bits: m.bits, Layout: *m.layout}
 	}
 	return p, nil
+}
+
+// firstName returns the name with which a path begins. A static variable of a function has dots in
+// its own name, such as FUNCTION.VARIABLE, so the longest name of a member wins.
+func (l *Layout) firstName(path string) string {
+	path, _, _ = strings.Cut(path, "[")
+	for {
+		dot := strings.LastIndexByte(path, '.')
+		if dot < 0 {
+			return path
+		}
+		if _, found := l.member(path); found {
+			return path
+		}
+		path = path[:dot]
+	}
 }
 
 // member returns the field of that name.

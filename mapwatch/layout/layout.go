@@ -17,6 +17,7 @@ import (
 	"encoding/binary"
 	"reflect"
 	"slices"
+	"strings"
 )
 
 // Layout is a type in the form that Format and Parse need. The zero Layout
@@ -65,6 +66,10 @@ type Name struct {
 func (l Layout) Known() bool { return l.Kind != "" }
 
 func (l *Layout) isAggregate() bool { return l.Kind == Struct || l.Kind == Union }
+
+// isSection reports whether the type is a data section, such as .bss, whose members are global
+// variables.
+func (l *Layout) isSection() bool { return l.Kind == Struct && strings.HasPrefix(l.Type, ".") }
 
 // isLittleEndian reports whether this host is little endian.
 func isLittleEndian() bool { return binary.NativeEndian.Uint16([]byte{1, 0}) == 1 }

@@ -280,14 +280,15 @@ var errNoField = errors.New("there is no such field")
 
 // member parses the value of the field that path names.
 func (p *parser) member(l *Layout, s span, path string) error {
-	name, below, nested := strings.Cut(path, ".")
 	if path == padding {
 		return p.padding(l, s)
 	}
+	name := l.firstName(path)
+	below, nested := strings.CutPrefix(path[len(name):], ".")
+	if !nested {
+		name = path
+	}
 	for _, m := range l.appendMembers(nil, 0, false) {
-		if m.name == path { // static variables of functions have a dot in their name
-			name, nested = path, false
-		}
 		switch {
 		case m.name != name || !m.within(s.bytes):
 			continue
@@ -315,7 +316,13 @@ func (p *parser) padding(l *Layout, s span) error {
 			m.clear(left)
 		}
 	}
-	if string(left) != string(b) {
+	inFields := string(left) != string(b)
+	// Releases up to 0.7.0 knew no global variables, so they printed and took a whole data section
+	// as padding. Format prints no padding of zeros.
+	if l.isSection() && (inFields || isZero(b)) {
+		return s.put(b)
+	}
+	if inFields {
 		return errors.New("these are bits of fields")
 	}
 	for i := range b {
