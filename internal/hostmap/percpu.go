@@ -77,6 +77,9 @@ func (m *Translated) contents(own, element []byte) []reconcile.Content {
 		}
 	}
 	if len(different) == 1 {
+		if different[0].Present {
+			m.addOtherCPUs(different[0].Value, element)
+		}
 		return different
 	}
 	cpus := make([]reconcile.Content, len(v.of))

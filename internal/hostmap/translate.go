@@ -29,6 +29,7 @@ type Translated struct {
 	subset       *Subset // nil: all elements are shared
 	profiled     profiled
 	keepsLater   bool // Apply preserves later times, which show that a program uses the element.
+	sumsCPUs     bool // Reads return the sums of all CPUs' local and count fields, see addOtherCPUs.
 	// noInPlace is why the agent cannot overwrite an element and leave its local and count fields untouched. It is nil if the
 	// agent can, or if there are no such fields.
 	noInPlace error
@@ -93,6 +94,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		return nil, err
 	}
 	t.profiled = newProfiled(c)
+	t.sumsCPUs = shape.CPUs > 1 && c.Refresh > 0 && c.Expire > 0 && !t.schema.Value.HasKind(schema.Time)
 	if first != nil {
 		t.tables = first.tables
 	} else if t.tables, err = o.readTables(t.schema); err != nil {
@@ -159,6 +161,8 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	}
 	value := &m.schema.Value
 	r.Values.IsBlank = value.IsBlank
+	r.Values.IsPristine = func(element, entry []byte) bool { return schema.IsPristine(value, element, entry) }
+	r.Values.AppendKept = func(dst, v []byte) []byte { return schema.AppendKept(value, dst, v) }
 	if r.Conns.Deadlines.Of = nil; schema.HasDeadline(value) {
 		r.Conns.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
 	}
@@ -265,6 +269,21 @@ func (m *Translated) absent(value []byte) bool {
 	return !slices.ContainsFunc(normal, func(b byte) bool { return b != 0 })
 }
 
+// isVacant reports whether an array element, in host form, is vacant on every CPU (see schema.IsVacant). Writing such an element
+// is what an insert is in other maps.
+func (m *Translated) isVacant(element []byte) bool {
+	if element == nil { // A lookup finds no element of zeros.
+		return true
+	}
+	shape := m.Map.Shape()
+	for cpu := range max(shape.CPUs, 1) {
+		if !schema.IsVacant(&m.schema.Value, shape.Slot(element, cpu)) {
+			return false
+		}
+	}
+	return true
+}
+
 // Lookup implements mapwatch.Map. If CPUs have different values, it returns one of these.
 func (m *Translated) Lookup(key []byte) ([]byte, error) {
 	cpus, err := m.Contents(key)
@@ -308,6 +327,18 @@ func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n in
 	return err
 }
 
+// addOtherCPUs adds the local and count fields of an element's other CPUs to shared, the shared form of its first CPU's value.
+// Without a time field only those fields show a use, and the element must not expire while packets use it on any CPU.
+func (m *Translated) addOtherCPUs(shared, element []byte) {
+	if !m.sumsCPUs {
+		return
+	}
+	shape := m.Map.Shape()
+	for cpu := 1; cpu < shape.CPUs; cpu++ {
+		schema.AddKept(&m.schema.Value, shared, shape.Slot(element, cpu))
+	}
+}
+
 // sharedChunk is a reusable buffer of elements in shared form.
 type sharedChunk struct {
 	keys, values []byte
@@ -320,12 +351,12 @@ type sharedChunk struct {
 func (s *sharedChunk) translate(m *Translated, c scan.Chunk) {
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
-		key, value := c.Key(i), c.Value(i)
-		if m.subset != nil && m.isPrivate(key, value, m.Host()) {
+		key, element := c.Key(i), c.Value(i)
+		if m.subset != nil && m.isPrivate(key, element, m.Host()) {
 			s.private++
 			continue
 		}
-		s.variants.read(m, value)
+		s.variants.read(m, element)
 		for _, value := range s.variants.values {
 			longer, known := m.AppendSharedKey(s.keys, key)
 			if !known {
@@ -337,6 +368,9 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk) {
 				s.values = s.values[:at]
 				break
 			}
+			if len(s.variants.values) == 1 {
+				m.addOtherCPUs(s.values[at:], element)
+			}
 			s.keys = longer
 			s.count++
 		}
@@ -347,7 +381,8 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk) {
 // any time that is later than the entry's. If a time is kept, Op.Value is set to the resulting value.
 //
 // HAZARD: which fields are local can depend on the rest of the value (schema.Field.When), so Apply reads the element first. If a
-// program changes the deciding bytes between the read and the write, the element keeps the wrong bytes.
+// program changes the deciding bytes between the read and the write, the element keeps the wrong bytes. Likewise, if a program
+// makes the first write to an array element in that instant, the entry's initial fields (schema.Field.Initial) win.
 func (m *Translated) Apply(ops []mapwatch.Op) {
 	host, shape := m.Host(), m.Map.Shape()
 	keepsLocal, depends := m.schema.Value.Keeps(), m.schema.Value.LocalDepends()
@@ -363,7 +398,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	if m.overwrites != nil {
 		now = m.now()
 	}
-	reads := func(op mapwatch.Op) bool { return m.subset != nil || !op.Delete && (depends || m.keepsLater) }
+	mayFill := shape.IsArray() && schema.HasInitial(&m.schema.Value)
+	updatesRead := depends || m.keepsLater || mayFill
+	reads := func(op mapwatch.Op) bool { return m.subset != nil || !op.Delete && updatesRead }
 	var elements [][]byte // the existing elements for ops[first:]; earlier ops, such as leading deletes, need no read
 	first := slices.IndexFunc(ops, reads)
 	if first >= 0 {
@@ -389,7 +426,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
 		if elements != nil && i >= first {
 			element = elements[i-first]
-		} else if m.subset != nil || rowless || !write.Delete && (depends || m.keepsLater) {
+		} else if m.subset != nil || rowless || !write.Delete && updatesRead {
 			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
 				continue
 			}
@@ -412,6 +449,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			if keepsLocal {
 				write.Keep = take(shape.ElementBytes())
 			}
+			fills := mayFill && !op.Delete && m.isVacant(element)
 			for cpu := range max(shape.CPUs, 1) {
 				var present []byte
 				if element != nil {
@@ -427,6 +465,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				}
 				if keepsLocal {
 					keep = m.schema.Value.Keep(keep[:0], entry, present)
+					if fills {
+						schema.UnmarkInitial(&m.schema.Value, keep, entry)
+					}
 					copy(shape.Slot(write.Keep, cpu), keep)
 				}
 			}

@@ -41,7 +41,7 @@ func (cs *Conns) attach(m *Map) {
 	o, store, keys, values := &m.options, m.Store, &m.keys, &m.Values
 	cs.m, cs.Preexisting, cs.Stale, cs.Deadlines = m, Preexisting{m: m}, Stale{m: m}, Deadlines{m: m}
 	cs.Activity = Activity{options: o, values: values}
-	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity}
+	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity, member: m.member}
 	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, preexisting: &cs.Preexisting, member: m.member}
 	cs.ImpliedExpiry = ImpliedExpiry{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, preexisting: &cs.Preexisting, stamps: &m.Stamps, rechecks: &m.Rechecks, out: &m.out, array: m.array}
 	cs.LastLookups = LastLookups{options: o, store: store, keys: keys, values: values, capacity: &m.Capacity, unsettled: &m.Unsettled, backlog: &m.Backlog, uses: &cs.Uses, links: &cs.links}

@@ -26,6 +26,7 @@ type Uses struct {
 	values   *Values
 	keys     *keyTable
 	activity *Activity
+	member   string // this member's ID
 
 	// Every use of a parent between the boot times firstWatermark and watermark was reported to the
 	// parent's dependents (Conns.Keep). Both are 0 until the first SetWatermark.
@@ -50,7 +51,8 @@ type useTime uint8
 const (
 	usedHere        useTime = iota // when a program of this host last used the element or a parent of it
 	parentUsedAt                   // when a program of any host last used a parent of the element
-	sameSince                      // in a map without time fields: since when scans have found the element unchanged
+	sameSince                      // in a map without time fields: the latest time at which a program may have used the element
+	keptTrace                      // not a time: the element's trace at the last scan, see Uses.resume
 	rankedAt                       // the wall time, not boot time, that decides which entries an LRU map should hold
 	adoptedAt                      // not 0: the agent, not a program, has set up the element's timer
 	strandedAt                     // when the agent restored the element after its owner's program had deleted it, see ImpliedExpiry
@@ -87,7 +89,7 @@ func (u *Uses) shows(kernel Content) snapshot {
 func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	was := u.keys.seen(slot)
 	if u.values.untimed() && was&^snapshotUnpublished != is {
-		u.keys.advance(sameSince, slot, at)
+		u.keys.advance(sameSince, slot, max(at, 1))
 	}
 	if cmp.Or(was&^snapshotUnpublished, unused) != is {
 		u.keys.advance(usedHere, slot, at)
@@ -154,6 +156,64 @@ func (u *Uses) Altered(slot crdt.Slot) {
 	if u.values.untimed() && u.options.OneHost {
 		u.keys.see(slot, u.keys.seen(slot)&snapshotUnpublished)
 	}
+	if was := trace(u.keys.last(keptTrace, slot)); was&tracePristine != 0 {
+		u.setTrace(slot, was|traceAltered)
+	}
+}
+
+// A trace is a hash of an element's local fields and counters, with three flag bits. Unlike a
+// snapshot, a trace stays valid when the agent overwrites the element. 0 means unknown.
+type trace int64
+
+const (
+	traceKnown    trace = 1 << iota // set in each trace, so that none is 0
+	tracePristine                   // the fields were as the agent inserts them
+	traceAltered                    // the fields were pristine, and the agent has added to the counters since
+	traceFlags    = tracePristine | traceAltered
+)
+
+func (u *Uses) setTrace(slot crdt.Slot, t trace) {
+	u.keys.reset(keptTrace, slot)
+	u.keys.advance(keptTrace, slot, int64(t))
+}
+
+// resume prepares the comparison of an element without time fields, which a scan has read at the
+// boot time at and the wall time wall. The element has no snapshot after the agent's start and after
+// each write of the agent. saw must then assume a use just before the scan, which delays the expiry.
+// That delay revives the entry on the other hosts, whose agents write it and assume a use in turn.
+// So resume supplies the snapshot if the element itself shows that no program has used it.
+func (u *Uses) resume(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) {
+	was := trace(u.keys.last(keptTrace, slot))
+	is := trace(u.values.kept(kernel)>>1)&^traceFlags | traceKnown
+	unchanged := was&^traceFlags == is
+	pristine := u.values.IsPristine == nil || u.values.IsPristine(kernel.Value, e.Value)
+	if pristine {
+		is |= tracePristine
+	}
+	u.setTrace(slot, is)
+
+	seen := u.keys.seen(slot)
+	unpublished := seen & snapshotUnpublished
+	own := e.Version.Member == u.member
+	// This host's entry has the fields as its programs had left them. If the fields are pristine
+	// instead, and the agent has not written the element, a program has cleared them.
+	cleared := own && u.keys.recent(slot).applied == 0
+	switch {
+	case seen != unpublished: // The element has a snapshot.
+		if was&traceAltered == 0 || unchanged || !pristine {
+			return
+		}
+	case own && bytes.Equal(kernel.Value, e.Value):
+		u.keys.advance(sameSince, slot, at-int64(max(ageOf(e.Version, wall), 0)))
+	case unchanged, pristine && !cleared:
+	case was != 0 && !u.options.OneHost:
+		// The fields have changed since the last scan, and the agent's write must not hide that use.
+		u.keys.see(slot, snapshotUnpublished)
+		return
+	default:
+		return
+	}
+	u.keys.see(slot, u.shows(kernel)|unpublished)
 }
 
 // used reports whether a program of this host has used an element since its entry e was made.
@@ -162,6 +222,9 @@ func (u *Uses) Altered(slot crdt.Slot) {
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
 	is := u.shows(kernel)
 	if u.values.untimed() {
+		if u.options.Expire > 0 {
+			u.resume(slot, e, kernel, at, wall)
+		}
 		return u.saw(slot, is, is, at)
 	}
 	if is == u.keys.seen(slot) { // This is the common case for an idle element.
@@ -200,7 +263,11 @@ func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
 	if u.keys.seen(slot) == 0 {
 		return 0
 	}
-	return time.Duration(at - u.keys.last(sameSince, slot))
+	since := u.keys.last(sameSince, slot)
+	if since == 0 { // No program has used the element since this host booted.
+		return math.MaxInt64
+	}
+	return time.Duration(at - since)
 }
 
 // revives reports whether a program uses an element whose entry is deleted, so that the element must

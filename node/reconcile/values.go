@@ -58,6 +58,11 @@ type Values struct {
 	// IsBlank reports whether the local fields of a value, which are not replicated, are still as
 	// the agent inserts them. If IsBlank is nil, they always are.
 	IsBlank func(value []byte) bool
+	// IsPristine reports whether the local fields and the counters of an element are as the agent
+	// inserts them for an entry's value. AppendKept appends those fields of a value. Both are nil
+	// if there are no such fields.
+	IsPristine func(element, entry []byte) bool
+	AppendKept func(dst, value []byte) []byte
 
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
@@ -118,6 +123,14 @@ func (v *Values) heldFingerprint(c Content) fingerprint {
 
 // whole returns a fingerprint of all bytes of a content, relevant or not.
 func (v *Values) whole(c Content) fingerprint { return c.fingerprint(v.seed) }
+
+// kept returns a fingerprint of the local fields and the counters of a content.
+func (v *Values) kept(c Content) fingerprint {
+	if v.AppendKept == nil {
+		return presence
+	}
+	return Content{c.Present, v.reduce(v.AppendKept, c, 0)}.fingerprint(v.seed)
+}
 
 // counted returns the function that reduces a value to the bytes whose change must be replicated,
 // or nil for all bytes.

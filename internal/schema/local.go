@@ -1,0 +1,95 @@
+package schema
+
+import (
+	"bytes"
+	"slices"
+)
+
+// This file tells a host's own bytes from those that the agent has written. Like inspect.go, it uses
+// functions instead of methods, because node/schema makes every method of Part public.
+
+// HasInitial reports whether a Local field starts with the writer's bytes (Field.Initial).
+func HasInitial(p *Part) bool {
+	return slices.ContainsFunc(p.fields, func(f field) bool { return f.initial })
+}
+
+// IsVacant reports whether a value in host form is all zeros outside its Count fields. The counts
+// of other hosts can reach an array element before its entry does.
+func IsVacant(p *Part, value []byte) bool {
+	from := 0
+	for i := range p.fields {
+		if f := &p.fields[i]; f.kind == Count {
+			if !isAll(value[from:f.at], 0) {
+				return false
+			}
+			from = f.at + f.bytes
+		}
+	}
+	return isAll(value[from:], 0)
+}
+
+// UnmarkInitial removes the fields with Field.Initial from a result of Part.Keep, so that a write
+// of value fills those fields.
+func UnmarkInitial(p *Part, keep, value []byte) {
+	for i := range p.fields {
+		if f := &p.fields[i]; f.initial && f.applies(value) {
+			for j := range f.bytes {
+				keep[f.at+j] &^= f.own(j)
+			}
+		}
+	}
+}
+
+// AppendKept appends the bits of the Local and Count fields of a value in either form. The agent's
+// overwrites leave these bits alone.
+func AppendKept(p *Part, dst, value []byte) []byte {
+	for i := range p.fields {
+		if f := &p.fields[i]; f.kept() && f.applies(value) {
+			for j := range f.bytes {
+				dst = append(dst, value[f.at+j]&f.own(j))
+			}
+		}
+	}
+	return dst
+}
+
+// IsPristine reports whether the Local and Count fields of an element are as the agent inserts them
+// for an entry. A counter may still be zero, or have reached the entry's sum. Both values are in
+// shared form.
+func IsPristine(p *Part, element, entry []byte) bool {
+	for i := range p.fields {
+		f := &p.fields[i]
+		is, was := element[f.at:][:f.bytes], entry[f.at:][:f.bytes]
+		switch {
+		case f.kind == Count && !isAll(is, 0) && !bytes.Equal(is, was):
+			return false
+		case f.initial && f.applies(element):
+			for j := range is {
+				if (is[j]^was[j])&f.own(j) != 0 {
+					return false
+				}
+			}
+		}
+	}
+	return p.IsBlank(element)
+}
+
+// AddKept adds the Local and Count fields of value to those of sum. Both can be in either form. A
+// field with Field.Initial is left alone, because other hosts would start with the sum.
+func AddKept(p *Part, sum, value []byte) {
+	for i := range p.fields {
+		switch f := &p.fields[i]; {
+		case f.kind == Count:
+			c := Counter{f.at, f.bytes}
+			c.Store(sum, c.Load(sum)+c.Load(value))
+		case f.kind == Local && !f.initial && f.applies(sum) && f.applies(value):
+			carry := 0
+			for j := range f.bytes {
+				to := &sum[f.at+j]
+				added := int(*to&f.own(j)) + int(value[f.at+j]&f.own(j)) + carry
+				*to = *to&^f.own(j) | byte(added)&f.own(j)
+				carry = added >> 8
+			}
+		}
+	}
+}
