@@ -387,6 +387,9 @@ func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	}
 	entries, _ := b.State.Store.Len()
 	bd.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.Shape.ID, "entries", entries)
+	for _, a := range hostmap.Ambiguities(b.Parsed, b.Kernel, b.State.NoRecords) {
+		bd.log.Warn(a, "map", b.Name)
+	}
 	if b.announcement == unannounced {
 		bd.announce(ctx, b)
 	}

@@ -233,13 +233,17 @@ func (m *Copies) Lookup(key []byte) ([]byte, error) {
 			found, err = m.lookupIn(m.indexes, key)
 		}
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(found) == 0:
+	}
+	var newest reconcile.Content
+	if len(found) > 0 {
+		newest = m.rules.Newest(key, found)
+	}
+	if !newest.Present {
 		return nil, fmt.Errorf("look up key in maps %s: %w", m.from.target, mapwatch.ErrNotFound)
 	}
-	return m.rules.Newest(key, found).Value, nil
+	return newest.Value, nil
 }
 
 // lookupIn returns the copies of a key in the watched maps with these indexes.
@@ -361,6 +365,10 @@ func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 // Instruct implements Map. It also keeps r, which Lookup asks for the newest value when several kernel maps have a key.
 func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
+	r.FullCopies = 0
+	if !m.shape.Evicts() {
+		r.FullCopies = len(m.shared)
+	}
 	m.shared[0].Instruct(r)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -13,7 +14,7 @@ import (
 // In a per-CPU map, each CPU of the host has a value of its own for a key. The store, the disk and
 // the other members have one value, so hosts with different numbers of CPUs can share the map. The
 // agent writes that value for all CPUs. Package reconcile decides which value wins while the CPUs
-// differ: see its percpu.go.
+// differ: see its copies_percpu.go.
 
 // CheckPerCPU returns an error if the option percpu does not suit the type of the map.
 func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
@@ -27,8 +28,8 @@ func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
 	return nil
 }
 
-// variants holds the distinct per-CPU values of an element. Values that differ only in time and local fields are merged into one,
-// with the latest times. An element of a map that is not per-CPU has one variant.
+// variants holds the distinct per-CPU values of an element. An element of a map that is not per-CPU
+// has one variant.
 type variants struct {
 	values [][]byte // in host form
 	of     []int    // for each CPU, an index into values
@@ -40,14 +41,79 @@ func (v *variants) read(m *Translated, element []byte) {
 	shape := m.Map.Shape()
 	for cpu := range max(shape.CPUs, 1) {
 		value := shape.Slot(element, cpu)
-		i := slices.IndexFunc(v.values, func(other []byte) bool { return m.schema.Value.Alike(other, value) })
+		i := slices.IndexFunc(v.values, func(other []byte) bool { return m.areOneVariant(other, value) })
 		if i < 0 {
 			i, v.values = len(v.values), append(v.values, value)
 		} else {
-			m.schema.Value.KeepLater(v.values[i], value, nil, m.view.Now().UnixNano(), m.view.Host(), nil)
+			schema.TakeLaterTimes(&m.schema.Value, v.values[i], value)
 		}
 		v.of = append(v.of, i)
 	}
+}
+
+// newestFirst sorts the values, which invalidates v.of. The first scan makes the first value of an
+// element its entry, and that should be neither the zeros nor the old time of an idle CPU.
+func (v *variants) newestFirst(m *Translated) {
+	for i := 1; i < len(v.values); i++ {
+		first, other := v.values[0], v.values[i]
+		if m.isZero(first) || schema.HasLaterTime(&m.schema.Value, other, first) {
+			v.values[0], v.values[i] = other, first
+		}
+	}
+}
+
+// areOneVariant reports whether two CPUs' values, in host form, count as the same. Local fields never
+// matter. Times matter where each change of one CPU's time is a write, which the others must follow.
+func (m *Translated) areOneVariant(a, b []byte) bool {
+	value := &m.schema.Value
+	switch {
+	case !value.Alike(a, b):
+		return false
+	case !m.anyCPU:
+		return true
+	case m.keepsLater:
+		return m.isZero(a) == m.isZero(b)
+	}
+	return !schema.HasLaterTime(value, a, b) && !schema.HasLaterTime(value, b, a)
+}
+
+// isZero reports whether one CPU's value, in host form, has only zeros outside its local fields.
+func (m *Translated) isZero(value []byte) bool {
+	return m.schema.Value.Alike(value, m.zeros) && !schema.HasLaterTime(&m.schema.Value, value, m.zeros)
+}
+
+// levelling returns what reconcile.Map.Levels says about the write of a key in shared form.
+func (m *Translated) levelling(key []byte) func(cpu reconcile.Content) bool {
+	if m.levels == nil {
+		return nil
+	}
+	return m.levels(key)
+}
+
+// spare makes a write keep the whole value of each CPU that is not outdated. element is what the
+// kernel holds. spare reports whether any CPU is left to write.
+func (m *Translated) spare(write *mapwatch.Op, element []byte, outdated func(cpu reconcile.Content) bool) (writes bool) {
+	shape := m.Map.Shape()
+	for cpu := range shape.CPUs {
+		if outdated(m.contentOf(write.Key, shape.Slot(element, cpu))) {
+			writes = true
+			continue
+		}
+		keep := shape.Slot(write.Keep, cpu)
+		for i := range keep {
+			keep[i] = 0xff
+		}
+	}
+	return writes
+}
+
+// contentOf translates one CPU's value. The key and the value are in host form.
+func (m *Translated) contentOf(key, value []byte) reconcile.Content {
+	shared, _ := m.appendSharedValue(nil, key, value)
+	if m.absent(shared) {
+		return reconcile.Content{}
+	}
+	return reconcile.Content{Present: true, Value: shared}
 }
 
 func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
@@ -72,9 +138,7 @@ func (m *Translated) contents(own, element []byte) []reconcile.Content {
 	v.read(m, element)
 	different := make([]reconcile.Content, len(v.values))
 	for i, value := range v.values {
-		if value, _ = m.appendSharedValue(nil, own, value); !m.absent(value) {
-			different[i] = reconcile.Content{Present: true, Value: value}
-		}
+		different[i] = m.contentOf(own, value)
 	}
 	if len(different) == 1 {
 		if different[0].Present {

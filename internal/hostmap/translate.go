@@ -28,8 +28,12 @@ type Translated struct {
 	tables       *tables // nil if no field needs a lookup table
 	subset       *Subset // nil: all elements are shared
 	profiled     profiled
-	keepsLater   bool // Apply preserves later times, which show that a program uses the element.
-	sumsCPUs     bool // Reads return the sums of all CPUs' local and count fields, see addOtherCPUs.
+	keepsLater   bool   // Apply preserves later times, which show that a program uses the element.
+	sumsCPUs     bool   // Reads return the sums of all CPUs' local and count fields, see addOtherCPUs.
+	anyCPU       bool   // A write on any one CPU is a change of the element.
+	zeros        []byte // one CPU's value in a new element; nil unless anyCPU is set
+	// levels is reconcile.Map.Levels, or nil.
+	levels func(key []byte) func(cpu reconcile.Content) bool
 	// noInPlace is why the agent cannot overwrite an element and leave its local and count fields untouched. It is nil if the
 	// agent can, or if there are no such fields.
 	noInPlace error
@@ -104,6 +108,11 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 	if t.schema.Value.Keeps() {
 		t.noInPlace = m.InPlace(value)
 	}
+	if c.PerCPU == option.PerCPUAny || c.PerCPU == option.PerCPUSum {
+		t.anyCPU = true
+		t.zeros = make([]byte, shape.ValueBytes)
+		_ = m.InPlace(value) // After a failure, a levelling write reads the CPUs that it spares, and writes them back.
+	}
 	t.counters = t.schema.Value.Counters()
 	if err := checkCounters(c.MapConfig, len(t.counters), shape); err != nil {
 		m.Close()
@@ -163,6 +172,10 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	r.Values.IsBlank = value.IsBlank
 	r.Values.IsPristine = func(element, entry []byte) bool { return schema.IsPristine(value, element, entry) }
 	r.Values.AppendKept = func(dst, v []byte) []byte { return schema.AppendKept(value, dst, v) }
+	r.Values.HasLocalBits = schema.HasLocalBits(value)
+	if m.anyCPU {
+		m.levels = r.Levels
+	}
 	if r.Conns.Deadlines.Of = nil; schema.HasDeadline(value) {
 		r.Conns.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
 	}
@@ -178,9 +191,17 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	if m.keepsLater && m.Map.Shape().CPUs == 0 {
 		m.overwrites = r.Conns.Overwrites
 	}
-	r.Values.SetNormal(normal,
-		func(dst, v []byte) []byte { return value.Steady(dst, v, m.Host()) },
-		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.Host()) })
+	r.Values.SetNormal(normal, m.steady, func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.Host()) })
+}
+
+// steady appends the bytes of a value in shared form that a mere use does not change.
+func (m *Translated) steady(dst, value []byte) []byte {
+	dst = m.schema.Value.Steady(dst, value, m.Host())
+	// A CPU that has only zeros differs from one that has only a time.
+	if m.anyCPU && schema.HasAnyTime(&m.schema.Value, value) {
+		dst = append(dst, 1)
+	}
+	return dst
 }
 
 func (m *Translated) Fields() *Translated     { return m }
@@ -357,6 +378,9 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk) {
 			continue
 		}
 		s.variants.read(m, element)
+		if m.anyCPU {
+			s.variants.newestFirst(m)
+		}
 		for _, value := range s.variants.values {
 			longer, known := m.AppendSharedKey(s.keys, key)
 			if !known {
@@ -400,7 +424,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	}
 	mayFill := shape.IsArray() && schema.HasInitial(&m.schema.Value)
 	updatesRead := depends || m.keepsLater || mayFill
-	reads := func(op mapwatch.Op) bool { return m.subset != nil || !op.Delete && updatesRead }
+	reads := func(op mapwatch.Op) bool {
+		return m.subset != nil || (!op.Delete && updatesRead) || m.levelling(op.Key) != nil
+	}
 	var elements [][]byte // the existing elements for ops[first:]; earlier ops, such as leading deletes, need no read
 	first := slices.IndexFunc(ops, reads)
 	if first >= 0 {
@@ -419,14 +445,16 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		}
 		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent}
 		entry := op.Value
-		if op.Delete && keepsLocal && shape.IsArray() { // A delete would also zero the local fields.
+		outdated := m.levelling(op.Key)
+		levels := outdated != nil
+		if op.Delete && (keepsLocal || levels) && shape.IsArray() { // A delete would also zero the bytes to keep.
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
 		}
 		var element []byte
 		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
 		if elements != nil && i >= first {
 			element = elements[i-first]
-		} else if m.subset != nil || rowless || !write.Delete && updatesRead {
+		} else if m.subset != nil || rowless || levels || (!write.Delete && updatesRead) {
 			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
 				continue
 			}
@@ -435,6 +463,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			if !op.Delete {
 				op.Err = ErrPrivate
 			}
+			continue
+		}
+		if levels && element == nil { // A program has just deleted the element.
+			op.Err = nil
 			continue
 		}
 		if element != nil && op.IfAbsent {
@@ -446,7 +478,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			write.Value = take(shape.ElementBytes())
-			if keepsLocal {
+			if keepsLocal || levels {
 				write.Keep = take(shape.ElementBytes())
 			}
 			fills := mayFill && !op.Delete && m.isVacant(element)
@@ -470,6 +502,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 					}
 					copy(shape.Slot(write.Keep, cpu), keep)
 				}
+			}
+			if levels && !m.spare(&write, element, outdated) {
+				continue
 			}
 			if m.overwrites != nil && element != nil {
 				shared, _ = schema.SharedValue(m.schema, shared[:0], write.Key, element, host)

@@ -152,6 +152,9 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
+	if m.options.AnyCPU && m.Values.steady != nil && !m.Standby.now {
+		m.levelTimes(slot, kernel)
+	}
 	m.keys.setSince(slot, at, now)
 	cs.Uses.published(slot)
 }

@@ -21,7 +21,8 @@ import (
 //   - Records are in the order of their times. No lookup decides between them, because each
 //     copy holds what was written there last.
 //   - Of several copies that a lookup reads, Newest chooses.
-//   - An element is evicted once no copy is left.
+//   - In hash maps, a missing copy is a delete, see Map.FullCopies.
+//   - In LRU maps, an element is evicted or deleted once no copy is left.
 //   - The kernel refused a write: copies of several ages may be left. The entry wins over all of
 //     them until the kernel takes it. Only records count as changes.
 //   - The first scan of another kernel map cannot tell the age of copies. The first one that it
@@ -31,15 +32,17 @@ import (
 // key that are there already. No scan compares the fallback map, so that map cannot bring back a value.
 // Such an entry counts as evicted from the watched map.
 //
-// HAZARD: the record of a delete is lost, and another copy is left. The key stays.
+// HAZARD: a program deletes one copy in an LRU map, and no record shows that. It looks like an eviction, so the key stays.
 //
 // HAZARD: between two scans, and without records, programs write two copies of a key. One of the
 // two wins, not always the later one. Likewise, a copy that no scan has read yet can win over an entry
 // that arrives meanwhile.
 
 // Newest returns the copy that counts as the key's content, out of those that a lookup has read. copies must not be empty.
+// The result is absent if a program has deleted a copy, and no other copy has changed.
 func (m *Map) Newest(key []byte, copies []Content) Content {
-	if len(copies) == 1 {
+	lacksCopy := len(copies) < m.FullCopies
+	if len(copies) == 1 && !lacksCopy {
 		return copies[0]
 	}
 	var entry Content
@@ -52,6 +55,10 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 		e, _ := m.Store.At(slot)
 		entry = contentOf(e)
 		older = append(older, m.keys.recent(slot).applied, m.keys.prior(slot))
+		inNoUse := !slices.ContainsFunc(copies, func(c Content) bool { return !m.Values.holds(c, entry) })
+		if lacksCopy && m.keys.copied.has(slot) && inNoUse {
+			return Content{}
+		}
 	}
 	rank := func(c Content) int {
 		switch {
@@ -68,6 +75,30 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 		return 3
 	}
 	return slices.MaxFunc(copies, func(a, b Content) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// sawCopy counts a copy of the key in slot, and reports whether the scan has now read all copies that the key should have.
+func (s *Scan) sawCopy(slot crdt.Slot, want int) bool {
+	if want <= 1 {
+		return true
+	}
+	if s.copies == nil {
+		s.copies = make([]uint32, s.slots)
+	}
+	s.copies[slot]++
+	return int(s.copies[slot]) >= want
+}
+
+// completeCopies handles a key of which a scan has missed a copy. If nothing shows that all maps have had the entry, the missing
+// copy is no delete. completeCopies then queues the entry for all maps, and returns true.
+func (m *Map) completeCopies(s *Scan, slot crdt.Slot) bool {
+	if s.copies == nil || s.copies[slot] == 0 || m.keys.copied.has(slot) {
+		return false
+	}
+	if e, _ := m.Store.At(slot); m.Unsettled.find(e.Key) == nil && !m.options.SendOnly {
+		m.Backlog.writeCopies(slot, absence)
+	}
+	return true
 }
 
 // writeCopies queues a key's entry to be written over all its copies. The argument before is the fingerprint of what the

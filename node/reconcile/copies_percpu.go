@@ -9,7 +9,8 @@ import (
 
 // In a per-CPU map, each CPU has a value of its own for a key. A program writes that of its CPU; a
 // system call, and the agent, write all. A Map knows one value for each key, so after a program has
-// written its own value, the others must follow.
+// written its own value, the others must follow. copies_anycpu.go has the rules for programs
+// that do so on purpose.
 //
 // The values also differ if a write to all CPUs races with a program that counts packets: the program has read
 // the old value, and stored it again with a higher count. That must not bring the old value back.
@@ -33,55 +34,73 @@ func (m *Map) recordSome(c *mapwatch.Change, now int64) bool {
 	return true
 }
 
+// cpuLookup is a lookup that has found different values on the CPUs, with what is known of their age.
+type cpuLookup struct {
+	*unsettledKey
+	slot  crdt.Slot
+	known bool // The store has the key.
+	entry Content
+	older []fingerprint // These contents are known to be older than the entry.
+
+	isNew     bool        // The element has just been created.
+	recorded  bool        // A record shows a write since the entry.
+	spreading bool        // The entry still waits to be written, and has reached some CPU already.
+	replaced  fingerprint // The agent's latest write has replaced this content.
+}
+
+// isOutdated reports whether a CPU's content f, which differs from the entry, is older than the entry.
+func (k *cpuLookup) isOutdated(f fingerprint) bool {
+	preceded := k.spreading || f == k.replaced || slices.Contains(k.past, f)
+	return slices.Contains(k.older, f) || (preceded && !k.recorded)
+}
+
 // newest chooses the value that counts among those that the CPUs have for a key, and reports whether the entry is newer than
 // that value. The argument older lists contents that are known to be older than the entry.
-//
-// With Options.AnyCPU, a program writes the value of its own CPU only. A value that differs from the entry then counts as a
-// newer write, with these exceptions:
-//   - The value is listed in older.
-//   - The value is all zeros, which means that its CPU has no element yet.
-//   - No record shows a write since the entry, and the value is the one that the agent's latest write replaced.
-//   - No record shows a write since the entry, which still waits to be written and has reached some CPU already.
-//
-// If several values count, newest returns that of the CPU with the latest record, or else the first.
-//
-// Without AnyCPU, all CPUs should have the same value, so the majority wins. Zeros in a new element of a hash map have no vote.
-// In a tie, a value that differs from the entry wins, with the exceptions above. If the majority has the entry, a writer may be
-// updating one CPU after another. So the minority is overwritten only once a second scan finds it unchanged.
 //
 // HAZARD: a program stalls between reading a value and storing it again, while the key is written twice. With AnyCPU, or on a
 // host of two CPUs, the old value that it stores can then count as new. With AnyCPU, one write by another program is enough. So
 // programs should keep their packet counts in separate bytes of the value.
-//
-// HAZARD: without AnyCPU, a writer that updates one CPU after another stalls for two scans. Its writes so far are undone,
-// unless they have reached half of the CPUs. Without hooks, one scan is enough if the agent has just replaced the same value.
 func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content, older []fingerprint) (_ Content, isOlder bool) {
-	var replaced fingerprint
-	waits, recorded := false, true
+	k := cpuLookup{unsettledKey: u, slot: slot, known: known, entry: entry, older: older, recorded: true}
+	k.isNew = !m.array && (!entry.Present || slices.Contains(u.past, absence))
 	if known {
-		recorded = u.touched > m.keys.recent(slot).since
-		waits = m.keys.waits(slot) && slices.ContainsFunc(u.cpus, func(c Content) bool { return m.Values.Same(c, entry) })
-		// If the entry is a tombstone, a program created the element after the agent's delete, so the value that the agent
-		// replaced does not matter.
-		if entry.Present || m.array {
-			replaced = m.keys.replaced(slot)
-		}
+		k.recorded = u.touched > m.keys.recent(slot).since
+		k.spreading = m.keys.waits(slot) && slices.ContainsFunc(u.cpus, func(c Content) bool { return m.Values.Same(c, entry) })
 	}
-	isNew := !m.array && (!entry.Present || slices.Contains(u.past, absence)) // The element has just been created.
-	const past, present, next = 1, 2, 3                                       // the age of a CPU's value, compared with the entry
+	// If the entry is a tombstone, a program created the element after the agent's delete, so the value that the agent replaced
+	// does not matter. With AnyCPU, a program may return to that value on purpose, unless counting stores it again.
+	mayBeStoredAgain := !m.options.AnyCPU || m.Values.HasLocalBits
+	if known && (entry.Present || m.array) && mayBeStoredAgain {
+		k.replaced = m.keys.replaced(slot)
+	}
+	if m.options.AnyCPU {
+		return m.lastWritten(&k)
+	}
+	return m.majority(&k)
+}
+
+// majority is newest for a map whose CPUs should all have the same value. Zeros in a new element of a hash map have no vote. In
+// a tie, a value that differs from the entry wins, unless it is outdated. If the majority has the entry, a writer may be updating
+// one CPU after another. So the minority is overwritten only once a second scan finds it unchanged.
+//
+// HAZARD: a writer that updates one CPU after another stalls for two scans. Its writes so far are undone, unless they have
+// reached half of the CPUs. Without hooks, one scan is enough if the agent has just replaced the same value.
+func (m *Map) majority(k *cpuLookup) (_ Content, isOlder bool) {
+	const past, present, next = 1, 2, 3 // the age of a CPU's value, compared with the entry
 	var best Content
 	bestRank, bestAge := 0, 0
 	other := -1             // a CPU that does not have the entry
 	var unknown fingerprint // the sum of the fingerprints of all values that may be newer than the entry
-	for i := range u.cpus {
-		cpu := (int(u.cpu) + i) % len(u.cpus)
-		c := u.cpus[cpu]
-		f, empty := m.Values.fingerprint(c), m.Values.isZero(c) && (m.options.AnyCPU || isNew)
+	for i := range k.cpus {
+		cpu := (int(k.cpu) + i) % len(k.cpus)
+		c := k.cpus[cpu]
+		f := m.Values.fingerprint(c)
+		empty := k.isNew && m.Values.isZero(c)
 		age := next
 		switch {
-		case known && m.Values.Same(c, entry):
+		case k.known && m.Values.Same(c, k.entry):
 			age = present
-		case empty, slices.Contains(older, f), !recorded && (waits || f == replaced || slices.Contains(u.past, f)):
+		case empty || k.isOutdated(f):
 			age = past
 		default:
 			unknown += f
@@ -90,26 +109,23 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 			other = cpu
 		}
 		rank := age
-		if !m.options.AnyCPU && !empty {
-			rank += next * m.Values.count(u.cpus, f)
+		if !empty {
+			rank += next * m.Values.count(k.cpus, f)
 		}
 		if rank > bestRank {
 			best, bestRank, bestAge = c, rank, age
 		}
 	}
-	if note := ^unknown; bestAge == present && unknown != 0 && replaced != note {
-		if u.scan != scanNone {
+	if note := ^unknown; bestAge == present && unknown != 0 && k.replaced != note {
+		if k.scan != scanNone {
 			// Remember the values of the CPUs that differ from the entry. They are overwritten if the next scan finds them
 			// unchanged.
-			m.keys.replace(slot, note)
+			m.keys.replace(k.slot, note)
 		}
-		return entry, false
+		return k.entry, false
 	}
-	switch {
-	case bestAge == present && other >= 0:
-		return u.cpus[other], true
-	case bestAge == past:
-		return best, m.options.AnyCPU
+	if bestAge == present && other >= 0 {
+		return k.cpus[other], true
 	}
 	return best, false
 }
@@ -121,6 +137,7 @@ func (m *Map) writeOthers(slot crdt.Slot, u *unsettledKey) {
 	for _, c := range u.cpus {
 		if other := m.Values.fingerprint(c); other != f {
 			m.keys.wait(slot, other)
+			m.willLevelAfter(slot, u.cpus)
 			m.Backlog.write(slot)
 			return
 		}

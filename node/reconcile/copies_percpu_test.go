@@ -43,6 +43,7 @@ func newCPUHost(t *rapid.T) *cpuHost {
 	}
 	h.m = New(shape, Options{PerCPU: true, AnyCPU: rapid.Bool().Draw(t, "any")}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	h.m.Values.SetNormal(func(dst, value []byte) []byte { return append(dst, value[0]) }, nil, nil)
+	h.m.Values.HasLocalBits = true // The counting program stores the rule again.
 	return h
 }
 

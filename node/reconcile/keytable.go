@@ -29,7 +29,8 @@ type keyTable struct {
 	lapsed    int // evicted keys that stay out because their connection is over
 	retained  int // keys with flagRetained: the store has dropped the entry, but the kernel map still has the element
 
-	saved savedStandings
+	saved  savedStandings
+	copied slotSet // with Map.FullCopies: the agent has written these entries to all maps, and has had no reason to write them again
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
@@ -260,6 +261,7 @@ func (t *keyTable) is(slot crdt.Slot, flag waitCell) bool { return t.cell(slot)&
 
 // wait notes that the kernel map lacks the key's entry. The argument prior is the fingerprint of what it holds instead.
 func (t *keyTable) wait(slot crdt.Slot, prior fingerprint) {
+	t.copied.remove(slot)
 	p := t.makePage(slot)
 	if p.waits == nil {
 		p.waits = new([pageKeys]waitCell)
@@ -394,6 +396,7 @@ func (t *keyTable) lost() int { return t.evicted - t.retained }
 // clear forgets all about a key that does not wait, so that the store can reuse its slot.
 func (t *keyTable) clear(slot crdt.Slot) {
 	t.saved.noted.remove(slot)
+	t.copied.remove(slot)
 	p := t.page(slot)
 	if p == nil {
 		return

@@ -29,6 +29,8 @@ type Map struct {
 	Lags      Lags
 	NoValues  bool // records of updates lack the value, so a recorded delete needs a lookup, too
 	NoRecords bool // the kernel map has no hooks, so no record can be on its way
+	// FullCopies is how many copies each key has once its entry is written, if only programs remove copies. Otherwise it is 0.
+	FullCopies int
 
 	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string
@@ -42,6 +44,7 @@ type Map struct {
 	lastRead   int64 // wall time: entries with an earlier time are late, see late.go
 
 	keys      keyTable
+	cpus      cpuNotes
 	rewritten slotSet // These entries stem from a rewrite of an equal value, see record_repeats.go.
 
 	found found // differences that are looked up at once, see plain_found.go

@@ -18,7 +18,7 @@ type Options struct {
 	Apart        bool // entries of other members go to a separate fallback map; only with Copies, for an LRU map
 
 	PerCPU bool // the kernel map has a value for each CPU
-	AnyCPU bool // with PerCPU: a write on any one CPU is a change of the key, and a CPU with only zeros has no element yet
+	AnyCPU bool // with PerCPU: a write on any one CPU is a change of the key, see copies_anycpu.go
 
 	Refresh time.Duration // an element that is only used, not changed, gets a new version at most this often; 0: never
 	Expire  time.Duration // entries are deleted once they have had no new version for this long; 0: never

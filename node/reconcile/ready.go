@@ -139,11 +139,15 @@ func (m *Map) Written(start, end, wall int64) {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}
 		if m.options.PerCPU {
+			delete(m.cpus.levellings, slot)
 			m.keys.replace(slot, m.keys.prior(slot))
 		}
 		m.keys.synced(slot)
 		if !op.Delete {
 			m.Conns.adopt(slot)
+		}
+		if m.FullCopies > 1 {
+			m.keys.copied.add(slot)
 		}
 		m.LRU.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {

@@ -144,6 +144,8 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	m.Conns.restored(slot, &e, ours, s.Outlived)
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
+	} else if m.restored.same && m.options.Copies && !m.restored.isBehind() {
+		m.keys.copied.add(slot)
 	}
 	return nil
 }
@@ -173,6 +175,7 @@ func (m *Map) Unbind() { m.unbound = true }
 // the store has no entry, the element's version gets the time t.
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
+	m.cpus = cpuNotes{}
 	m.Conns.rebound()
 	m.LRU.rebound()
 	m.Unsettled.clear()

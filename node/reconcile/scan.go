@@ -25,6 +25,7 @@ type Scan struct {
 	began    int64     // boot time: when the scan began; it read no element earlier
 	slots    crdt.Slot // how many slots the store had when the scan began; later ones are ignored
 	seen     []uint64  // bit i%64 of word i/64 is set if the key of slot i was read
+	copies   []uint32  // with Map.FullCopies: how many copies of each slot's key were read; seen needs all of them
 	next     int       // the index in seen at which Unseen continues
 	aged     int       // the index in seen at which Conns.AgeUnseen continues
 	partial  *partial  // nil in a full scan
@@ -92,7 +93,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		if m.Capacity.lru && !m.Capacity.expects(slot, known) {
 			s.had++
 		}
-		if known && slot < s.slots {
+		if known && slot < s.slots && s.sawCopy(slot, m.FullCopies) {
 			s.seen[slot/64] |= 1 << (slot % 64)
 		}
 		if known && s.Extra() && m.options.ages() { // The change may also be a use.
@@ -107,7 +108,8 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			if k.holds != holdsEntry {
 				continue
 			}
-			if importing {
+			// The value of another CPU may have called for a write already.
+			if importing && !(m.options.PerCPU && m.keys.is(slot, flagWrite)) {
 				m.keys.synced(slot)
 				if m.options.Copies && m.restored.mayBeUnwritten(slot) { // The key's other copies may lack the entry.
 					m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
@@ -231,6 +233,9 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				m.overwrite(slot, Content{}, now)
 				continue
 			}
+			if m.completeCopies(s, slot) {
+				continue
+			}
 			e, _ := m.Store.At(slot)
 			if m.options.Apart && e.Version.Member != m.member && !e.Deleted {
 				m.LRU.evict(slot) // The fallback map has the element.
@@ -290,6 +295,7 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
+	u.firstRead = u.firstRead || m.restored != nil
 	m.noteUndated(key, u, kernel)
 	if !m.Standby.TrustsRemovals() {
 		slot, known := m.Store.Find(key)

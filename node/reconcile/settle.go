@@ -86,7 +86,7 @@ func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 		}
 	}
 	u.unread = 0
-	m.Unsettled.LookedUp(string(key), kernel.Clone(), at)
+	m.Unsettled.LookedUp(string(key), kernel.Clone(), at, m.assumeOtherCPUs(key, kernel)...)
 }
 
 // Settle notes that Record has received every change from before watermark, a boot time. It settles the keys whose lookup began
@@ -108,6 +108,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	slot, known := m.Store.Find([]byte(key))
 	if known { // The element may return to what the latest scan has read.
 		m.Rechecks.touch(slot)
+		delete(m.cpus.levellings, slot)
 	}
 	k := m.lookupFacts(u, slot, known)
 	v := decide(k)
@@ -134,6 +135,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		if stamped, won := m.stampUnrecorded([]byte(key), u, now, wall); won {
 			u.findings.stamp()
+			m.noteWriter(stamped, u)
 			m.writeOthers(stamped, u)
 			return stamped, true
 		}
@@ -165,6 +167,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.keys.wait(slot, m.Values.fingerprint(*u.lookup))
 		}
 		m.keys.unset(slot, flagEvicted)
+		m.willLevelAfter(slot, u.cpus)
 		restores := !u.lookup.Present && !m.keys.is(slot, flagFresh|flagFailed|flagWrite)
 		if !restores || !m.Conns.defersRestore(slot, undoes, now) {
 			if m.Backlog.write(slot); undoes {

@@ -51,6 +51,8 @@ type unsettledKey struct {
 	cpus []Content     // the value of each CPU, if they differ; lookup is one of them
 	cpu  uint32        // the CPU that ran the latest write whose value the hook could not report
 	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
+	// firstRead says that the first scan of the kernel map has found the difference.
+	firstRead bool
 
 	// removedBy says who has removed the key according to the records: a program or the kernel. A
 	// removal on standby that leaves the entry alive (Standby.outlives) sets onStandby instead. A scan

@@ -63,6 +63,8 @@ type Values struct {
 	// if there are no such fields.
 	IsPristine func(element, entry []byte) bool
 	AppendKept func(dst, value []byte) []byte
+	// HasLocalBits says that a program stores relevant bits again whenever it changes local ones.
+	HasLocalBits bool
 
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
@@ -167,6 +169,12 @@ func (v *Values) lead(a, b []byte) time.Duration {
 	}
 	_, by := v.later(a, b)
 	return by
+}
+
+// differsOnlyInTimes reports whether two values are equal apart from their time fields, and neither
+// is all zeros.
+func (v *Values) differsOnlyInTimes(a, b Content) bool {
+	return v.steady != nil && !v.isZero(a) && !v.isZero(b) && v.equalBy(v.steady, a, b)
 }
 
 // isZero reports whether a content is absent, or all its relevant bytes are zero.

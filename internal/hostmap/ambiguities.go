@@ -1,0 +1,37 @@
+package hostmap
+
+import (
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// Ambiguities returns a warning for each kind of write that the agent cannot tell from something else
+// in this map, and therefore does not replicate. byScan says that the map has no hooks.
+func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
+	shape := m.Shape()
+	hasLRUCopies := len(m.Watched()) > 1 && shape.Evicts() && c.Into == ""
+	if byScan && hasLRUCopies {
+		warnings = append(warnings, "without hooks, a delete in only one of these LRU maps looks like an eviction, and is not replicated: "+
+			"delete the key in all inner maps, or with 'mapgossip delete'")
+	}
+	t := m.Fields()
+	if t == nil || !t.anyCPU {
+		return warnings
+	}
+	value := &t.schema.Value
+	hasState := len(value.State(nil, t.zeros)) > 0
+	mayRepeat := hasState && !value.HasKind(schema.Time) // A new element would have a new time.
+	if byScan && mayRepeat && !shape.IsArray() {
+		warnings = append(warnings, "without hooks, a value of all zeros on some CPUs can look like an element that was deleted and inserted again, "+
+			"and is then overwritten: let the program delete the element, or write another value than zero")
+	}
+	if schema.HasLocalBits(value) {
+		warnings = append(warnings, "a CPU that returns to its previous value in place looks like a late store of the local bits, "+
+			"and is overwritten: give the local bits a struct member of their own")
+	}
+	if t.keepsLater && schema.HasDeadline(value) {
+		warnings = append(warnings, "with refresh or idle-timeout, the latest deadline of all CPUs counts, so an earlier one is not replicated: "+
+			"let the program change another member with it")
+	}
+	return warnings
+}

@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// withInnerHashes runs a story on two hosts whose outer maps have a hash map for each CPU. The first
+// host's first CPU has inserted key 1.
+func withInnerHashes(t *testing.T, story func(t *testing.T, a, b *nodetest.Balancer)) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r := nodetest.New(t, 0, nodetest.LAN)
+		var hosts [2]*nodetest.Balancer
+		for i := range hosts {
+			h := r.AddBalancer(i, false)
+			for cpu := range h.Own {
+				h.Own[cpu] = h.Kernel.AddMap(mapwatch.Shape{Target: fmt.Sprint("/nowhere/hash", cpu), Type: mapwatch.TypeHash, ValueBytes: 8})
+			}
+			h.Kernel.SetInner(nodetest.OwnPin, h.Own[:]...)
+			mode(&h.Config)
+			h.Up()
+			hosts[i] = h
+		}
+		nodetest.Pass(10 * time.Second)
+		hosts[0].Set(t, 0, 1, 5)
+		wantCopies(t, 1, 5, hosts[:]...)
+		story(t, hosts[0], hosts[1])
+	})
+}
+
+// wantCopies waits, and then demands a value in all inner maps. The value 0 stands for no element.
+func wantCopies(t *testing.T, key, value int, hosts ...*nodetest.Balancer) {
+	t.Helper()
+	nodetest.Pass(2 * time.Minute)
+	for i, h := range hosts {
+		for cpu := range h.Own {
+			if got := h.Find(cpu, key); got != value {
+				t.Fatalf("CPU %d of host %d has %d for key %d, want %d", cpu, i, got, key, value)
+			}
+		}
+	}
+}
+
+func removeCopy(t *testing.T, h *nodetest.Balancer, cpu, key int) {
+	if err := h.Own[cpu].Remove(nodetest.Number(key), uint32(cpu)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestDeleteOfOneCopy(t *testing.T) {
+	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		removeCopy(t, a, 0, 1)
+		wantCopies(t, 1, 0, a, b)
+
+		a.Set(t, 0, 2, 5)
+		a.Set(t, 0, 3, 5)
+		wantCopies(t, 2, 5, a, b)
+		b.Down(false)
+		removeCopy(t, b, 2, 2)
+		b.Up()
+		wantCopies(t, 2, 0, a, b)
+		wantCopies(t, 3, 5, a, b)
+	})
+}
+
+func TestChangedCopyWinsOverDeletedOne(t *testing.T) {
+	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		removeCopy(t, a, 0, 1)
+		a.Set(t, 1, 1, 6)
+		wantCopies(t, 1, 6, a, b)
+	})
+}
+
+// A copy that the agent has never written is no delete.
+func TestUnwrittenCopyIsNoDelete(t *testing.T) {
+	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		a.Own[2].FailApply(1_000_000, errors.New("refused"))
+		a.Set(t, 0, 2, 5)
+		b.Set(t, 0, 3, 5)
+		wantCopies(t, 2, 5, b)
+		a.Down(true)
+		a.Set(t, 1, 4, 5)
+		a.Own[2].FailApply(0, nil)
+		a.Up()
+		for key := 1; key <= 4; key++ {
+			wantCopies(t, key, 5, a, b)
+		}
+
+		a.Own[1] = a.Kernel.AddMap(mapwatch.Shape{Target: "/nowhere/new", Type: mapwatch.TypeHash, ValueBytes: 8})
+		a.Kernel.SetInner(nodetest.OwnPin, a.Own[:]...)
+		wantCopies(t, 1, 5, a, b)
+	})
+}
+
+func TestSenderKeepsItsOnlyCopy(t *testing.T) {
+	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		a.Reconfigure(t, func(c *node.Config) {
+			c.Maps = []node.MapConfig{{Target: nodetest.OwnPin + "/*", MapOptions: node.MapOptions{Direction: node.DirectionSend}}}
+		})
+		a.Set(t, 0, 2, 5)
+		wantCopies(t, 2, 5, b)
+		a.Reconfigure(t, func(c *node.Config) { c.Maps = a.Config.Maps })
+		wantCopies(t, 2, 5, a, b)
+	})
+}
