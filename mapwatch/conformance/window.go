@@ -48,6 +48,9 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 		default:
 			cpu := random.IntN(cpus)
 			add := []uint64{random.Uint64N(3), uint64(random.Uint32())}
+			if random.IntN(2) == 0 { // In an LRU map, an operation that adds nothing takes another path.
+				clear(add)
+			}
 			op := []mapwatch.WindowOp{{Key: key, CPU: cpu, Add: add, Counts: make([]uint64, 2)}}
 			if twin[i] != nil { // any window, the running one, or another
 				op[0].Only = []uint64{0, twin[i][cpu].since, twin[i][cpu].since + 1}[random.IntN(3)]

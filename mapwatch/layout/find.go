@@ -97,8 +97,17 @@ func (p Part) Match(value string) (mask, want []byte, err error) {
 	return mask, want, nil
 }
 
-// Load returns the number in b, which must have the size of an int.
-func (l Layout) Load(b []byte) uint64 { return l.load(b) }
+// Load returns the number in b. If l is an Int, further bytes may follow the number. Otherwise b
+// must have 1, 2, 4 or 8 bytes, and Load returns 0 for any other size.
+func (l Layout) Load(b []byte) uint64 { return l.load(l.leadingInt(b)) }
 
-// Store writes a number to b, which must have the size of an int.
-func (l Layout) Store(b []byte, n uint64) { l.store(b, n) }
+// Store writes a number to b, which is as for Load. It leaves a b of a wrong size unchanged.
+func (l Layout) Store(b []byte, n uint64) { l.store(l.leadingInt(b), n) }
+
+// leadingInt cuts off the bytes that follow an Int, such as the further members of a struct.
+func (l *Layout) leadingInt(b []byte) []byte {
+	if l.Kind == Int && l.Bytes > 0 && len(b) > l.Bytes {
+		return b[:l.Bytes]
+	}
+	return b
+}

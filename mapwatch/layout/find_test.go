@@ -47,3 +47,18 @@ func TestFind(t *testing.T) {
 		t.Errorf("side=5: mask %x, want %x, %v", mask, want, err)
 	}
 }
+
+// TestLoadAndStoreOfMember passes the rest of a struct, of each length, for a member of each size.
+func TestLoadAndStoreOfMember(t *testing.T) {
+	for _, size := range []int{1, 2, 4, 8} {
+		member := Layout{Kind: Int, Bytes: size}
+		for following := range 17 {
+			others := slices.Repeat([]byte{0xff}, following)
+			rest := append(make([]byte, size), others...)
+			member.Store(rest, 7)
+			if member.Load(rest) != 7 || member.Load(rest[:size]) != 7 || !slices.Equal(rest[size:], others) {
+				t.Errorf("after a store of 7 in the first %d bytes of %x, Load returns %d", size, rest, member.Load(rest))
+			}
+		}
+	}
+}

@@ -32,7 +32,7 @@ var theBinding = []byte{1, 1, 1, 1}
 
 func addBindingNAT(t *testing.T, r *nodetest.Rig, apply node.Apply, field string) *bindingNAT {
 	c, kernel, m := r.Prepare(len(r.Members), mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
-	h := &bindingNAT{booted: time.Now().Add(-time.Hour), bindings: kernel.AddMap(mapwatch.Shape{Target: bindingsPin, KeyBytes: 4, ValueBytes: 8})}
+	h := &bindingNAT{booted: time.Now().Add(-time.Hour), bindings: kernel.AddMap(mapwatch.Shape{Target: bindingsPin, KeyBytes: 4, ValueBytes: 16})}
 	c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(h.booted)}, nil }
 	c.Maps = []node.MapConfig{{Name: "bindings", Target: bindingsPin, MapOptions: node.MapOptions{Fields: field, Apply: apply}}, {Name: "flows", Target: nodetest.Pin, MapOptions: node.MapOptions{
 		Fields: "value[0:8]: time\nvalue[8:12]: local", Deletes: node.DeletesNewest, Refresh: 10 * time.Second, Timer: nodetest.NATTimeout, Expire: 10 * time.Minute, Apply: apply, Keeps: "bindings=value[12:16]"}}}
@@ -58,7 +58,7 @@ func (h *bindingNAT) count(t *testing.T, by int) {
 	}
 	if n+by <= 0 {
 		_ = h.bindings.Remove(theBinding, 0) // The binding may be gone already.
-	} else if err := write(theBinding, binary.NativeEndian.AppendUint32([]byte("port"), uint32(n+by))); err != nil {
+	} else if err := write(theBinding, append(binary.NativeEndian.AppendUint32([]byte("port"), uint32(n+by)), "trailing"...)); err != nil {
 		t.Error(err)
 	}
 }
