@@ -32,6 +32,7 @@ import (
 //	count_reset.go       resets and deletes, which end all shares of an element
 //	count_exchange.go    how the sums reach the kernel map, and what its numbers mean
 //	count_provenance.go  numbers that a kernel map had before the agent counted in it
+//	count_lru.go         sums in a map that evicts elements
 //	count_window.go      counters that programs reset all the time
 
 // Author names one kernel map on one host.

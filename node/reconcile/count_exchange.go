@@ -33,6 +33,7 @@ type Counting struct {
 	// Windows is set if programs reset the counters all the time, see Window. Such counters have no
 	// generations.
 	Windows     bool
+	Evicts      bool // The map is an LRU map, and its counters have no Windows. See count_lru.go.
 	SendOnly    bool // The kernel map has only what this host counts.
 	ReceiveOnly bool // What this host's programs do to counters is not published.
 	Synced      bool // The store has what a running member had, if there is any.
@@ -58,7 +59,7 @@ func (how *Counting) rises(counter int) bool { return how.Rising>>counter&1 != 0
 func (how *Counting) IsUnseenDelete(element []byte) bool {
 	m := how.Elements
 	slot, known := m.Store.Find(element)
-	if !known || m.options.Deletes != FateSpread || m.HasOwners() || !m.Standby.TrustsRemovals() {
+	if !known || how.Evicts || m.options.Deletes != FateSpread || m.HasOwners() || !m.Standby.TrustsRemovals() {
 		return false
 	}
 	e, _ := m.Store.At(slot)
@@ -155,7 +156,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	_, named := generationOf(share.Version)
 	upgrades := published && !named && op.Mark >= markGeneration
 	switch s.unsent = nil; {
-	case op.Err != nil || how.ReceiveOnly:
+	case op.Err != nil || how.ReceiveOnly || how.lacksEntry(op.Key):
 	case how.Idle && !c.counting && slices.ContainsFunc(op.Own, isCounted) && !published:
 		s.unsent, sent = op.Own, false
 	case upgrades || s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author)):
@@ -176,7 +177,9 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	switch {
 	case element.Mark == markNone:
 		// The element is new, or is about to be deleted. Its entry will tell.
-		if e, known := how.Elements.Store.Get(op.Key); known && e.Deleted && !how.Elements.array {
+		e, known := how.Elements.Store.Get(op.Key)
+		stays := how.Elements.array || (how.Evicts && Dropped(e))
+		if known && e.Deleted && !stays {
 			return false
 		}
 		if reset = c.adopt(op.Key, element.Found, added, how); reset != nil && !how.Synced {
@@ -199,6 +202,10 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			if added[i] = found - had; how.rises(i) && found < had {
 				reset = element.Found
 			}
+		}
+		if reset != nil && how.Evicts && !how.hasWrapped(&op, element) {
+			reset = nil
+			clear(added)
 		}
 	}
 	if reset != nil {

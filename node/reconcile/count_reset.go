@@ -158,18 +158,19 @@ func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
 // Deleted drops the counts of an element that has got a tombstone in Counting.Elements. wall is the
 // present wall time.
 //
-// An expiry, or the end of a connection, begins no generation. A member that was cut off ends
+// An expiry, a drop, or the end of a connection begins no generation. A member that was cut off ends
 // elements that other hosts still use, and these hosts must then publish their shares again.
 func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	// The tombstone of an expiry has the entry's old version. Half the time allows for other clocks.
 	expire := how.Elements.options.Expire
 	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
-	if !how.Windows && !how.Elements.HasOwners() && !expired {
+	dropped := how.Evicts && Dropped(tombstone)
+	if !how.Windows && !how.Elements.HasOwners() && !expired && !dropped {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
 	// If a share's tombstone overtook that of an expired element, the falling counter would look
 	// like a use on other hosts.
-	c.end(tombstone.Key, !expired || how.Elements.HasOwners())
+	c.end(tombstone.Key, (!expired && !dropped) || how.Elements.HasOwners())
 }
 
 // resetByDelete begins the next generation of an element. deleted is the version of the element's

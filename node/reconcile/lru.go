@@ -19,6 +19,9 @@ import (
 // LRU decides which entries an LRU map should hold, and which old entries the store drops.
 type LRU struct {
 	Cache Cache // ranks the entries
+	// Evicted gets the key of each entry whose element the kernel has evicted. It may be nil, and
+	// must not retain the key.
+	Evicted func(key []byte)
 
 	m *Map
 }
@@ -104,6 +107,10 @@ func (l *LRU) evict(slot crdt.Slot) {
 	m.Backlog.evict(slot)
 	l.Cache.evicted(slot)
 	m.Conns.evicted(slot)
+	if l.Evicted != nil {
+		e, _ := m.Store.At(slot)
+		l.Evicted(e.Key)
+	}
 }
 
 // mergeDrop is Map.Receive for a drop, a tombstone that only frees space in the store. The key's

@@ -1,0 +1,76 @@
+package reconcile
+
+import (
+	"math"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// An LRU map evicts an element at any time, and a program then creates it again with a small number.
+// The law is that a sum is never too high, and is exact while no host evicts the element. These rules
+// apply with Counting.Evicts:
+//
+//   - A counter that has fallen is no reset, and gets its sum back. The number found is not counted,
+//     because it may be the rest of a sum that a program has lowered.
+//   - The kernel's note is removed only after the element was seen to be missing. An element that
+//     lost its note would count the whole sum as this host's share.
+//   - An element has shares only while it has an entry, so the bound on the store (lru_drop.go) also
+//     bounds the shares. A drop ends the shares and begins no generation, so a host that still has
+//     the element publishes its share again once the entry is back.
+//
+// HAZARD: a host keeps the element of a dropped entry until the stores have forgotten the element's
+// generation. The next reset may then reuse that generation, and leave this host's share in the sum.
+
+// orphanChecks is how many elements one call of EndOrphans checks.
+const orphanChecks = 4096
+
+// lacksEntry reports whether an element of an LRU map has no live entry: the entry was dropped or
+// deleted, or no scan has found the element yet.
+func (how *Counting) lacksEntry(element []byte) bool {
+	if !how.Evicts {
+		return false
+	}
+	e, known := how.Elements.Store.Get(element)
+	return !known || e.Deleted
+}
+
+// AwaitsEntry reports whether a poll must leave an element alone until it has an entry. An exchange
+// could publish nothing, and would save the element from eviction. The numbers of a replaced map do
+// not wait, because they must be judged while their Provenance is known.
+func (c *Counts) AwaitsEntry(element []byte, how *Counting) bool {
+	return c.provenance.of == nil && how.lacksEntry(element)
+}
+
+// hasWrapped reports whether a counter of 4 bytes has passed its limit since it had the sum. That is
+// a reset in an LRU map, too. Otherwise the counter would be put back below its limit indefinitely.
+func (how *Counting) hasWrapped(op *mapwatch.TallyOp, element *mapwatch.TallyMismatch) bool {
+	for i, found := range element.Found {
+		had := how.fit(i, element.Others[i]+op.Own[i])
+		isNarrow := how.Narrow>>i&1 != 0
+		if isNarrow && found < had && had-found > math.MaxUint32/2 {
+			return true
+		}
+	}
+	return false
+}
+
+// EndOrphans drops shares that have outlived their element's entry, because they arrived after its
+// tombstone, or because an agent was killed between the two. It checks a random part of the elements,
+// so call it now and then.
+func (c *Counts) EndOrphans(how *Counting) {
+	if !how.Evicts || !how.Synced {
+		return
+	}
+	// A share can overtake its entry. But all entries up to the floor have arrived.
+	floor, checks := how.Elements.Store.Progress().Floor(), 0
+	for key := range c.Elements() {
+		element := []byte(key)
+		if how.lacksEntry(element) && c.Latest(element).Time.Wall <= floor {
+			c.End(element)
+		}
+		checks++
+		if checks == orphanChecks {
+			return
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package reconcile
+
+import (
+	"testing"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// countedInLRUMaps is counted with the rules for LRU maps.
+func countedInLRUMaps(t *testing.T) *quotaModel {
+	m := counted(t, 8, 0)
+	for _, h := range m.hosts {
+		h.how.Evicts = true
+	}
+	return m
+}
+
+// drop merges the drop of the element's entry, and returns it.
+func (h *quotaHost) drop() crdt.Entry {
+	e, _ := h.how.Elements.Store.Get(quotaKey)
+	drop := dropOf(cloneEntry(e))
+	_, _, err := h.how.Elements.Store.Merge(drop)
+	h.must(err)
+	return drop
+}
+
+func TestSharesReturnWithDroppedEntry(t *testing.T) {
+	m := countedInLRUMaps(t)
+	for _, h := range m.hosts {
+		h.counts.Deleted(h.drop(), &h.how, h.now())
+		h.exchange()
+		if sum := h.counts.Sum(quotaKey); sum != nil || !h.counts.AwaitsEntry(quotaKey, &h.how) {
+			t.Fatalf("without an entry, %s has the sum %d, or polls the element", h.name, sum)
+		}
+	}
+	m.hosts[0].add(1)
+	m.want("with a new entry", 3001)
+}
+
+func TestOrphansEndAtTheFloor(t *testing.T) {
+	h := countedInLRUMaps(t).hosts[0]
+	store, neverBusy := h.how.Elements.Store, func(crdt.Slot) bool { return false }
+	kept := h.hosts[1]
+	kept.how.Elements.Store.RaiseFloor(h.now(), neverBusy)
+	kept.counts.EndOrphans(&kept.how)
+	if kept.counts.Sum(quotaKey) == nil {
+		t.Error("the shares of a live entry have ended")
+	}
+
+	h.drop()
+	h.counts.EndOrphans(&h.how)
+	if h.counts.Sum(quotaKey) == nil {
+		t.Error("shares have ended although their entry may still arrive")
+	}
+	store.RaiseFloor(h.now(), neverBusy)
+	h.counts.EndOrphans(&h.how)
+	if sum := h.counts.Sum(quotaKey); sum != nil {
+		t.Errorf("the sum %d has outlived its entry", sum)
+	}
+}
