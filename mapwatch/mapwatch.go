@@ -245,12 +245,15 @@ type Counter struct {
 //
 // In a per-CPU map, a counter is the sum of those of all CPUs.
 //
+// In an LRU map, Exchange marks an element as used. The note of an evicted element stays until
+// Forget, or until a new note needs its space.
+//
 // HAZARD: in a map that is not per-CPU, a program adds without an atomic operation (counter++), and
 // without the value's bpf_spin_lock. What Exchange adds at the same moment can be lost, as what the
 // program adds on another CPU can. In a per-CPU map that happens only if the kernel preempts the program
 // between its load and its store: in task context, or with PREEMPT_RT.
 //
-// HAZARD: a program deletes an element while Exchange adds to it, and the map reuses the memory
+// HAZARD: an element is deleted or evicted while Exchange adds to it, and the map reuses the memory
 // for another key. See Op.Keep.
 //
 // HAZARD: two agents replicate one kernel map. They share the notes, and each undoes what the

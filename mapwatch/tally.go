@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/cilium/ebpf"
@@ -49,6 +50,7 @@ type hostTally struct {
 	counters int
 	zeros    []byte // a new note
 	release  func() // see notesSweeper.hold
+	cursor   []byte // cursor is the bucket of the notes at which forgetEvicted continues; nil is the first.
 
 	*operations
 }
@@ -69,12 +71,8 @@ func (m *hostMap) Tally(counters []Counter, value layout.Layout) (Tally, error) 
 
 func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTally, err error) {
 	s := m.shape
-	switch {
-	case s.Type == TypeLPMTrie:
+	if s.Type == TypeLPMTrie {
 		return nil, unsuitedMap("in an LPM trie, a program that looks a prefix up may find a shorter one: declare the counter local")
-	case s.Evicts():
-		return nil, unsuitedMap("an LRU map evicts elements, and the agent cannot tell an eviction from a reset: " +
-			"use a hash map with expire and refresh, 'count since' for a rate limit in windows, or 'local' for each host's own count")
 	}
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
@@ -212,10 +210,9 @@ func (c *hostTally) exchange(ops []TallyOp) error {
 	if err != nil || len(unnoted) == 0 {
 		return err
 	}
-	notes := c.collection.Maps[tallyMapTally]
 	again, of := ops[:0:0], unnoted[:0]
 	for _, i := range unnoted {
-		err := notes.Update(ops[i].Key, c.zeros, ebpf.UpdateNoExist)
+		err := c.addNote(ops[i].Key)
 		if err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
 			ops[i].Err = c.m.explain("count in", err)
 			continue
@@ -230,6 +227,53 @@ func (c *hostTally) exchange(ops []TallyOp) error {
 		ops[at] = again[i]
 	}
 	return err
+}
+
+// addNote makes an empty note. The elements of an LRU map can vanish unseen, so their notes are
+// removed once there is no capacity for another note.
+func (c *hostTally) addNote(key []byte) error {
+	notes := c.collection.Maps[tallyMapTally]
+	err := notes.Update(key, c.zeros, ebpf.UpdateNoExist)
+	if !errors.Is(err, unix.E2BIG) || !c.m.shape.Evicts() {
+		return err
+	}
+	if err := c.forgetEvicted(notes); err != nil {
+		return err
+	}
+	return notes.Update(key, c.zeros, ebpf.UpdateNoExist)
+}
+
+// forgetEvicted checks the next batches of notes, until it has removed a note whose element is
+// missing. At least half of a full map of notes is of that kind, so a new note costs about two
+// lookups. These are system calls, which do not mark an element as used.
+func (c *hostTally) forgetEvicted(notes *ebpf.Map) error {
+	const batch = 256
+	keyBytes := c.m.shape.KeyBytes
+	keys, values := make([]byte, batch*keyBytes), make([]byte, batch*len(c.zeros))
+	element := make([]byte, c.m.shape.ElementBytes())
+	// The cursor may be in the middle, so all notes have been checked only at the second end.
+	for removed, ends := 0, 0; removed == 0 && ends < 2; {
+		next := make([]byte, max(4, keyBytes))
+		n, err := bpfLookupBatch(notes.FD(), c.cursor, next, keys, values, batch, 0)
+		if errors.Is(err, unix.ENOENT) {
+			next = nil
+			ends++
+		} else if err != nil {
+			return err
+		}
+		c.cursor = next
+		for key := range slices.Chunk(keys[:n*keyBytes], keyBytes) {
+			missing := errors.Is(c.m.read(key, element), unix.ENOENT)
+			if !missing {
+				continue
+			}
+			if err := notes.Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+				return err
+			}
+			removed++
+		}
+	}
+	return nil
 }
 
 // runNoted runs the program and returns the indexes of the operations whose elements have no

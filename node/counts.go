@@ -63,13 +63,21 @@ func (bd *binder) addCounts(b *binding, counters int) {
 		fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	bd.maps.counts[&b.Map] = b.counts
-	b.counts.setAuthor()
+	b.counts.bind()
 }
 
-// setAuthor sets the ID under which this host's share of the counters is published. The ID comes from the current kernel map.
-func (c *counts) setAuthor() {
-	if t := c.of.Translation(); t != nil {
-		c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
+// bind ties the counts to the current kernel map, which has the ID under which this host's share of
+// the counters is published.
+func (c *counts) bind() {
+	t := c.of.Translation()
+	if t == nil {
+		return
+	}
+	c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
+	// The exchange misses an evicted element and removes its note, so that all of the next element counts.
+	c.of.State.LRU.Evicted = nil
+	if t.Counting().Evicts {
+		c.of.State.LRU.Evicted = c.sums.Touch
 	}
 }
 
@@ -106,7 +114,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	}
 	on.Saved.Add(ready(x.end))
 	on.Writing.Add(ready(x.prepare))
-	on.Executed.Add(ready((*counts).touch))
+	on.Executed.Add(ready((*counts).written))
 	on.Flushed.Add(func(m *feature.Map) {
 		if c := x.maps.counts[m]; c != nil {
 			x.exchange(c)
@@ -114,7 +122,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	})
 	on.Rebound.Add(func(m *feature.Map) {
 		if c := x.maps.counts[m]; c != nil {
-			c.setAuthor()
+			c.bind()
 		}
 	})
 	on.Polling.Add(x.poll)
@@ -205,8 +213,13 @@ func (x *countsFeature) end(c *counts, r reconcile.Ready) {
 			continue
 		}
 		c.sums.Deleted(e, &how, wall)
-		if pending, _ := b.State.Backlog.Lacks(slot); t != nil && !pending {
+		pending, _ := b.State.Backlog.Lacks(slot)
+		switch {
+		case t == nil || pending:
+		case !how.Evicts:
 			t.Forget(e.Key)
+		case !reconcile.Dropped(e): // A new element may have got the sum already, and then needs its note.
+			c.sums.Touch(e.Key)
 		}
 	}
 }
@@ -229,10 +242,28 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	c.touch(r)
 	x.exchange(c) // forgets elements that a program has deleted, and that come back now
 	// This comes last, so that the exchange does not take a doomed element for a new one.
+	evicts := t.Counting().Evicts
 	for i := range r.Write {
-		if op := &r.Write[i]; op.Delete {
+		op := &r.Write[i]
+		if op.Delete {
 			c.sums.End(op.Key)
+		}
+		if op.Delete && !evicts {
 			t.Forget(op.Key)
+		}
+	}
+}
+
+// written queues the elements that the agent has written. In an LRU map it also queues the deleted
+// ones, whose notes only an exchange may remove.
+func (c *counts) written(r reconcile.Ready) {
+	c.touch(r)
+	if len(r.Write) == 0 || !c.of.Translation().Counting().Evicts {
+		return
+	}
+	for i := range r.Write {
+		if r.Write[i].Delete {
+			c.sums.Touch(r.Write[i].Key)
 		}
 	}
 }
@@ -265,7 +296,8 @@ func (x *countsFeature) poll(ctx context.Context, m feature.Lease) feature.Polle
 func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 	t := m.Kernel.Fields()
 	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
-	synced := c.synced
+	how := t.Counting()
+	how.Elements, how.Synced = c.of.State, c.synced
 	var keys []byte
 	var known []int                   // elements of the chunk whose key means something on other hosts
 	seen := make(map[string]struct{}) // of an array: a scan leaves out elements of zeros
@@ -279,7 +311,13 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 		return m.Call(ctx, func() {
 			for i, at := range known {
 				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
-				if w != nil && !w.Has(chunk.Key(at), value) || w == nil && !t.HasSum(value, c.sums.Sum(key)) && !c.awaitsDelete(key) {
+				var due bool
+				if w != nil {
+					due = !w.Has(chunk.Key(at), value)
+				} else {
+					due = !t.HasSum(value, c.sums.Sum(key)) && !c.awaitsDelete(key) && !c.sums.AwaitsEntry(key, &how)
+				}
+				if due {
 					c.sums.Read(key)
 				}
 				if isArray {
@@ -290,7 +328,9 @@ func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
 	}
 	done := func() error {
 		return m.Call(ctx, func() {
-			if c.sums.ReadDeferred(); synced {
+			c.sums.ReadDeferred()
+			c.sums.EndOrphans(&how)
+			if how.Synced {
 				c.sums.SetProvenance(nil) // Each element has been judged.
 			}
 			if isArray {

@@ -3,6 +3,7 @@ package hostmap
 import (
 	"errors"
 	"fmt"
+	"math/bits"
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -40,8 +41,22 @@ func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, 
 	if since := t.schema.Value.Since(); since.Bytes > 0 {
 		return openWindows(t, mapwatch.Counter(since), places, value, o.Member, o.Kernel.Now)
 	}
+	if t.Map.Shape().Evicts() && bits.OnesCount16(schema.Rising(&t.schema.Value)) < len(places) {
+		return nil, plainCountError{}
+	}
 	return t.Map.Tally(places, value)
 }
+
+// plainCountError refuses a counter that may fall in an LRU map. It is a mapwatch.ErrUnsupported,
+// but lacks the text of that error, because no other kernel would help.
+type plainCountError struct{}
+
+func (plainCountError) Error() string {
+	return "in an LRU map, the agent cannot tell an eviction from a subtraction, so a plain 'count' does not work: " +
+		"write 'count up' if programs only add, 'count since' for a rate limit in windows, or 'local' for each host's own count"
+}
+
+func (plainCountError) Unwrap() error { return mapwatch.ErrUnsupported }
 
 // Numbers returns how many counter values members exchange for each element.
 func (m *Translated) Numbers() int {
@@ -57,6 +72,7 @@ func (m *Translated) Numbers() int {
 // Counting describes the map's counters. The caller adds this host's part in them.
 func (m *Translated) Counting() reconcile.Counting {
 	how := reconcile.Counting{Rising: schema.Rising(&m.schema.Value), Windows: m.Windows() != nil}
+	how.Evicts = m.Map.Shape().Evicts() && !how.Windows
 	for i, c := range m.counters {
 		if c.Bytes == 4 {
 			how.Narrow |= 1 << i

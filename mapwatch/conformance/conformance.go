@@ -136,6 +136,7 @@ func mapTests() []test {
 		{"TallyFollowsTwin", tallyFollowsTwin, all},
 		{"TallyChecks", tallyChecks, all},
 		{"TallyOfMostCounters", tallyOfMostCounters, all},
+		{"TallyOutlastsEvictions", tallyOutlastsEvictions, lru},
 		{"WindowFollowsTwin", windowFollowsTwin, all},
 		{"FreeListKeepsItsOrder", freeListKeepsItsOrder, nil},
 		{"SizesUpToTheLimits", sizesUpToTheLimits, all},

@@ -23,7 +23,7 @@ func tallyFollowsTwin(t *testing.T, s Subject) {
 	cpus := max(shape.CPUs, 1) // each has a counter, and their sum counts
 	open := func() mapwatch.Tally {
 		tally, err := m.Tally([]mapwatch.Counter{{At: 0, Bytes: 8}, {At: 12, Bytes: 4}}, layout.Layout{})
-		if s.evicts() || m.InPlace(layout.Layout{}) != nil { // a trie; before Linux 5.19, also a per-CPU map
+		if m.InPlace(layout.Layout{}) != nil { // a trie; before Linux 5.19, also a per-CPU map
 			wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
 			return nil
 		}
@@ -116,7 +116,7 @@ func tallyChecks(t *testing.T, s Subject) {
 	p, m := s.create(t, 4, 16, 8)
 	m = unwrap(m)
 	tally, err := m.Tally([]mapwatch.Counter{{At: 0, Bytes: 8}, {At: 12, Bytes: 4}}, layout.Layout{})
-	if s.evicts() || m.InPlace(layout.Layout{}) != nil {
+	if m.InPlace(layout.Layout{}) != nil {
 		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
 		return
 	}
@@ -170,7 +170,7 @@ func tallyOfMostCounters(t *testing.T, s Subject) {
 		counters, op.Others = append(counters, mapwatch.Counter{At: 8 * i, Bytes: 4 << (i % 2)}), append(op.Others, uint64(i+1))
 	}
 	tally, err := m.Tally(counters, layout.Layout{})
-	if s.evicts() || m.InPlace(layout.Layout{}) != nil {
+	if m.InPlace(layout.Layout{}) != nil {
 		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
 		return
 	}
@@ -183,5 +183,50 @@ func tallyOfMostCounters(t *testing.T, s Subject) {
 	tally.Exchange(ops[1:])
 	if got, is := errors.AsType[*mapwatch.TallyMismatch](ops[1].Err); !is || !slices.Equal(got.Found, op.Others) {
 		t.Errorf("the element has %#v (%v, %v), want %d", got, ops[0].Err, ops[1].Err, op.Others)
+	}
+}
+
+// tallyOutlastsEvictions passes many more keys through an LRU map than there is space for notes, and
+// never calls Forget. A busy element must keep its note, and the oldest notes must be gone.
+func tallyOutlastsEvictions(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 8, 8)
+	m = unwrap(m)
+	capacity := m.Shape().MaxEntries
+	tally, err := m.Tally([]mapwatch.Counter{{Bytes: 8}}, layout.Layout{})
+	if m.InPlace(layout.Layout{}) != nil {
+		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
+		return
+	}
+	must(t, err)
+	defer tally.Close()
+	// markOf inserts a key if necessary, and returns the mark of its note.
+	markOf := func(i int) uint32 {
+		_, err := m.Lookup(s.key(4, i))
+		if err != nil {
+			must(t, p.Update(s.key(4, i), make([]byte, 8)))
+		}
+		ops := []mapwatch.TallyOp{{Key: s.key(4, i), Mark: 99, Others: []uint64{0}, Own: []uint64{0}}}
+		tally.Exchange(ops)
+		mismatch, is := errors.AsType[*mapwatch.TallyMismatch](ops[0].Err)
+		if !is {
+			t.Fatalf("key %d: %v", i, ops[0].Err)
+		}
+		return mismatch.Mark
+	}
+	const busy, oldest = 0, 1
+	for i := range 4 * capacity {
+		must(t, p.Update(s.key(4, i), make([]byte, 8)))
+		ops := []mapwatch.TallyOp{{Key: s.key(4, i), Others: []uint64{5}, Own: []uint64{0}}}
+		tally.Exchange(ops)
+		must(t, ops[0].Err)
+		if markOf(busy) != 1 {
+			t.Fatalf("after %d keys, the busy element has lost its note", i)
+		}
+	}
+	// A few elements can stay in the list of a CPU that inserts no more.
+	for i := oldest; markOf(i) != 0; i++ {
+		if i == capacity {
+			t.Fatal("the oldest keys still have their notes")
+		}
 	}
 }

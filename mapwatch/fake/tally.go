@@ -2,6 +2,7 @@ package fake
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -34,7 +35,7 @@ func (h *handle) Tally(counters []mapwatch.Counter, _ layout.Layout) (mapwatch.T
 	if err := h.goneLocked(); err != nil {
 		return nil, err
 	}
-	if h.shape.Type == mapwatch.TypeLPMTrie || h.shape.Evicts() {
+	if h.shape.Type == mapwatch.TypeLPMTrie {
 		return nil, fmt.Errorf("count in map %s: %w", h.shape.Target, mapwatch.ErrUnsupported)
 	}
 	if h.m.notes == nil {
@@ -67,6 +68,9 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 	if err != nil {
 		return err
 	}
+	if m.shape.Evicts() { // The lookup that returns the pointer counts as a use.
+		m.age.written(string(op.Key))
+	}
 	was := m.notes.byKey[string(op.Key)]
 	if was.mark == 0 {
 		was.others = make([]uint64, len(c.counters))
@@ -95,6 +99,9 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 		}
 		addTo(m.shape.Slot(value, 0)[counter.At:][:counter.Bytes], others[i]+op.Own[i]-had[i])
 		op.Own[i] = fit(op.Own[i]+now[i]-had[i], counter)
+	}
+	if was.mark == 0 && m.shape.Evicts() && len(m.notes.byKey) >= 2*m.shape.MaxEntries {
+		maps.DeleteFunc(m.notes.byKey, func(key string, _ note) bool { return m.values[key] == nil })
 	}
 	m.notes.byKey[string(op.Key)] = note{max(op.Mark, 1), others}
 	m.storeLocked(string(op.Key), value)

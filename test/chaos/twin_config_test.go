@@ -197,12 +197,14 @@ func accepts(all []node.MapConfig, program *twin) error {
 		if err != nil {
 			return err
 		}
-		if table.Shape().Evicts() && slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Count }) {
-			return fmt.Errorf("map %s: an LRU map cannot have counters", m.Name)
+		if table.Shape().Evicts() && slices.ContainsFunc(fields, isPlainCount) {
+			return fmt.Errorf("map %s: an LRU map cannot have a plain count", m.Name)
 		}
 	}
 	return nil
 }
+
+func isPlainCount(f schema.Field) bool { return f.Kind == schema.Count && !f.Up && f.Since == "" }
 
 // describeMaps prints a configuration for a failure, one map a line.
 func describeMaps(all []node.MapConfig) string {
