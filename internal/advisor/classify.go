@@ -139,7 +139,8 @@ func (c *candidate) countEverywhere() {
 	for i, f := range counts {
 		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}, "programs count there, so each host has the sum of all"
 	}
-	if !c.samples.NoCounts && c.shape.Type == mapwatch.TypePerCPUHash && sample.Fits(c.samples, counts...) {
+	isPerCPUHash := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
+	if !c.samples.NoCounts && isPerCPUHash && sample.Fits(c.samples, counts...) {
 		c.Advice.Fields = counts
 	}
 }

@@ -32,8 +32,8 @@ func counterChoice(c option.MapConfig, shape mapwatch.Shape, names []string) fin
 		sum += " and 'percpu: sum'"
 	}
 	remedy := fmt.Sprintf("write %s for the cluster's sum, as a quota needs, or %s for each host's own count", sum, own)
-	if shape.Evicts() || shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c) {
-		remedy = fmt.Sprintf("write %s for each host's own count; 'count up', for the cluster's sum, needs a single hash map or array without LRU", own)
+	if shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c) {
+		remedy = fmt.Sprintf("write %s for each host's own count; 'count up', for the cluster's sum, needs a single hash map or array", own)
 	}
 	if len(names) > 1 {
 		remedy += ", and choose likewise for each counter"

@@ -24,7 +24,7 @@ func TestUndeclaredCounters(t *testing.T) {
 	}{
 		"hash":     {mapType: mapwatch.TypeHash, says: sum + " for the cluster's sum"},
 		"per-CPU":  {mapwatch.TypePerCPUHash, option.MapOptions{PerCPU: option.PerCPUAny}, sum + " and 'percpu: sum'"},
-		"LRU":      {mapType: mapwatch.TypeLRUHash},
+		"LRU":      {mapType: mapwatch.TypeLRUHash, says: sum + " for the cluster's sum"},
 		"LPM trie": {mapType: mapwatch.TypeLPMTrie},
 		"into":     {mapType: mapwatch.TypeHash, options: option.MapOptions{Into: "id:2"}},
 	} {
