@@ -166,6 +166,31 @@ func TestCheckFields(t *testing.T) {
 	}
 }
 
+// TestCheckSumsInLRUMap: --check says that a program cannot reset a sum in an LRU map, and refuses a
+// plain count there.
+func TestCheckSumsInLRUMap(t *testing.T) {
+	t.Parallel()
+	dir := need.BPFFS(t)
+	pinMap(t, filepath.Join(dir, "hash"), 8)
+	pinSpec(t, filepath.Join(dir, "lru"), &ebpf.MapSpec{Type: ebpf.LRUHash, KeySize: 4, ValueSize: 8, MaxEntries: 1024})
+	for _, test := range []struct {
+		pin, kind       string
+		noted, accepted bool
+	}{
+		{pin: "lru", kind: "count up", noted: true, accepted: true},
+		{pin: "hash", kind: "count up", accepted: true},
+		{pin: "lru", kind: "count"},
+	} {
+		r := invoke(t, nil, "agent", "--check", "--node", "n", "--bind", freePort(t), "--http", "", "--capture", "scan",
+			"--map", filepath.Join(dir, test.pin)+",fields=value[0:8]:"+test.kind)
+		noted := strings.Contains(r.stdout, "a lower number from a program is no reset")
+		advised := strings.Contains(r.stderr, "write 'count up'")
+		if noted != test.noted || (r.code == exitOK) != test.accepted || advised == test.accepted {
+			t.Errorf("%s in the map %s: %+v", test.kind, test.pin, r)
+		}
+	}
+}
+
 // TestCheckOptions: --check shows what is in force for a map, and warns of queues that are not there and of global variables
 // that hosts would take from each other.
 func TestCheckOptions(t *testing.T) {

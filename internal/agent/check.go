@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -118,6 +119,10 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 		for field := range strings.Lines(m.Fields) {
 			row("", "field "+strings.TrimSpace(field))
 		}
+		if sumsInLRUMap(m, seen) {
+			row("", "in an LRU map, a sum can be too low after an eviction, and a lower number from a program is no reset: "+
+				"reset a counter with 'mapgossip put --counters' or 'mapgossip delete'")
+		}
 		if m.Types != "" {
 			row("", "types from "+m.Types)
 		}
@@ -208,6 +213,14 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 	}
 	writeReport(stdout, rows)
 	return errors.Join(faults...)
+}
+
+// sumsInLRUMap reports whether m has a 'count up' field, and stands for at least one LRU map.
+func sumsInLRUMap(m option.Parsed, seen *observer) bool {
+	isLRU := func(target string) bool { return seen.maps[target].Evicts() }
+	rises := func(f schema.Field) bool { return f.Up }
+	hasLRU := isLRU(m.Target) || slices.ContainsFunc(seen.matched[m.Target], isLRU)
+	return hasLRU && slices.ContainsFunc(m.FieldList, rises)
 }
 
 // reportRow is one line of the output of --check.
