@@ -73,12 +73,18 @@ func (m *Translated) Numbers() int {
 func (m *Translated) Counting() reconcile.Counting {
 	how := reconcile.Counting{Rising: schema.Rising(&m.schema.Value), Windows: m.Windows() != nil}
 	how.Evicts = m.Map.Shape().Evicts() && !how.Windows
-	for i, c := range m.counters {
+	how.Narrow = narrowOf(m.counters)
+	return how
+}
+
+// narrowOf returns a bit for each counter of 4 bytes.
+func narrowOf(counters []schema.Counter) (narrow uint16) {
+	for i, c := range counters {
 		if c.Bytes == 4 {
-			how.Narrow |= 1 << i
+			narrow |= 1 << i
 		}
 	}
-	return how
+	return narrow
 }
 
 // ProvenanceAfter returns where the counters' numbers come from, if this host has replicated the map

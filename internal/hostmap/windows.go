@@ -73,6 +73,7 @@ func (w *Windows) elementLocked(key []byte) *reconcile.Window {
 	e := w.elements[string(key)]
 	if e == nil {
 		e = reconcile.NewWindow(len(w.counters), max(w.shape.CPUs, 1))
+		e.Narrow = narrowOf(w.counters)
 		w.elements[string(key)] = e
 	}
 	return e

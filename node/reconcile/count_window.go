@@ -32,6 +32,8 @@ const activeSpan = int64(3 * time.Second)
 
 // Window decides how much of other hosts' counts is added to one element. Its times are boot times.
 type Window struct {
+	Narrow uint16 // Narrow is as in Counting.
+
 	cpus    []windowCPU // one for each CPU, or a single one if the map is not per-CPU
 	reports []report    // the latest report of each other host
 	own     []uint64    // the totals that programs of this host have counted; nil: not known yet
@@ -102,9 +104,21 @@ func (w *Window) Report(author Author, at int64, totals []uint64) {
 			share = c.weight / weights
 		}
 		for j := range c.arrived {
-			c.arrived[j] += share * float64(max(0, int64(totals[j]-last.totals[j]))) // a total falls if its host loses its state
+			c.arrived[j] += share * float64(w.growth(j, last.totals[j], totals[j]))
 		}
 	}
+}
+
+// growth returns how much another host has counted between two of its totals. A total falls if its
+// host loses its state. In an LRU map, release 0.7.0 reads a counter of 4 bytes together with the 4
+// bytes after it, if these end the value. Its total then leaps, which is no traffic.
+func (w *Window) growth(counter int, before, after uint64) int64 {
+	by := int64(after - before)
+	isNarrow := w.Narrow>>counter&1 != 0
+	if by < 0 || (isNarrow && by > math.MaxInt32) {
+		return 0
+	}
+	return by
 }
 
 // Prepare fills in one operation for each CPU. The operation reads the element, and adds the counts

@@ -84,6 +84,22 @@ func TestWindow(t *testing.T) {
 	r.want(t, "in the next window", 2)
 }
 
+// TestWindowIgnoresLeaps checks that a counter of 4 bytes gets nothing of a total that includes the
+// next struct member, and that a counter of 8 bytes may grow as much.
+func TestWindowIgnoresLeaps(t *testing.T) {
+	const leap = 1<<32 - 5 // The next member has grown by 1, and the counter has fallen by 5.
+	for narrow, want := range map[uint16]uint64{0: leap + 11, 1: 11} {
+		r := newWindowRig(1)
+		r.Narrow = narrow
+		r.read()
+		r.hear(0, 0)
+		r.hear(leap, 0)
+		r.hear(10, 0)
+		r.packet(0)
+		r.want(t, "after a leap and 10 counts of another host", want)
+	}
+}
+
 // TestWindowOfCPUs checks that CPUs get other hosts' counts in proportion to their own packets.
 func TestWindowOfCPUs(t *testing.T) {
 	r := newWindowRig(3)
