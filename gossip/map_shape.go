@@ -88,6 +88,31 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 	return layouts
 }
 
+// OtherSide returns the sorted node IDs of the members that get no write of this member because
+// their map has another layout. A member that is gone and may return counts only if its layout is
+// the newer one: a member with an older layout gets the write when it changes to this one.
+func (c *Cluster) OtherSide(mapName string) (nodes []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ours := c.maps.find(mapName)
+	if ours == nil {
+		return nil
+	}
+	gone := c.members.latestGone()
+	for _, r := range c.members.byName {
+		theirs, has := r.report.maps[mapName]
+		if !has || !ours.differs(theirs.Map) {
+			continue
+		}
+		mayReturn := gone[r.Node] == r && !r.removed
+		if r.peer != nil || (mayReturn && theirs.Since > ours.Since) {
+			nodes = append(nodes, r.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
 // Taking returns the node IDs of the other members that take part in the map: those
 // that are alive, with the time at which each was last heard (Config.Boot; 0: not yet),
 // and those that do not any more, with the time of that: they left in order, or replicate no

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -44,7 +45,8 @@ var ErrInput = edit.ErrInput
 // alone, and names a nonzero one in WriteReport.Warnings.
 //
 // Put returns when the entry is in this host's kernel map, unless the host is on standby or
-// WriteReport.Pending is set. It does not wait for other members. Errors: ErrUnknownMap, ErrInput,
+// WriteReport.Pending is set. It does not wait for other members. Members whose map has another
+// layout do not get the write, and WriteReport.Warnings names them. Errors: ErrUnknownMap, ErrInput,
 // ErrStopped, the cause of the end of ctx, or why the map takes no such write, such as one of its
 // options.
 func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport, error) {
@@ -100,12 +102,17 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	return n.noteWrite(report, err)
 }
 
-// noteWrite logs the warnings of a write, and returns its arguments.
+// noteWrite logs the warnings about the input of a write, and returns its arguments. It adds a
+// warning if members with another layout do not get the write. The log has named these members
+// already, and LoadOptions.Strict has been checked, so that warning refuses nothing.
 func (n *Node) noteWrite(r WriteReport, err error) (WriteReport, error) {
 	if r.Warnings != "" && !r.DryRun {
 		for warning := range strings.SplitSeq(r.Warnings, "\n") {
 			n.log.Warn("doubtful input was written", "map", r.Map, "doubt", warning)
 		}
+	}
+	if others := n.cluster.OtherSide(r.Map); len(others) > 0 {
+		r.Warnings = strings.TrimPrefix(r.Warnings+"\n"+finding.LayoutWarning(r.Map, others), "\n")
 	}
 	return r, err
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -51,6 +52,67 @@ func TestLoadIntoAnotherLayout(t *testing.T) {
 		edited := strings.NewReplacer(`"value":"2a`, `"value":"2b`, "id: 42", "id: 43").Replace(dump)
 		wrote(t, "contradicts shared_key or shared_value")(a.Load(t.Context(), "flows", strings.NewReader(edited), node.LoadOptions{Strict: true}))
 	})
+}
+
+// wantLayoutWarning makes each kind of write, and checks which members its warning names. With
+// others empty, it wants no warning.
+func wantLayoutWarning(t *testing.T, n *nodetest.Member, others string) {
+	t.Helper()
+	want := ""
+	if others != "" {
+		want = finding.LayoutWarning("flows", []string{others})
+	}
+	check := func(r node.WriteReport, err error) {
+		t.Helper()
+		if err != nil || r.Warnings != want || r.Keys != 1 {
+			t.Errorf("%s: got %+v, %v; want one key and the warning %q", n.Name, r, err, want)
+		}
+	}
+	check(n.Put(t.Context(), "flows", "0x07000000", "0"))
+	check(n.Delete(t.Context(), "flows", "0x07000000"))
+	for _, dryRun := range []bool{true, false} {
+		check(n.Load(t.Context(), "flows", strings.NewReader("0x08000000\n"), node.LoadOptions{Value: "0", Strict: true, DryRun: dryRun}))
+	}
+}
+
+// TestWritesWarnOfAnotherLayout follows a roll-out in which each host is down for a while.
+func TestWritesWarnOfAnotherLayout(t *testing.T) {
+	for _, kill := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := nodetest.New(t, 1, nodetest.LAN)
+			grown := mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}
+			start := func(i int) *nodetest.Host {
+				h := r.HostOf(r.Prepare(i, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}))
+				h.Up()
+				return h
+			}
+			first, last := start(0), start(1)
+			nodetest.Pass(30 * time.Second)
+			wantLayoutWarning(t, last.Member, "")
+
+			first.Member.ReplaceMap(grown)
+			nodetest.Pass(30 * time.Second)
+			wantLayoutWarning(t, first.Member, last.Config.Node)
+			wantLayoutWarning(t, last.Member, first.Config.Node)
+
+			// A write on the old side is lost, too, while the only host of the new side reboots.
+			first.Down(kill)
+			nodetest.Pass(time.Minute)
+			wantLayoutWarning(t, last.Member, first.Config.Node)
+			first.Up()
+			nodetest.Pass(time.Minute)
+
+			// The last host gets the new side's writes when it returns with the new layout.
+			last.Down(kill)
+			nodetest.Pass(time.Minute)
+			wantLayoutWarning(t, first.Member, "")
+			last.Member.ReplaceMap(grown)
+			last.Up()
+			nodetest.Pass(time.Minute)
+			wantLayoutWarning(t, first.Member, "")
+			wantLayoutWarning(t, last.Member, "")
+		})
+	}
 }
 
 // sharedLog collects the log of a Node for a test that runs beside it.

@@ -54,3 +54,10 @@ func StoppedWarning(s *status.Status) string {
 	}
 	return "stopped members get the write only when they return: " + phrase.Some(stopped)
 }
+
+// LayoutWarning returns the warning for a write that the named members do not get, because their
+// map has another layout.
+func LayoutWarning(mapName string, members []string) string {
+	return "map " + mapName + " has another layout on " + phrase.Some(members) +
+		": the write stays on the hosts with this host's layout, so make each write on both sides"
+}

@@ -12,6 +12,6 @@ type WriteReport struct {
 	Pending     int    `json:"pending"`            // Pending counts the writes that are replicated, but that this host's kernel map has refused.
 	DryRun      bool   `json:"dry_run"`            // DryRun means that nothing was written.
 	Excepted    int    `json:"excepted,omitempty"` // Excepted counts the lines that LoadOptions.Except has removed or cut.
-	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each kind of doubtful input.
+	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each kind of doubtful input, and for members that do not get the write.
 	Partial     bool   `json:"partial,omitempty"`  // Partial means that the load is not complete.
 }
