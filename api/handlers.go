@@ -65,7 +65,8 @@ func (s *Server) withAdvice(status node.Status) Status {
 	if slices.Contains(advice, access.OpenWarning) {
 		notices = append(notices, access.OpenWarning)
 	}
-	return Status{status, advice, notices}
+	further := finding.OfSource(s.node).Lines()
+	return Status{status, append(advice, further...), append(notices, further...)}
 }
 
 func (s *Server) overview(w http.ResponseWriter, r *http.Request) {

@@ -2,6 +2,8 @@ package gossip
 
 import (
 	"hash/fnv"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -40,12 +42,15 @@ func outlineID(text string) uint64 {
 type localOutline struct {
 	spec Map // spec includes Outline and OutlineID, and never changes.
 
-	mu    sync.Mutex
-	moved map[uint64]string // moved caches the results of outline.Moved, by the ID of the other layout.
+	mu       sync.Mutex
+	compared map[uint64]outlineChange // compared has the results by the ID of the other layout.
 }
 
+// outlineChange holds the results of outline.Moved and outline.Renumbered.
+type outlineChange struct{ moved, renumbered string }
+
 func (m *localMap) setOutline(text string) {
-	o := &localOutline{spec: m.Map, moved: make(map[uint64]string)}
+	o := &localOutline{spec: m.Map, compared: make(map[uint64]outlineChange)}
 	o.spec.Outline, o.spec.OutlineID = text, outlineID(text)
 	m.outline.Store(o)
 }
@@ -58,23 +63,32 @@ func (m *localMap) Spec() *Map { return &m.outline.Load().spec }
 // whose offset differs, or is empty. pending means that no member has sent the other layout yet.
 // Maps of different types or sizes are not compared.
 func (m *localMap) compareOutline(theirs Map) (moved string, pending bool) {
+	change, pending := m.outlineChange(theirs)
+	return change.moved, pending
+}
+
+// outlineChange is compareOutline with the whole result.
+func (m *localMap) outlineChange(theirs Map) (change outlineChange, pending bool) {
 	o, id := m.outline.Load(), theirs.OutlineID
 	if id == 0 || o.spec.OutlineID == 0 || id == o.spec.OutlineID || !m.SameShape(theirs) {
-		return "", false
+		return outlineChange{}, false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if moved, known := o.moved[id]; known {
-		return moved, false
+	if change, known := o.compared[id]; known {
+		return change, false
 	}
 	if outlineID(theirs.Outline) != id {
-		return "", true
+		return outlineChange{}, true
 	}
-	if len(o.moved) >= maxComparisons {
-		clear(o.moved)
+	if len(o.compared) >= maxComparisons {
+		clear(o.compared)
 	}
-	o.moved[id] = wire.Readable(outline.Moved(o.spec.Outline, theirs.Outline))
-	return o.moved[id], false
+	o.compared[id] = outlineChange{
+		moved:      wire.Readable(outline.Moved(o.spec.Outline, theirs.Outline)),
+		renumbered: wire.Readable(outline.Renumbered(o.spec.Outline, theirs.Outline)),
+	}
+	return o.compared[id], false
 }
 
 // awaitsOutline reports whether the field layout of theirs must still arrive before it can be
@@ -95,4 +109,32 @@ func (c *Cluster) SetOutline(mapName, text string) {
 		c.readiness.reviewLocked()
 		c.members.announceMaps()
 	}
+}
+
+// Renumbering describes an enum whose names have other numbers on some members than on this one.
+type Renumbering struct {
+	Map     string
+	Change  string   // Change is the result of outline.Renumbered, from this member's outline to theirs.
+	Members []string // Members has the sorted node IDs.
+}
+
+// Renumberings returns the enums that living members number differently although they exchange the
+// map's entries with this member. The result is sorted by the order of the maps, then by Change.
+func (c *Cluster) Renumberings() (all []Renumbering) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ours := range c.maps.all() {
+		nodes := make(map[string][]string)
+		for _, r := range c.members.byName {
+			change, _ := ours.outlineChange(r.report.maps[ours.Name].Map)
+			if r.peer != nil && change.moved == "" && change.renumbered != "" {
+				nodes[change.renumbered] = append(nodes[change.renumbered], r.Node)
+			}
+		}
+		for _, change := range slices.Sorted(maps.Keys(nodes)) {
+			slices.Sort(nodes[change])
+			all = append(all, Renumbering{Map: ours.Name, Change: change, Members: nodes[change]})
+		}
+	}
+	return all
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/loop"
@@ -54,6 +55,7 @@ const (
 // It answers what programs and people ask, and passes on what they order. Its parts do the work.
 type Node struct {
 	searchable
+	noticeSource
 
 	config  Config
 	given   atomic.Pointer[Config] // given is what the method Config returns.
@@ -117,6 +119,7 @@ func New(config Config) (_ *Node, err error) {
 		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.given.Store(given)
 	n.searchable = inspect.NewSearchable(func(mapName string) inspect.Source { return source{n, mapName} })
+	n.noticeSource = finding.NewSource(n.enumNotices)
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
 	}

@@ -74,6 +74,19 @@ func (n *Node) addCensus(maps []MapStatus) {
 	}
 }
 
+// noticeSource is embedded in Node under this private name, so that it is no part of the API.
+type noticeSource = finding.Source
+
+// enumNotices returns a notice for each enum that other members number differently.
+func (n *Node) enumNotices() (notices finding.List) {
+	for _, r := range n.cluster.Renumberings() {
+		if !strings.HasSuffix(r.Map, option.CountsSuffix) { // The counts have the outline of their map.
+			notices = append(notices, finding.Renumbered(r))
+		}
+	}
+	return notices
+}
+
 // status returns the state of a map of which only the configuration is known.
 func (a absentMap) status() MapStatus {
 	return MapStatus{Name: a.Name, Target: a.Target, Error: a.why.Error(),

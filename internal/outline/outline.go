@@ -1,10 +1,10 @@
-// Package outline finds struct members that have moved between two versions of a map's key and
-// value. It is pure.
+// Package outline finds struct members that have moved, and enums that were renumbered, between two
+// versions of a map's key and value. It is pure.
 //
 // An outline is a text that lists each member's path and its offset in bits: "value.deny@0
-// value.port@16". Hosts exchange and save outlines, so the format is part of the protocol. Readers
-// skip words of another form. The empty outline stands for unknown types, and conflicts with no
-// other outline.
+// value.port@16". The names of enums follow: "value.deny:NO=0 value.deny:YES=1". Hosts exchange and
+// save outlines, so the format is part of the protocol. Readers skip words of another form. The
+// empty outline stands for unknown types, and conflicts with no other outline.
 //
 // HAZARD: only its name identifies a member. A member that is both renamed and moved is not noticed.
 package outline
@@ -32,16 +32,23 @@ func Of(key, value layout.Layout) string {
 	var b builder
 	b.addParts("key", key, 0)
 	b.addParts("value", value, 0)
+	for _, word := range b.enums { // Enums come last, because only the offsets decide who exchanges entries.
+		b.addWord(word)
+	}
 	return strings.Join(b.words, " ")
 }
 
 type builder struct {
 	words []string
 	bytes int
+
+	enums     []string
+	enumBytes int
 }
 
-func (b *builder) add(path string, offset int) {
-	word := path + "@" + strconv.Itoa(offset)
+func (b *builder) add(path string, offset int) { b.addWord(path + "@" + strconv.Itoa(offset)) }
+
+func (b *builder) addWord(word string) {
 	if b.bytes += len(word) + 1; b.bytes <= MaxBytes {
 		b.words = append(b.words, word)
 	}
@@ -53,6 +60,7 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if b.bytes > MaxBytes {
 		return
 	}
+	b.addEnum(path, l)
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
