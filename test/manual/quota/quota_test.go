@@ -106,7 +106,7 @@ func TestGuides(t *testing.T) {
 		"embedded":       {"examples/quota/run.sh", agent, loader, "embedded"},
 		"alone-agent":    {"test/manual/quota/testdata/alone.sh", agent, loader, "agent"},
 		"alone-embedded": {"test/manual/quota/testdata/alone.sh", agent, loader, "embedded"},
-		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown)}, blocks(t, guide, "sh", 6)...),
+		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown)}, blocks(t, guide, "sh", 7)...),
 		"quotas":         {"test/manual/quota/testdata/quotas.sh", agent, loader, blocks(t, quotas, "yaml", 2)[0], blocks(t, quotas, "sh", 1)[0]},
 	} {
 		t.Run(name, func(t *testing.T) {

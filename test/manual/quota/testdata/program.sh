@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# program.sh MAPGOSSIP OBJECT GROWN START PUT CHECK FITZ DUMP LOAD follows docs/your-program.md on three hosts.
+# program.sh MAPGOSSIP OBJECT GROWN START PUT CHECK FITZ DUMP LOAD REPLACE follows docs/your-program.md on three hosts.
 # GROWN is OBJECT with another member in its rules. The script runs in the repository's root.
 . examples/cluster/hosts.sh
 cp "$2" /run/first.o
@@ -35,18 +35,23 @@ head -c 64 /dev/zero >/run/packet
 for host in "${hosts[@]}"; do on "$host" "bpftool prog run pinned /sys/fs/bpf/first data_in /run/packet ctx_in /run/context repeat 5"; done
 for host in "${hosts[@]}"; do await has "$host" clients '{"packets": 15}'; done
 
+# The struct grows host by host. Meanwhile the last host revokes one rule, and adds another.
+grow="rm /sys/fs/bpf/{rules,first}; bpftool prog load /run/grown.o /sys/fs/bpf/grown"
+on lb-1 "mapgossip put rules 203.0.113.8 action=1 --wait 5m"
 on lb-1 "$8"
-for host in "${hosts[@]}"; do on "$host" "rm /sys/fs/bpf/{rules,first}; bpftool prog load /run/grown.o /sys/fs/bpf/grown"; done
+on lb-1 "$grow"
 on lb-1 "$9"
-for host in "${hosts[@]}"; do
-	has "$host" rules '{"priority": 0, "action": 1}'
-	has "$host" clients '{"packets": 15}'
-done
+has lb-1 rules '{"priority": 0, "action": 1}'
+on lb-2 "$grow"
+await has lb-2 rules '{"priority": 0, "action": 1}'
 
-# The guide's way without a gap: the first host loads the entries, and the others get them when they follow.
-back="rm /sys/fs/bpf/{rules,grown}; bpftool prog load /run/first.o /sys/fs/bpf/first"
-on lb-1 "$8"
-on lb-1 "$back; mapgossip status --self --wait 5m; mapgossip load rules /root/rules.json"
-has lb-1 rules '{"action": 1}'
-for host in lb-2 lb-3; do on "$host" "$back"; done
-for host in lb-2 lb-3; do await has "$host" rules '{"action": 1}'; done
+await on lb-3 "mapgossip delete rules 203.0.113.8 --strict 2>&1 | grep 'warning: map rules has another layout on lb-1 and lb-2'"
+on lb-3 "mapgossip put rules 203.0.113.7 action=2 --strict"
+on lb-3 "$8"
+on lb-3 "$grow"
+on lb-3 "${10}"
+for host in "${hosts[@]}"; do
+	has "$host" rules '{"priority": 0, "action": 2}'
+	has "$host" clients '{"packets": 15}'
+	on "$host" "bpftool -j map dump pinned /sys/fs/bpf/rules | jq -e 'length == 1'"
+done
