@@ -34,18 +34,19 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
 		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding)}
-	dropped := &droppedMaps{clock: n.clock, maps: n.maps, boot: n.kernel.Boot, keep: c.ForgetAfter, byName: make(map[string]droppedMap)}
-	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, dropped: dropped, view: view, boot: n.kernel.Boot, self: c.Node}
+	former := &formerMaps{clock: n.clock, maps: n.maps, boot: n.kernel.Boot, keep: c.ForgetAfter, byName: make(map[string]*formerMap)}
+	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, former: former, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
 		Capture: n.capture, FixedInterval: c.ScanInterval != 0, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
 	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
-		opener: opener, patterns: n.patterns, dropped: dropped, disk: n.disk, capture: n.capture, scanner: n.scanner,
+		opener: opener, patterns: n.patterns, former: former, disk: n.disk, capture: n.capture, scanner: n.scanner,
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
+	former.held, former.restored = n.disk.rollout.isHeld, n.progress.resume
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}

@@ -38,7 +38,7 @@ type binder struct {
 	kernel   mapwatch.Kernel
 	opener   *hostmap.Opener
 	patterns *matcher
-	dropped  *droppedMaps
+	former   *formerMaps
 	disk     metaWriter
 	capture  interface {
 		Reopening() bool
@@ -55,8 +55,6 @@ type binder struct {
 	hlc    *crdt.Clock  // shared by all maps
 	seed   maphash.Seed // shared by all maps
 	random *rand.Rand
-
-	predecessors []predecessor // These maps were forgotten since bindDue last opened all targets.
 
 	fault func(*binding) string // fault returns why the agent cannot serve a map as configured, or "".
 }
@@ -210,7 +208,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 		a.why = fmt.Errorf("%w; %w", err, errWaiting)
 		absent = append(absent, a)
 	}
-	bd.maps.absent, bd.predecessors = absent, nil
+	bd.maps.absent = absent
 	for _, b := range bd.maps.all {
 		if b.Stage == feature.Leaving {
 			continue
@@ -378,11 +376,13 @@ func (bd *binder) importDue(ctx context.Context) {
 func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	b := bd.maps.bindingOf(m)
 	b.Stage = feature.Live
+	adopted := b.adopting
+	b.adopting = false
 	b.State.Imported()
 	for _, f := range bd.on.Imported {
 		f(m)
 	}
-	if bd.maps.imported || len(b.State.FirstRead.Pending()) > 0 {
+	if bd.maps.imported || adopted || len(b.State.FirstRead.Pending()) > 0 {
 		bd.disk.writeMeta()
 	}
 	entries, _ := b.State.Store.Len()

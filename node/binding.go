@@ -58,6 +58,9 @@ type binding struct {
 	// refills is set if it is normal that the kernel map lacks the saved entries, so that writing them needs no warning. That is so
 	// after a reboot, and if the host was a standby in the last run. It is cleared when a loader replaces the kernel map.
 	refills bool
+	// adopting is set from formerMaps.adopt until the first scan is over. Meanwhile the state has only
+	// the former map, so that the next run adopts it again.
+	adopting bool
 
 	counts *counts // nil: the map has no count fields
 
@@ -66,6 +69,17 @@ type binding struct {
 	survey   hostmap.Survey
 	futures  clock.Futures
 	reported gossip.Missing // reported is the count of missing entries that the cluster was last given.
+}
+
+// kernelMapID identifies a kernel map across runs of the agent.
+type kernelMapID struct {
+	Boot string `json:"boot"` // Boot is the kernel's boot ID, or empty if that is unknown.
+	ID   uint32 `json:"id"`
+}
+
+// hasKernelMap reports whether b is bound to that kernel map. boot is the present boot ID.
+func (b *binding) hasKernelMap(m kernelMapID, boot string) bool {
+	return b.Kernel != nil && m.Boot != "" && m == kernelMapID{boot, b.Shape.ID}
 }
 
 // absentMap is a configured map of unknown type and sizes: its target has never led to a

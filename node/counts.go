@@ -45,6 +45,9 @@ type counts struct {
 	only   int   // elements with counts and no entry, when they were last read
 	err    error // why the kernel map does not have all counts; nil: it has
 
+	// checksInherited is set until the inherited counts of elements that no host has are ended.
+	checksInherited bool
+
 	fellAt int64 // fellAt is the boot time of the last warning that a counter has fallen, or 0.
 
 	clocks clock.Members // for windows
@@ -89,6 +92,14 @@ func (c *counts) numbers() int {
 	return c.store.Shape.ValueBytes / 8
 }
 
+// provenance returns what the next run must know about numbers that this run has not judged yet.
+func (c *counts) provenance() []reconcile.Provenance {
+	if c == nil {
+		return nil
+	}
+	return c.sums.Provenance()
+}
+
 // hasFallen reports whether the status must show that a counter has fallen. now is the boot time.
 func (c *counts) hasFallen(now int64) bool {
 	return c != nil && c.fellAt != 0 && time.Duration(now-c.fellAt) < fallShown
@@ -125,6 +136,12 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 			c.bind()
 		}
 	})
+	on.Imported.Add(func(m *feature.Map) {
+		if c := x.maps.counts[m]; c != nil {
+			x.execute(c.store) // Inherited counts must be on disk before the map's description.
+		}
+	})
+	on.Maintain.Add(x.checkInherited)
 	on.Polling.Add(x.poll)
 	on.Flushing.Add(x.flush)
 	on.Fault.Add(func(m *feature.Map) error {
@@ -174,6 +191,20 @@ func (x *countsFeature) exchange(c *counts) {
 			c.fellAt = now
 			x.host.Log.Warn(finding.CounterFell(b.Name, x.self).String(), "map", b.Name, "member", x.self)
 		}
+	}
+}
+
+// checkInherited ends the counts of the elements that were deleted while no agent replicated the map.
+func (x *countsFeature) checkInherited(_ context.Context, m *feature.Map, _ int64) {
+	c := x.maps.counts[m]
+	if c == nil || !c.checksInherited || !c.synced || m.Stage != feature.Live || !x.host.Filled(m.Name) {
+		return
+	}
+	c.checksInherited = false
+	hadAllElements := !m.State.Standby.On() && m.Direction != DirectionSend
+	if hadAllElements && !m.Shape.IsArray() {
+		c.sums.EndWithoutEntry(m.State, m.State.FirstRead.Began())
+		x.execute(c.store)
 	}
 }
 

@@ -147,6 +147,20 @@ func TestDeletedCountsStayDeleted(t *testing.T) {
 	})
 }
 
+// The state directory still has the tombstones that the store has collected.
+func TestForgottenDeleteEndsNoCountsAtRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startWithPast(t)
+		deleteQuota(t, hosts[0])
+		nodetest.Pass(pastTombstones)
+		addQuota(t, hosts[0], 5)
+		hosts.want(t, "after the delete", 5)
+		hosts[1].Down(false)
+		hosts[1].Up()
+		hosts.want(t, "after a restart", 5)
+	})
+}
+
 // The element is back before a scan has seen its delete. Only another host's counts have made the
 // agent look at it meanwhile.
 func TestDeleteBetweenTwoScans(t *testing.T) {

@@ -39,7 +39,7 @@ type stateDir struct {
 	log     *slog.Logger
 	clock   *clocks
 	maps    *table
-	dropped *droppedMaps
+	former  *formerMaps
 	cluster *gossip.Cluster
 	view    *host.View
 	boot    func() string // the kernel's boot ID
@@ -132,20 +132,14 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 		standing func(crdt.Slot, crdt.Entry) reconcile.Standing
 	}
 	var all []source
-	var parked []mapMeta
-	var saved *state.Saved
 	if d.loop.Call(ctx, func() {
-		parked, saved = slices.Collect(maps.Values(d.rollout.parked)), d.rollout.entries
 		d.appendMeta()
 		d.dir.Post()
 		for b := range d.maps.stores() {
 			all = append(all, source{b.entries, b.State.Store, b.State.Store.Slots(), b.standing})
 		}
-		for name, m := range d.dropped.byName {
-			_, isParked := d.rollout.parked[name]
-			if b := d.maps.byName[name]; !isParked && (b == nil || b.entries != m.Entries) { // Otherwise the entries are copied anyway.
-				all = append(all, source{m.Entries, m.store, m.store.Slots(), func(crdt.Slot, crdt.Entry) reconcile.Standing { return reconcile.Standing{} }})
-			}
+		for _, s := range d.former.stores() {
+			all = append(all, source{s.Entries, s.store, s.store.Slots(), s.standing})
 		}
 	}) != nil {
 		return false
@@ -163,16 +157,6 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 			}
 			write()
 		}
-	}
-	for _, m := range parked {
-		copied := 0
-		for e := range saved.Entries(*m.Entries) {
-			d.write(part.Add, *m.Entries, e.Entry, standingOf(e))
-			if copied++; copied%snapshotSlots == 0 {
-				write()
-			}
-		}
-		write()
 	}
 	return true
 }
@@ -246,11 +230,18 @@ func (d *stateDir) appendMeta() {
 	}
 	boot := d.boot()
 	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), NamesAt: d.maps.namesAt, Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
-	kept.Rollout, kept.Dropped = d.rollout.savedRollout, d.dropped.byName
-	maps.Copy(kept.Maps, d.rollout.parked)
-	for b := range d.maps.stores() {
-		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, option.CountsSuffix)); wanted { // else it is leaving for good
-			kept.Maps[b.Name] = b.meta(boot)
+	kept.Rollout, kept.Dropped = d.rollout.savedRollout, d.former.byName
+	for _, f := range d.former.byName {
+		maps.Copy(kept.Maps, f.parked)
+	}
+	for _, b := range d.maps.all {
+		_, wanted := d.maps.target(b.Name)
+		if !wanted || b.adopting { // A former map stands for it.
+			continue
+		}
+		kept.Maps[b.Name] = b.meta(boot)
+		if b.counts != nil {
+			kept.Maps[b.counts.store.Name] = b.counts.store.meta(boot)
 		}
 	}
 	text, err := kept.encode()
@@ -269,6 +260,11 @@ func (b *binding) meta(boot string) mapMeta {
 		// this kernel map, the next run would mistake the keys not yet written to it for deleted ones.
 		return *b.saved
 	}
+	return b.describe(boot)
+}
+
+// describe returns the present state of a map, apart from its entries.
+func (b *binding) describe(boot string) mapMeta {
 	if b.Stage != feature.Live || b.moving || !b.State.Standby.TrustsRemovals() && !b.State.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
@@ -283,7 +279,7 @@ func (b *binding) meta(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Provenance: b.counts.provenance(), Standby: b.State.Standby.From(),
-		Unstamped:   b.State.FirstRead.Pending(),
+		Unstamped: b.State.FirstRead.Pending(), Owners: b.State.HasOwners(),
 		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
@@ -332,20 +328,19 @@ func (d *stateDir) open(config Config, with restorer) error {
 		d.view.Resume(*kept.Host)
 		d.maps.namesAt = kept.NamesAt
 		for b := range d.maps.withKernel() {
-			if was := kept.Maps[b.Name]; was.ID == b.Shape.ID && was.Fields == b.fields {
+			if was := kept.Maps[b.Name]; b.hasKernelMap(kept.lastKernelMap(was), d.boot()) && was.Fields == b.fields {
 				b.Translation().ResumeTables(was.Tables)
 			}
 		}
 	}
 	with.expect(kept.Maps)
 	d.reviseOutdated(kept.Maps)
-	d.dropped.resume(kept, saved)
-	d.rollout.resume(kept, saved, d.maps)
+	d.rollout.resume(kept, d.maps)
 	d.rollout.review(d.maps, func(string) bool { return false }, d.log)
-	for _, c := range d.maps.counts {
-		c.inheritSaved(kept, d.boot())
-	}
 	for b := range d.maps.stores() {
+		if of := d.maps.byName[strings.TrimSuffix(b.Name, option.CountsSuffix)]; of != b && of.saved == nil {
+			continue // Counts are restored only with their map.
+		}
 		if was, ok := kept.Maps[b.Name]; ok {
 			entries, known := kept.entriesOf(b.Name)
 			if !known {
@@ -359,15 +354,13 @@ func (d *stateDir) open(config Config, with restorer) error {
 			}
 		}
 	}
-	for _, c := range d.maps.counts {
-		c.resume(kept, d.boot())
-	}
+	d.former.resume(kept, saved, d.dir.OpenedBehind())
 	return nil
 }
 
 // restore gives the saved entries of one map to it. pinned means that capture went on without an agent.
 func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned bool, with restorer) error {
-	same := b.Kernel != nil && was.ID == b.Shape.ID && was.Boot != "" && was.Boot == d.boot()
+	same := b.hasKernelMap(was.kernelMap(), d.boot())
 	before := layoutOf(mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, was.Fields)
 	now := layoutOf(b.Shape, b.fields)
 	if moved := outline.Moved(was.Outline, b.outline); moved != "" {
@@ -379,11 +372,7 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 			log = log.With("remedy", layoutRemedy(b.Name))
 		}
 		log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
-		if b.since = d.clock.time().UnixNano(); same {
-			for e := range saved.Entries(*was.Entries) {
-				b.State.Conns.Preexisting.Recall(e.Entry)
-			}
-		}
+		b.since = d.clock.time().UnixNano()
 		return nil
 	}
 	b.State.BeginRestore(same, was.Progress.Floor, b.Translation().WrittenEarlier()...)

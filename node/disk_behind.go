@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"encoding/json"
 
 	"github.com/mapgossip/mapgossip/internal/disk"
@@ -71,7 +72,8 @@ func (d *stateDir) reviseOutdated(saved map[string]mapMeta) {
 	d.behind = make(map[string]reconcile.Behind)
 	for _, b := range d.maps.all {
 		was, known := saved[b.Name]
-		if !known || b.Kernel == nil || was.ID != b.Shape.ID || was.Boot != "" && was.Boot != d.boot() {
+		mayBe := kernelMapID{cmp.Or(was.Boot, d.boot()), was.ID} // A standby saves no boot ID.
+		if !known || !b.hasKernelMap(mayBe, d.boot()) {
 			continue
 		}
 		d.log.Warn("the saved state may be behind the map: where the two differ, later entries of other members win", "map", b.Name)

@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/binary"
 	"errors"
+	"maps"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -20,62 +21,81 @@ func timesOf(m *crdt.Mark) [6]*int64 {
 	return [...]*int64{&m.Has, &m.Stable, &m.Told, &m.Seen, &m.Out, &m.Fence}
 }
 
-// packMarks packs the marks of all maps if there are too many, and reports whether it did. It
-// replaces kept.Maps.
+// editMarks calls edit with the plain and the packed marks of each store. It edits copies, because
+// kept shares its maps with the running agent.
+func (kept *stateMeta) editMarks(edit func(plain *[]crdt.Mark, packed *[]byte)) {
+	kept.Maps, kept.Dropped = maps.Clone(kept.Maps), maps.Clone(kept.Dropped)
+	for name, m := range kept.Maps {
+		edit(&m.Progress.Marks, &m.Marks)
+		kept.Maps[name] = m
+	}
+	for name, shared := range kept.Dropped {
+		if shared == nil {
+			continue
+		}
+		f := *shared
+		edit(&f.Progress.Marks, &f.Marks)
+		if f.Counts != nil {
+			f.Counts = new(*f.Counts)
+			edit(&f.Counts.Progress.Marks, &f.Counts.Marks)
+		}
+		kept.Dropped[name] = &f
+	}
+}
+
+// packMarks packs the marks of all maps if there are too many, and reports whether it did.
 func (kept *stateMeta) packMarks() bool {
 	total := 0
-	for _, m := range kept.Maps {
-		total += len(m.Progress.Marks)
-	}
+	kept.editMarks(func(plain *[]crdt.Mark, _ *[]byte) { total += len(*plain) })
 	if total <= maxPlainMarks {
 		return false
 	}
-	index, packed := make(map[string]int64), make(map[string]mapMeta, len(kept.Maps))
-	for name, m := range kept.Maps {
+	index := make(map[string]int64)
+	kept.editMarks(func(plain *[]crdt.Mark, packed *[]byte) {
 		var previous crdt.Mark
-		for _, mark := range m.Progress.Marks {
+		for _, mark := range *plain {
 			member, known := index[mark.Member]
 			if !known {
-				member, kept.Members = int64(len(kept.Members)), append(kept.Members, mark.Member)
+				member = int64(len(kept.Members))
+				kept.Members = append(kept.Members, mark.Member)
 				index[mark.Member] = member
 			}
-			m.Marks = binary.AppendVarint(m.Marks, member)
+			*packed = binary.AppendVarint(*packed, member)
 			before := timesOf(&previous)
 			for i, t := range timesOf(&mark) {
-				m.Marks = binary.AppendVarint(m.Marks, *t-*before[i])
+				*packed = binary.AppendVarint(*packed, *t-*before[i])
 			}
 			previous = mark
 		}
-		m.Progress.Marks = nil
-		packed[name] = m
-	}
-	kept.Maps = packed
+		*plain = nil
+	})
 	return true
 }
 
 // unpackMarks is the reverse of packMarks.
-func (kept *stateMeta) unpackMarks() error {
-	for name, m := range kept.Maps {
+func (kept *stateMeta) unpackMarks() (err error) {
+	kept.editMarks(func(plain *[]crdt.Mark, packed *[]byte) {
 		valid := true
 		next := func() int64 {
-			value, n := binary.Varint(m.Marks)
-			valid, m.Marks = valid && n > 0, m.Marks[max(n, 0):]
+			value, n := binary.Varint(*packed)
+			valid = valid && n > 0
+			*packed = (*packed)[max(n, 0):]
 			return value
 		}
-		for mark := (crdt.Mark{}); len(m.Marks) > 0; {
+		for mark := (crdt.Mark{}); len(*packed) > 0; {
 			member := next()
 			for _, t := range timesOf(&mark) {
 				*t += next()
 			}
 			if !valid || member < 0 || member >= int64(len(kept.Members)) {
-				return errPackedMarks
+				err = errPackedMarks
+				return
 			}
 			mark.Member = kept.Members[member]
-			m.Progress.Marks = append(m.Progress.Marks, mark)
+			*plain = append(*plain, mark)
 		}
-		m.Marks = nil
-		kept.Maps[name] = m
-	}
+		*packed = nil
+	})
 	kept.Members = nil
-	return nil
+	return err
 }

@@ -35,8 +35,8 @@ type stateMeta struct {
 	NamesAt int64        `json:"names_at,omitempty"`
 	Roles   roles        `json:"roles,omitzero"`
 	Rollout savedRollout `json:"rollout,omitzero"`
-	// Dropped has the maps that were taken out of the configuration, by name.
-	Dropped map[string]droppedMap `json:"dropped,omitempty"`
+	// Dropped has the maps that are no longer replicated in that form, see formerMaps.
+	Dropped map[string]*formerMap `json:"dropped,omitempty"`
 	// Members has the node IDs to which the packed watermarks (mapMeta.Marks) refer by index.
 	Members []string `json:"members,omitempty"`
 }
@@ -85,6 +85,20 @@ type mapMeta struct {
 
 	// AgentTimers means that the agent has set a timer on an element of this kernel map.
 	AgentTimers bool `json:"agent_timers,omitempty"`
+
+	Owners bool `json:"owners,omitempty"` // Owners means that the elements are connections, which have owners.
+}
+
+// kernelMap returns the kernel map whose contents the entries describe.
+func (was mapMeta) kernelMap() kernelMapID { return kernelMapID{was.Boot, was.ID} }
+
+// lastKernelMap returns the kernel map that a map was bound to, also if its contents were unknown,
+// as they are on a standby.
+func (kept stateMeta) lastKernelMap(was mapMeta) kernelMapID {
+	if was.Boot == "" && kept.Host != nil {
+		was.Boot = kept.Host.Boot
+	}
+	return was.kernelMap()
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow

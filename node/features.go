@@ -58,7 +58,7 @@ func (n *Node) features() []feature.Feature {
 			on.Maintain.Add(retryRefused)
 			on.Maintain.Add(n.health.survey)
 			on.Tick.Add(n.grace.endFinished)
-			on.Tick.Add(func(int64) { n.binder.dropped.expire() })
+			on.Tick.Add(func(int64) { n.binder.former.expire() })
 		}),
 		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
 		n.firstReads,

@@ -197,7 +197,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 // resumed reports whether each map has its saved entries, and no kernel map is known to have been replaced since.
 func (n *Node) resumed() bool {
 	for _, b := range n.maps.all {
-		if was := b.saved; was == nil || was.Boot != "" && (was.Boot != n.disk.boot() || b.Kernel == nil || was.ID != b.Shape.ID) {
+		if was := b.saved; was == nil || (was.Boot != "" && !b.hasKernelMap(was.kernelMap(), n.disk.boot())) {
 			return false
 		}
 	}

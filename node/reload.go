@@ -140,7 +140,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
 	for _, b := range bd.maps.all {
 		if _, wanted := bd.maps.target(b.Name); !wanted {
-			bd.dropped.add(b)
+			bd.former.add(b) // The agent may be killed during the handover.
 		}
 	}
 	bd.noteUnloaded()
@@ -353,7 +353,8 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 func (bd *binder) forget(b *binding) {
 	bd.maps.remove(b)
 	bd.scanner.Remove(b.scan)
-	bd.predecessors = append(bd.predecessors, predecessor{b.Name, b.Shape.ID, b.Shape.KeyBytes, b.fields, b.counts})
+	c, wanted := bd.maps.target(b.Name)
+	bd.former.forgotten(b, wanted)
 	if b.Kernel != nil {
 		if err := b.Kernel.Close(); err != nil {
 			bd.log.Warn("cannot close a map that was dropped", "map", b.Name, "error", err)
@@ -367,18 +368,13 @@ func (bd *binder) forget(b *binding) {
 	for _, f := range bd.on.Removed {
 		f(&b.Map)
 	}
-	c, wanted := bd.maps.target(b.Name)
 	if wanted && b.next != nil && b.next.Shape().ID != b.Shape.ID { // If only the fields have changed, the kernel map keeps its elements.
 		bd.log.Warn("map has another layout: it starts without its entries", "map", b.Name, "why", b.gone, "remedy", layoutRemedy(b.Name))
 	}
 	switch {
 	case wanted && b.next != nil && b.SameMap(c):
 		next := bd.addLate(c, b.next)
-		if next.since = bd.clock.time().UnixNano(); next.Shape.ID == b.Shape.ID {
-			for e := range b.State.Store.All() {
-				next.State.Conns.Preexisting.Recall(e)
-			}
-		}
+		next.since = bd.clock.time().UnixNano()
 	case wanted:
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
 		fallthrough
@@ -394,8 +390,7 @@ func (bd *binder) forget(b *binding) {
 func (bd *binder) addLate(c option.Parsed, m hostmap.Map) *binding {
 	b := bd.addMap(c, m.Shape(), m)
 	b.announcement = unannounced
-	bd.succeed(b)
-	bd.dropped.recall(b)
+	bd.former.adopt(b)
 	bd.capture.outdate()
 	bd.assignRole(b)
 	return b

@@ -5,14 +5,12 @@ import (
 	"fmt"
 	"hash/crc32"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/node/state"
 )
 
 // ReadyForRollout reports whether a roll-out that has started this agent may go on to the next
@@ -33,12 +31,9 @@ func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 type rolloutHold struct {
 	savedRollout
 	reason string // reason is empty unless the roll-out is held.
-
-	// parked has, by name, the saved maps that the configuration has dropped and that are not
-	// replicated. Their state stays on disk for a rollback.
-	parked  map[string]mapMeta
-	entries *state.Saved
 }
+
+func (h *rolloutHold) isHeld() bool { return h.reason != "" }
 
 // savedRollout is what the next run must know, so that a restart does not end the hold.
 type savedRollout struct {
@@ -57,14 +52,11 @@ func standsFor(target string) func(option.Parsed) bool {
 func targetSum(target string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(target))) }
 
 // resume takes over what the earlier run has saved. Call review next.
-func (h *rolloutHold) resume(kept stateMeta, entries *state.Saved, tb *table) {
-	h.savedRollout, h.parked, h.entries = kept.Rollout, make(map[string]mapMeta), entries
+func (h *rolloutHold) resume(kept stateMeta, tb *table) {
+	h.savedRollout = kept.Rollout
 	for name, was := range kept.Maps {
 		if len(kept.Rollout.Dropped) == 0 && !strings.HasSuffix(name, option.CountsSuffix) {
 			h.Dropped = append(h.Dropped, was.Target)
-		}
-		if _, configured := tb.target(strings.TrimSuffix(name, option.CountsSuffix)); !configured && was.Entries != nil && *was.Entries != "" {
-			h.parked[name] = was
 		}
 	}
 	slices.Sort(h.Dropped)
@@ -96,9 +88,6 @@ func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bo
 		*h = rolloutHold{savedRollout: savedRollout{Accepted: all}}
 		return
 	}
-	maps.DeleteFunc(h.parked, func(name string, _ mapMeta) bool {
-		return tb.byName[strings.TrimSuffix(name, option.CountsSuffix)] != nil
-	})
 	reason := fmt.Sprintf("the configuration no longer has %s, and no member has found the new target %s", phrase.Some(h.Dropped), phrase.Some(unfound))
 	if reason != h.reason {
 		log.Warn("a roll-out waits for this agent: "+finding.RolloutRemedy, "because", reason)

@@ -190,6 +190,29 @@ func TestParkedMapSurvivesSnapshot(t *testing.T) {
 	})
 }
 
+// An entry that waits for capacity is missing in the kernel map, and must not count as deleted.
+func TestParkedEntryKeepsWaitingThroughSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.StartHost(0), r.PrepareHost(1)
+		b.ReplaceMap(mapwatch.Shape{MaxEntries: 2})
+		b.Up()
+		for key := range 4 {
+			a.Write(t, key, key)
+		}
+		nodetest.Pass(10 * time.Second)
+		first := b.Config.Maps
+		withTargets(t, b, "/sys/fs/bpf/flwos")
+		if err := b.Call(t.Context(), func() { b.Snapshot(t.Context()) }); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(10 * time.Second)
+		byRestart(t, b, first)
+		nodetest.Pass(30 * time.Second)
+		a.WantContent(t, map[int]int{0: 0, 1: 1, 2: 2, 3: 3})
+	})
+}
+
 func TestReplacedPinIsNotFitAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond}).Add()

@@ -214,8 +214,15 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	return slot, won, err
 }
 
+// wasCollected reports whether e is a tombstone that only the disk still has. The base of such a
+// delete would end the later shares, which have begun again with generation 0.
+func wasCollected(e crdt.Entry, floor int64) bool { return e.Deleted && e.Version.Time.Wall <= floor }
+
 // restore implements Map.Restore for the Map of a Counts.
 func (c *Counts) restore(e crdt.Entry) error {
+	if wasCollected(e, c.Map.restored.floor) {
+		return nil
+	}
 	_, won, err := c.merge(e)
 	if won {
 		c.Touch(elementOf(e.Key))
@@ -223,14 +230,29 @@ func (c *Counts) restore(e crdt.Entry) error {
 	return err
 }
 
-// Inherit takes over the entries of a Counts for the same kernel map and counters, whose map had
-// another name or other fields. The entries keep their versions, so members that inherit the same
-// shares count them once.
-func (c *Counts) Inherit(earlier *Counts) {
-	for e := range earlier.Map.Store.All() {
+// Inherit takes over the entries of an earlier Counts with the same counters. The entries keep their
+// versions, so members that inherit the same shares count them once. The earlier Counts had
+// collected its tombstones up to floor.
+func (c *Counts) Inherit(earlier *crdt.Store, floor int64) {
+	for e := range earlier.All() {
+		if wasCollected(e, floor) {
+			continue
+		}
 		slot, won, _ := c.merge(e) // The caller has compared the sizes.
 		c.note(slot, won, false)
 		c.Touch(elementOf(e.Key))
+	}
+}
+
+// EndWithoutEntry drops the counts of the elements that have no entry in elements, and have not been
+// counted in since the wall time before. A later share may have overtaken its entry.
+func (c *Counts) EndWithoutEntry(elements *Map, before int64) {
+	for key := range c.Elements() {
+		element := []byte(key)
+		_, known := elements.Store.Find(element)
+		if !known && c.Latest(element).Time.Wall < before {
+			c.End(element)
+		}
 	}
 }
 
