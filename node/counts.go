@@ -77,10 +77,9 @@ func (c *counts) bind() {
 		return
 	}
 	c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
-	// The exchange misses an evicted element and removes its note, so that all of the next element counts.
 	c.of.State.LRU.Evicted = nil
 	if t.Counting().Evicts {
-		c.of.State.LRU.Evicted = c.sums.Touch
+		c.of.State.LRU.Evicted = c.sums.Evicted
 	}
 }
 
@@ -169,6 +168,7 @@ func (x *countsFeature) exchange(c *counts) {
 		// The clock is read before the counters, so that whatever an entry omits was counted after the entry's time.
 		wall := x.host.Wall(x.host.Now())
 		t.Exchange(ops)
+		how.Exchanged = x.host.Now()
 		c.err = nil
 		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
 		for _, op := range ops {

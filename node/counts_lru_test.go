@@ -286,6 +286,25 @@ func TestEvictionsAndResetsInLRUMap(t *testing.T) {
 	}
 }
 
+// TestHooksKeepCountsOfRecreatedElement creates an element again before the agent has handled the
+// record of its eviction, as happens during a flood.
+func TestHooksKeepCountsOfRecreatedElement(t *testing.T) {
+	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypeLRUPerCPUHash} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := startLRUQuota(t, 1, mapType, func(*node.Config) {})
+			story := &lruStory{T: t, hosts: hosts, total: 350}
+			for _, l := range hosts {
+				countIn(t, l, client, 100)
+			}
+			story.pass(10 * time.Second)
+			evictQuota(t, hosts[0])
+			countIn(t, hosts[0], client, 50)
+			story.pass(10 * time.Second)
+			story.wantSum(mapType, story.total)
+		})
+	}
+}
+
 func TestCounterWrapsInLRUMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := startLRUQuota(t, 1, mapwatch.TypeLRUHash, func(c *node.Config) { c.Maps[0].Fields = "value[0:4]: count up" })

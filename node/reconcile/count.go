@@ -72,6 +72,8 @@ type sum struct {
 	unsent     []uint64
 	generation generation // Shares of earlier generations are tombstones.
 	live       int32      // how many of the element's entries are not tombstones
+	exchanged  tick       // when the latest exchange ended; zero: there was none
+	isNew      bool       // the kernel has evicted the element since that exchange
 	due        bool       // the element is in Counts.due
 	read       bool       // the next exchange publishes what programs of this host have added
 }

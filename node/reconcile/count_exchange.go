@@ -39,6 +39,8 @@ type Counting struct {
 	Synced      bool // The store has what a running member had, if there is any.
 	// Idle says that the map holds connections, and that this host has shown no traffic. See Exchanged.
 	Idle bool
+	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
+	Exchanged int64
 	// Elements is the Map of the other fields, whose entries say which elements exist.
 	Elements *Map
 }
@@ -163,6 +165,8 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 		c.put(op, how, wall)
 	}
 	s.read = false
+	s.isNew = false
+	s.exchanged = tickOf(how.Exchanged)
 	if s.live == 0 && !s.due && sent {
 		delete(c.sums, string(op.Key))
 	}
@@ -206,6 +210,9 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if reset != nil && how.Evicts && !how.hasWrapped(&op, element) {
 			reset = nil
 			clear(added)
+			if c.sums[string(op.Key)].isNew {
+				copy(added, element.Found)
+			}
 		}
 	}
 	if reset != nil {

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"math"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -11,7 +12,8 @@ import (
 // apply with Counting.Evicts:
 //
 //   - A counter that has fallen is no reset, and gets its sum back. The number found is not counted,
-//     because it may be the rest of a sum that a program has lowered.
+//     because it may be the rest of a sum that a program has lowered. It counts only if a hook has
+//     seen an eviction since the element's latest exchange: all of it is then from programs.
 //   - The kernel's note is removed only after the element was seen to be missing. An element that
 //     lost its note would count the whole sum as this host's share.
 //   - An element has shares only while it has an entry, so the bound on the store (lru_drop.go) also
@@ -23,6 +25,26 @@ import (
 
 // orphanChecks is how many elements one call of EndOrphans checks.
 const orphanChecks = 4096
+
+// tick is a boot time in milliseconds. It wraps, because a sum has only 4 bytes to spare.
+type tick uint32
+
+func tickOf(boot int64) tick { return tick(time.Duration(boot).Milliseconds()) }
+
+// follows reports whether t is later than u. It also returns false if u is weeks older.
+func (t tick) follows(u tick) bool { return int32(t-u) > 0 }
+
+// Evicted queues an element (see Due) that the kernel has evicted at the boot time at, which is 0 if
+// it is unknown. If the exchange misses the element, it removes the note, so that all of the next
+// element counts.
+func (c *Counts) Evicted(element []byte, at int64) {
+	c.Touch(element)
+	s := c.sums[string(element)]
+	timesKnown := at != 0 && s.exchanged != 0
+	if timesKnown && tickOf(at).follows(s.exchanged) {
+		s.isNew = true
+	}
+}
 
 // lacksEntry reports whether an element of an LRU map has no live entry: the entry was dropped or
 // deleted, or no scan has found the element yet.

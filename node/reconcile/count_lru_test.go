@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -56,5 +57,26 @@ func TestOrphansEndAtTheFloor(t *testing.T) {
 	h.counts.EndOrphans(&h.how)
 	if sum := h.counts.Sum(quotaKey); sum != nil {
 		t.Errorf("the sum %d has outlived its entry", sum)
+	}
+}
+
+// A record may be handled long after its eviction, when the new element has got the sum already.
+func TestLowerNumberCountsOnlyAfterEviction(t *testing.T) {
+	const exchanged = 10 * time.Second
+	for evicted, want := range map[time.Duration]uint64{
+		0:                       3000,
+		exchanged - time.Second: 3000,
+		exchanged:               3000,
+		exchanged + time.Second: 3050,
+	} {
+		h := countedInLRUMaps(t).hosts[0]
+		h.how.Exchanged = int64(exchanged)
+		h.exchange()
+		h.write(50)
+		h.counts.Evicted(quotaKey, int64(evicted))
+		h.exchange()
+		if got := h.value(); got != want {
+			t.Errorf("after an eviction at %v, the element has %d, want %d", evicted, got, want)
+		}
 	}
 }

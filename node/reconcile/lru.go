@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // An LRU map evicts keys to make space for others. That does not make the entry invalid: the host that
@@ -19,9 +20,10 @@ import (
 // LRU decides which entries an LRU map should hold, and which old entries the store drops.
 type LRU struct {
 	Cache Cache // ranks the entries
-	// Evicted gets the key of each entry whose element the kernel has evicted. It may be nil, and
+	// Evicted gets the key of each entry whose element the kernel has evicted, and the boot time of
+	// that, or 0 if no hook has reported it. It may be nil or be called twice for one eviction, and
 	// must not retain the key.
-	Evicted func(key []byte)
+	Evicted func(key []byte, at int64)
 
 	m *Map
 }
@@ -100,6 +102,13 @@ func (l *LRU) imported() { l.Cache.stale = true }
 // rebound notes that another kernel map has replaced the earlier one.
 func (l *LRU) rebound() { l.Cache.restart() }
 
+// recorded passes on the time of an eviction, even if the record's order to other events is unclear.
+func (l *LRU) recorded(c *mapwatch.Change) {
+	if c.Kind == mapwatch.Evicted && l.Evicted != nil {
+		l.Evicted(c.Key, c.Captured)
+	}
+}
+
 // evict notes that the kernel evicted a key's entry.
 func (l *LRU) evict(slot crdt.Slot) {
 	m := l.m
@@ -109,7 +118,7 @@ func (l *LRU) evict(slot crdt.Slot) {
 	m.Conns.evicted(slot)
 	if l.Evicted != nil {
 		e, _ := m.Store.At(slot)
-		l.Evicted(e.Key)
+		l.Evicted(e.Key, 0)
 	}
 }
 

@@ -16,6 +16,9 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		return 0, false
 	}
 	slot, known := m.Store.Find(c.Key)
+	if known {
+		m.LRU.recorded(&c)
+	}
 	k, crossed := m.recordFacts(&c, slot, known, outlives, wall)
 	switch decide(k) {
 	case verdictStamp:
