@@ -79,6 +79,7 @@ var bans = []struct {
 	{"internal/metrics", module, []string{module + "/node/status", module + "/node/reconcile"}, "metrics renders one observation, and queries nothing else"},
 	{"internal/advisor/rehearsal", module + "/node", nil, "a rehearsal sees the replicator only through its View"},
 	{"internal/advisor/audit", module + "/gossip", nil, "an audit is about one host, and knows no members"},
+	{"internal/convert", module, []string{module + "/mapwatch/layout", module + "/internal/outline", module + "/internal/schema"}, "convert rewrites bytes by their types and fields, and knows neither entries nor members"},
 	{"internal/outline", module, []string{module + "/mapwatch/layout"}, "outline compares types, and knows neither maps nor members"},
 	{"internal/phrase", module, nil, "phrase formats plain values"},
 	{"node/status", module, []string{module + "/gossip", module + "/node/option", module + "/node/reconcile"}, "status is plain data"},

@@ -27,6 +27,9 @@ const MaxBytes = 16 << 10
 // part of it.
 var padding = regexp.MustCompile(`(?i)^_+\d*$|^_*pad(ding)?_|(^|_)(pad|padding|reserved?|resv?|rsvd?|unused|spare|filler|future|mbz)(_?(bits|bytes))?[_\d]*$`)
 
+// IsPadding reports whether a struct member's name says that the member is unused space.
+func IsPadding(name string) bool { return padding.MatchString(name) }
+
 // Of returns the outline of a map's types. Either type may be unknown.
 func Of(key, value layout.Layout) string {
 	var b builder
@@ -74,7 +77,7 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 		switch at := offset + f.Offset; {
 		case f.Name == "":
 			b.addParts(path, f.Layout, at)
-		case !padding.MatchString(f.Name):
+		case !IsPadding(f.Name):
 			b.add(path+"."+f.Name, at)
 			b.addParts(path+"."+f.Name, f.Layout, at)
 		}
