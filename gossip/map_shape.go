@@ -56,7 +56,7 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ours := c.maps.find(mapName)
-	if ours == nil {
+	if ours == nil || !c.anyDiffersLocked(ours) {
 		return nil
 	}
 	byShape := make(map[string]*Layout)
@@ -111,6 +111,17 @@ func (c *Cluster) OtherSide(mapName string) (nodes []string) {
 	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
+}
+
+// anyDiffersLocked reports whether a living member has another layout of a map. It formats no text.
+func (c *Cluster) anyDiffersLocked(ours *localMap) bool {
+	for _, r := range c.members.byName {
+		theirs, has := r.report.maps[ours.Name]
+		if has && r.peer != nil && ours.differs(theirs.Map) {
+			return true
+		}
+	}
+	return false
 }
 
 // Taking returns the node IDs of the other members that take part in the map: those

@@ -47,6 +47,8 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
 	former.held, former.restored = n.disk.rollout.isHeld, n.progress.resume
+	n.binder.converter = &converter{log: n.log, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}
+	n.binder.promiseNow, former.convert = n.progress.promiseNow, n.binder.converter.begin
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}

@@ -42,6 +42,7 @@ type binder struct {
 	disk     metaWriter
 	capture  interface {
 		Reopening() bool
+		Barrier()
 		covers(*binding) bool
 		recapture(*binding, hostmap.Map) bool
 		outdate()
@@ -55,6 +56,9 @@ type binder struct {
 	hlc    *crdt.Clock  // shared by all maps
 	seed   maphash.Seed // shared by all maps
 	random *rand.Rand
+
+	converter  *converter
+	promiseNow func(*binding) // See progress.promiseNow.
 
 	fault func(*binding) string // fault returns why the agent cannot serve a map as configured, or "".
 }
@@ -115,10 +119,16 @@ func (bd *binder) checkTarget(c option.Parsed, m hostmap.Map) error {
 			return oneKernelMap(name, c.Name, id)
 		}
 	}
-	if _, err := lifetime.Compile(c, m); err != nil {
+	if err := checkTypes(c, m); err != nil {
 		return err
 	}
 	return bd.opener.Fits(c, m.Shape(), bd.maps.configured)
+}
+
+// checkTypes returns an error if an option of c does not suit the types of m.
+func checkTypes(c option.Parsed, m hostmap.Map) error {
+	_, err := lifetime.Compile(c, m)
+	return errors.Join(err, hostmap.CheckTypes(c, m))
 }
 
 func oneKernelMap(a, b string, id uint32) error {
@@ -132,6 +142,8 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 		capture: capture{index: -1}, entries: bd.entriesName(c.MapConfig)}
 	b.scan = bd.scanner.Add(&b.Map)
 	b.fields = b.Translation().String()
+	b.sides = sides{completeness: completeness{Incomplete: true}, apartAt: bd.clock.now()}
+	b.noteTypes()
 	if kernel != nil {
 		b.outline = outline.Of(kernel.Layouts())
 		kernel.Instruct(b.State)
@@ -200,7 +212,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 		m, err := bd.opener.Open(a.Parsed)
 		if err == nil {
 			if err = bd.checkTarget(a.Parsed, m); err == nil {
-				bd.addLate(a.Parsed, m)
+				bd.addLate(ctx, a.Parsed, m)
 				continue
 			}
 			m.Close()
@@ -210,7 +222,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 	}
 	bd.maps.absent = absent
 	for _, b := range bd.maps.all {
-		if b.Stage == feature.Leaving {
+		if b.Stage == feature.Leaving || b.conversion != nil {
 			continue
 		}
 		if b.Kernel == nil && bd.clock.now() >= b.retryAt {
@@ -303,6 +315,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	bd.examineBound(b)
 	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.Shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.Shape.ID)
 	b.Kernel, b.Shape, b.Stage, b.gone = m, m.Shape(), feature.Bound, nil
+	b.noteTypes()
 	b.scan.Drained, b.capture.validFrom = false, bd.clock.now()
 	if fresh { // Until it is replaced, the Watch reports changes of the old kernel map.
 		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false

@@ -62,6 +62,9 @@ type binding struct {
 	// the former map, so that the next run adopts it again.
 	adopting bool
 
+	sides      sides       // sides is zero without the option convert.
+	conversion *conversion // conversion is nil unless the store is being filled from a former layout.
+
 	counts *counts // nil: the map has no count fields
 
 	capture  capture

@@ -279,7 +279,7 @@ func (b *binding) describe(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Provenance: b.counts.provenance(), Standby: b.State.Standby.From(),
-		Unstamped: b.State.FirstRead.Pending(), Owners: b.State.HasOwners(),
+		Unstamped: b.State.FirstRead.Pending(), Owners: b.State.HasOwners(), Conversion: b.savedConversion(),
 		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
@@ -371,7 +371,9 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		if !same { // If only the fields have changed, the kernel map keeps its elements.
 			log = log.With("remedy", layoutRemedy(b.Name))
 		}
-		log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
+		if !b.converts() { // The converter logs what happens.
+			log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
+		}
 		b.since = d.clock.time().UnixNano()
 		return nil
 	}
@@ -414,6 +416,8 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 	if was.Changing {
 		b.State.Conns.Activity.RecallChange(d.clock.now())
 	}
+	b.resumeSides(was.Conversion)
+	b.State.FirstRead.TakeAdded(was.Conversion.Added)
 	b.State.LRU.Cache.ResumeHorizon(was.Horizon)
 	if !was.EvictedNone {
 		b.State.Capacity.MayHaveEvicted()

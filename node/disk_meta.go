@@ -87,6 +87,8 @@ type mapMeta struct {
 	AgentTimers bool `json:"agent_timers,omitempty"`
 
 	Owners bool `json:"owners,omitempty"` // Owners means that the elements are connections, which have owners.
+
+	Conversion savedConversion `json:"conversion,omitzero"`
 }
 
 // kernelMap returns the kernel map whose contents the entries describe.

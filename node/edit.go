@@ -96,6 +96,10 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	if !o.DryRun && (refused || err == nil) {
 		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
 			n.lists.noteLoad(&b.Map, n.clock.time(), refused)
+			if !refused && b.sides.Incomplete && b.Stage == feature.Live {
+				b.setComplete()
+				n.disk.writeMeta()
+			}
 			return nil
 		})
 	}
@@ -139,7 +143,7 @@ func (n *Node) memberAddrs() (members []edit.Member) {
 func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		b := n.maps.byName[mapName]
-		return b == nil || b.Stage != feature.Bound && b.Stage != feature.Importing
+		return b == nil || (b.Stage != feature.Bound && b.Stage != feature.Importing && b.conversion == nil)
 	}); err != nil {
 		return nil, err
 	}

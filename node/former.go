@@ -27,6 +27,7 @@ type formerMaps struct {
 	keep  time.Duration
 	// restored is called for a store that has got the Progress of a former one.
 	restored func(*binding)
+	convert  func(b *binding, f *formerMap, same bool) bool // See converter.begin.
 
 	// byName has the latest former map of each name, and those that setAside has renamed.
 	byName map[string]*formerMap
@@ -48,6 +49,11 @@ type formerMap struct {
 	Counters   int                    `json:"counters,omitempty"`
 	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
 	Owners     bool                   `json:"owners,omitempty"`
+
+	Conversion savedConversion `json:"conversion,omitzero"`
+	// matchesKernel means that the kernel map had the entries when they were last replicated, apart from
+	// those in standings, and that the map has stayed in the configuration.
+	matchesKernel bool
 
 	// parked has the earlier run's descriptions of the map and its counts. They stay in the state
 	// while a roll-out is held, so that a rollback is an ordinary restart.
@@ -77,6 +83,10 @@ func (p *formerMaps) add(b *binding) {
 	}
 	f := p.record(b.Name, was)
 	f.store = b.State.Store
+	staysInPlace := b.next != nil && b.saved != nil && b.saved.kernelMap() == kernelMapID{p.boot(), b.next.Shape().ID}
+	if staysInPlace && b.converts() {
+		f.matchesKernel, f.standings = true, b.unwritten()
+	}
 	if c := b.counts; c != nil {
 		store := c.store.State.Store
 		f.Counts = &formerStore{Entries: c.store.entries, Progress: store.Progress().Report(), store: store}
@@ -115,7 +125,7 @@ func (p *formerMaps) record(name string, was mapMeta) *formerMap {
 	shape := mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}
 	p.byName[name] = &formerMap{At: at, kernelMapID: was.kernelMap(), formerStore: formerStore{Entries: *was.Entries, Progress: was.Progress},
 		Layout: layoutOf(shape, was.Fields), Outline: was.Outline, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes,
-		Fields: &was.Fields, Counters: was.Counters, Provenance: was.Provenance, Owners: was.Owners}
+		Fields: &was.Fields, Counters: was.Counters, Provenance: was.Provenance, Owners: was.Owners, Conversion: was.Conversion}
 	return p.byName[name]
 }
 
@@ -137,6 +147,7 @@ func (p *formerMaps) resume(kept stateMeta, saved *state.Saved, outdated bool) {
 		was.Entries = &entries
 		f := p.record(name, was)
 		f.kernelMapID = kept.lastKernelMap(was)
+		f.matchesKernel = b != nil && was.Boot != "" && !outdated
 		f.parked = map[string]mapMeta{name: was}
 		// Outdated totals would set the kernel's counters back.
 		counts, has := kept.Maps[name+option.CountsSuffix]
@@ -169,7 +180,7 @@ func (s *formerStore) load(saved *state.Saved, keyBytes, valueBytes int) {
 	s.standings = make(map[crdt.Slot]reconcile.Standing)
 	for e := range saved.Drain(s.Entries) {
 		slot, won, _ := s.store.Merge(e.Entry) // An entry that does not fit only loses its version.
-		if won && e.Standing != state.Applied {
+		if won && (e.Standing != state.Applied || len(e.Priors) > 0) {
 			s.standings[slot] = standingOf(e)
 		}
 	}
@@ -187,8 +198,12 @@ func (p *formerMaps) adopt(b *binding) {
 		return
 	}
 	b.adopting = true
-	p.recallEntries(b)
-	if b.counts != nil {
+	same := b.hasKernelMap(latest.kernelMapID, p.boot())
+	converts := latest == p.byName[b.Name] && p.convert(b, latest, same)
+	if !converts {
+		p.recallEntries(b)
+	}
+	if b.counts != nil && (same || !converts) {
 		p.inheritCounts(b.counts, latest)
 	}
 }

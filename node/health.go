@@ -70,6 +70,8 @@ func (h *health) fault(b *binding) string {
 		return b.gone.Error()
 	case b.refusal != nil:
 		return b.refusal.Error()
+	case b.unconverted() != "":
+		return b.unconverted()
 	case h.capture.fault() != nil && b.Kernel != nil:
 		return h.capture.fault().Error()
 	}

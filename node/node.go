@@ -154,6 +154,7 @@ func New(config Config) (_ *Node, err error) {
 		return nil, err
 	}
 	for _, b := range n.maps.all {
+		n.binder.converter.finish(b)
 		n.binder.assignRole(b)
 		if b.saved != nil && n.maps.roles.Boot != "" { // the host has not booted since
 			b.State.Standby.Resume(b.saved.Standby)

@@ -130,6 +130,8 @@ func (pr *progress) update() {
 			continue
 		}
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.Stage == feature.Live || b.Stage == feature.Waiting) {
+			pr.reviewSides(b, boot)
+			waits := waits || pr.holdsTombstones(b, boot)
 			pr.updateMap(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
 				pr.updateMap(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
@@ -148,8 +150,8 @@ func (b *binding) churns() bool {
 }
 
 // updateMap updates the watermarks of one map, and collects the tombstones that all members have. If waits is set, seeds that
-// have never answered block the collection. If crowded is set, the map has too many tombstones, and neither seeds nor absent
-// members block it.
+// have never answered, or members with another layout, block the collection. If crowded is set, the map has too many tombstones,
+// and neither they nor absent members block it.
 func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	alive, left := pr.cluster.Taking(b.Name)
 	p := b.State.Store.Progress()
@@ -224,6 +226,9 @@ func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none.
 func (pr *progress) heldBackBy(b *binding, wall int64) string {
+	if pr.holdsTombstones(b, pr.clock.now()) { // No member is at fault.
+		return ""
+	}
 	p := b.State.Store.Progress()
 	stable, _, last := p.Stable(wall, pr.forgetAfter)
 	relay := heldBackRounds * pr.cluster.MarkStep() // In a large cluster, marks take several hops.

@@ -11,7 +11,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
 // After dropTimeout, a map that is dropped is no longer handed over to other members.
@@ -188,7 +187,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 			for _, id := range b.Kernel.IDs() {
 				kept[id] = b.Name
 			}
-			if _, err := lifetime.Compile(c, b.Kernel); err != nil {
+			if err := checkTypes(c, b.Kernel); err != nil {
 				faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 			}
 		}
@@ -199,8 +198,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 	for _, c := range changed {
 		m, err := bd.opener.Open(c)
 		if err == nil {
-			_, wrong := lifetime.Compile(c, m)
-			err = errors.Join(wrong, bd.opener.Fits(c, m.Shape(), maps))
+			err = errors.Join(checkTypes(c, m), bd.opener.Fits(c, m.Shape(), maps))
 			for _, id := range m.IDs() {
 				if kept[id] != "" {
 					err = oneKernelMap(kept[id], c.Name, id)
@@ -261,6 +259,7 @@ func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) 
 		bd.disk.writeMeta()
 	}
 	b.Parsed = c
+	b.noteTypes()
 	clear(bd.maps.families)
 	bd.on.SelectKeys(&b.Map)
 	bd.assignRole(b)
@@ -318,7 +317,10 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 			if err := bd.scanner.Flush(ctx, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
-			_ = bd.loop.Call(ctx, func() { b.State.Conns.LastLookups.Hurry() })
+			_ = bd.loop.Call(ctx, func() {
+				b.State.Conns.LastLookups.Hurry()
+				bd.promiseNow(b)
+			})
 		}
 		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
 		defer cancel()
@@ -332,7 +334,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 			if bd.capture.Reopening() { // every kernel map must stay open
 				return false
 			}
-			bd.forget(b)
+			bd.forget(ctx, b)
 			return true
 		})
 	})
@@ -350,7 +352,7 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 
 // forget removes a map that was dropped. If the configuration still has the map, it is bound
 // anew: to b.next, or as a map that comes late.
-func (bd *binder) forget(b *binding) {
+func (bd *binder) forget(ctx context.Context, b *binding) {
 	bd.maps.remove(b)
 	bd.scanner.Remove(b.scan)
 	c, wanted := bd.maps.target(b.Name)
@@ -368,12 +370,13 @@ func (bd *binder) forget(b *binding) {
 	for _, f := range bd.on.Removed {
 		f(&b.Map)
 	}
-	if wanted && b.next != nil && b.next.Shape().ID != b.Shape.ID { // If only the fields have changed, the kernel map keeps its elements.
+	replaced := b.next != nil && b.next.Shape().ID != b.Shape.ID // If only the fields have changed, the kernel map keeps its elements.
+	if wanted && replaced && !option.Converts(c.MapOptions) {
 		bd.log.Warn("map has another layout: it starts without its entries", "map", b.Name, "why", b.gone, "remedy", layoutRemedy(b.Name))
 	}
 	switch {
 	case wanted && b.next != nil && b.SameMap(c):
-		next := bd.addLate(c, b.next)
+		next := bd.addLate(ctx, c, b.next)
 		next.since = bd.clock.time().UnixNano()
 	case wanted:
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
@@ -387,11 +390,14 @@ func (bd *binder) forget(b *binding) {
 }
 
 // addLate adds a binding for a map that came while the Node runs.
-func (bd *binder) addLate(c option.Parsed, m hostmap.Map) *binding {
+func (bd *binder) addLate(ctx context.Context, c option.Parsed, m hostmap.Map) *binding {
 	b := bd.addMap(c, m.Shape(), m)
 	b.announcement = unannounced
 	bd.former.adopt(b)
 	bd.capture.outdate()
 	bd.assignRole(b)
+	if b.conversion != nil {
+		bd.convertLate(ctx, b)
+	}
 	return b
 }

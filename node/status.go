@@ -195,7 +195,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			if b.Stage != feature.Live || b.refusal != nil || inGrace(b.Name) { // Its status or f.Reloading has the reason.
 				continue
 			}
-			if wait := b.readinessWait(); wait != "" {
+			if wait := cmp.Or(b.readinessWait(), n.progress.incompleteWait(b)); wait != "" {
 				waits = append(waits, "map "+b.Name+": "+wait)
 			} else if joined {
 				filling = append(filling, b.storeNames()...)

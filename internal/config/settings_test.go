@@ -59,6 +59,7 @@ func TestSettingsOfMaps(t *testing.T) {
 	for _, group := range []struct{ heading, names string }{
 		{"For a list", "key expire profile"},
 		{"For connections that must survive a failover", "idle-timeout keeps free group apply"},
+		{"For a new version of your program", "convert"},
 		{"To share less", "direction events only members exclude"},
 		{"For special types of maps", "percpu evict into"},
 		{"Rarely needed, because the idle timeout implies them", "deletes refresh timer"},

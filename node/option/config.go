@@ -115,6 +115,11 @@ type MapOptions struct {
 	// Empty: as the profile or the map's types say.
 	Key string
 
+	// Convert, if "on", makes the agent convert the entries, tombstones and sums by the names of the
+	// struct members when the map's value gets another layout. Set it on all members before the
+	// roll-out. Empty or "off": a map with another layout starts empty.
+	Convert string
+
 	// PerCPU is for per-CPU maps, which need it, and for no others.
 	PerCPU PerCPU
 

@@ -102,6 +102,15 @@ prefix for an LPM trie of addresses (default: none)`,
 			example: `key: ipv4           # or ipv4-host-order, ipv6, prefix, port, port-host-order, mac. Default: none`,
 		},
 		{
+			name: "convert", choices: []string{"off", "on"}, without: true,
+			text: &o.Convert,
+			help: `on: when the value's struct changes, the agent converts the
+entries by the names of the struct members. Set it on all
+hosts before the roll-out (default: off)`,
+			example: `- target: /sys/fs/bpf/filter/rules
+  convert: on         # keep the entries when the value's struct changes. Default: off`,
+		},
+		{
 			name: "idle-timeout", value: "DURATION",
 			duration: &o.IdleTimeout,
 			help: `the longest time for which your program keeps an idle

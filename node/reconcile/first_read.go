@@ -37,6 +37,7 @@ type FirstRead struct {
 	complete bool             // Resume or Remember was called, so an unknown key is new.
 	earlier  *crdt.Store      // See Remember.
 	replaced bool             // See Remember.
+	added    []byte           // See TakeAdded.
 	isolated bool             // See Isolated.
 	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
 	next     crdt.Slot        // StampNew continues at this slot.
@@ -59,7 +60,7 @@ func (f *FirstRead) Began() int64 { return f.began }
 
 // Resume notes that the store has the complete state of an earlier run. pending is that run's Pending.
 func (f *FirstRead) Resume(pending []crdt.Timestamp) {
-	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member }
+	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member && m.Member != completeMark }
 	f.complete, f.pending, f.isolated = true, pending, slices.ContainsFunc(f.m.Store.Progress().Report().Marks, isOther)
 }
 

@@ -163,6 +163,7 @@ func (m *Map) EndRestore() {
 func (m *Map) Imported() {
 	m.Conns.importEnding()
 	m.restored, m.FirstRead.earlier = nil, nil
+	m.FirstRead.added = nil
 	m.LRU.imported()
 	m.Conns.imported()
 	m.restateImported()

@@ -1,0 +1,134 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/convert"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// While the members have different layouts of a map with the option convert, each side keeps its
+// tombstones for the other side. A store that began empty on a side, on a new host or after a
+// refusal, is incomplete until it has the entries of a complete one, or of a load.
+
+// sides is what a binding with the option convert knows about the other layouts of its map.
+type sides struct {
+	completeness
+	types string // types describes the latest kernel map, see convert.Types.
+	// apartAt is the boot time at which a member last had another layout, or at which the binding began.
+	apartAt  int64
+	sawOther bool // A member has had another layout since the binding began.
+}
+
+// completeness says whether a store may lack the entries of another layout.
+type completeness struct {
+	Incomplete bool   `json:"incomplete,omitempty"`
+	Refusal    string `json:"refusal,omitempty"` // Refusal says why this host's entries were not converted.
+}
+
+// savedConversion is what a later conversion must know about a map, besides its stores.
+type savedConversion struct {
+	completeness
+	Types   string `json:"types,omitempty"`
+	MapType string `json:"map_type,omitempty"`
+	Added   []byte `json:"added,omitempty"` // Added is set until the first scan is over, see FirstRead.TakeAdded.
+	// These are as in mapMeta, which a formerMap does not keep.
+	Unstamped   []crdt.Timestamp `json:"unstamped,omitempty"`
+	Horizon     int64            `json:"horizon,omitempty"`
+	EvictedNone bool             `json:"evicted_none,omitempty"`
+}
+
+func (b *binding) converts() bool { return option.Converts(b.MapOptions) }
+
+// noteTypes records the types of the kernel map, if the option needs them.
+func (b *binding) noteTypes() {
+	switch {
+	case !b.converts():
+		b.sides = sides{}
+	case b.Kernel != nil:
+		b.sides.types = convert.Types(b.Kernel.Layouts())
+	}
+}
+
+// resumeSides takes over what an earlier run or a former map knew. A kernel map has the later types.
+func (b *binding) resumeSides(was savedConversion) {
+	b.sides.completeness, b.sides.types = was.completeness, was.Types
+	b.noteTypes()
+}
+
+// savedConversion returns the zero value for a map without the option.
+func (b *binding) savedConversion() savedConversion {
+	if !b.converts() {
+		return savedConversion{}
+	}
+	return savedConversion{completeness: b.sides.completeness, Types: b.sides.types, MapType: b.Shape.Type, Added: b.State.FirstRead.Added(),
+		Unstamped: b.State.FirstRead.Pending(), Horizon: b.State.LRU.Cache.Horizon(), EvictedNone: b.State.Backlog.Evicted() == 0}
+}
+
+// reviewSides notes whether a member has another layout of b, and whether the store is complete.
+func (pr *progress) reviewSides(b *binding, now int64) {
+	if !b.converts() {
+		return
+	}
+	s := &b.sides
+	filled, _ := pr.cluster.Filled(b.Name) // Once this is true, the layouts of the members are known.
+	if pr.cluster.Layouts(b.Name) != nil {
+		s.apartAt, s.sawOther = now, true
+	}
+	switch {
+	case b.State.IsComplete():
+		s.completeness = completeness{}
+	case !s.Incomplete, filled && s.Refusal == "" && !pr.awaitsOtherSide(b, now):
+		b.setComplete()
+	}
+}
+
+func (b *binding) setComplete() {
+	b.sides.completeness = completeness{}
+	b.State.MarkComplete()
+}
+
+// holdsTombstones reports whether the tombstones of b must stay for hosts of another layout. That
+// lasts for Config.TombstoneMinAge after the last of them was seen, because it may be rebooting.
+func (pr *progress) holdsTombstones(b *binding, now int64) bool {
+	return b.converts() && now-b.sides.apartAt < int64(pr.minAge)
+}
+
+// awaitsOtherSide reports whether a member with another layout may still bring its entries along.
+func (pr *progress) awaitsOtherSide(b *binding, now int64) bool {
+	return b.sides.sawOther && pr.holdsTombstones(b, now)
+}
+
+// incompleteWait returns what readiness waits for on a host that never had the entries of b, or "".
+func (pr *progress) incompleteWait(b *binding) string {
+	if !b.sides.Incomplete || b.sides.Refusal != "" || b.State.IsComplete() {
+		return ""
+	}
+	if pr.cluster.Layouts(b.Name) == nil && !pr.awaitsOtherSide(b, pr.clock.now()) {
+		return ""
+	}
+	return fmt.Sprintf("only members with another layout have its entries: give one of them this layout, or run 'mapgossip load %s FILE' here with a dump of theirs", b.Name)
+}
+
+// unconverted returns the error of a map whose entries are missing after a refusal, or "".
+func (b *binding) unconverted() string {
+	if b.sides.Refusal == "" || b.State.IsComplete() {
+		return ""
+	}
+	return fmt.Sprintf("the entries of the former layout were not converted, because %s: %s", b.sides.Refusal, layoutRemedy(b.Name))
+}
+
+// promiseNow advances this member's watermark of a map that gets another layout, so that the members
+// which keep the old one know that they have its last writes. Every local change must have been merged.
+func (pr *progress) promiseNow(b *binding) {
+	if !b.converts() || !pr.clock.confirmed() {
+		return
+	}
+	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
+	for _, name := range b.storeNames() {
+		state := pr.maps.byName[name].State
+		state.Store.Progress().Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
+		state.Stamps.SetWatermark(pr.promise)
+	}
+}

@@ -1,0 +1,560 @@
+package node_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// These are two versions of a struct whose members have 8 bytes each.
+const (
+	oldStruct   = "tenant hits"
+	grownStruct = "hits port tenant"
+)
+
+// convertingHost is a host with the option convert, whose loader can pin a map of another struct.
+type convertingHost struct {
+	*nodetest.Host
+	t       *testing.T
+	shape   mapwatch.Shape
+	members []string               // members are those of the struct in the pinned map.
+	fatal   atomic.Pointer[string] // The agent dies when it logs this message.
+}
+
+// Write takes the agent's log.
+func (h *convertingHost) Write(line []byte) (int, error) {
+	if message := h.fatal.Load(); message != nil && bytes.Contains(line, []byte(*message)) {
+		h.Kernel.Kill()
+		h.Disk.Kill()
+		h.Rig.Net.Kill(h.Config.Bind.String())
+		h.fatal.Store(nil)
+	}
+	return len(line), nil
+}
+
+// killAt runs cause, and kills the agent at the moment at which it logs the message.
+func (h *convertingHost) killAt(message string, cause func()) {
+	h.fatal.Store(&message)
+	cause()
+	nodetest.Until(h.t, "the log has "+message, func() bool { return h.fatal.Load() == nil })
+	h.Down(true)
+}
+
+// prepareConverting returns a host whose agent does not run yet.
+func prepareConverting(r *nodetest.Rig, i int, members string, changes ...func(*node.Config)) *convertingHost {
+	h := &convertingHost{Host: r.PrepareHost(i), t: r.T}
+	h.Config.Maps[0].Convert = "on"
+	h.Config.Logger = slog.New(slog.NewTextHandler(h, nil))
+	for _, change := range changes {
+		change(&h.Config)
+	}
+	h.pin(members)
+	return h
+}
+
+// startConverting returns hosts that are in sync.
+func startConverting(t *testing.T, seed uint64, count int, changes ...func(*node.Config)) (hosts []*convertingHost) {
+	r := nodetest.New(t, seed, nodetest.LAN)
+	for i := range count {
+		hosts = append(hosts, prepareConverting(r, i, oldStruct, changes...))
+		hosts[i].Up()
+	}
+	awaitGreen(t, hosts)
+	return hosts
+}
+
+func awaitGreen(t *testing.T, hosts []*convertingHost) {
+	t.Helper()
+	nodetest.Pass(5 * time.Second)
+	for _, h := range hosts {
+		nodetest.Until(t, h.Config.Node+" is in sync", nodetest.AllGreen(t, h.Host))
+	}
+}
+
+func countsHits(c *node.Config) { c.Maps[0].Fields = "value.hits: count" }
+
+// pin pins an empty map whose value has these members.
+func (h *convertingHost) pin(members string) {
+	h.members = strings.Fields(members)
+	h.pinType(wideStruct(h.members...))
+}
+
+func (h *convertingHost) pinType(value layout.Layout) {
+	shape := h.shape
+	shape.KeyBytes, shape.ValueBytes = 4, value.Bytes
+	h.ReplaceMap(shape)
+	h.Map.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, value)
+}
+
+// upgrade pins a map, and gives the agent time to bind it.
+func (h *convertingHost) upgrade(members string) {
+	h.pin(members)
+	nodetest.Pass(10 * time.Second)
+}
+
+// reboot gives a host whose agent is down a new kernel with an empty map.
+func (h *convertingHost) reboot(members string) {
+	h.Kernel.Close()
+	h.Kernel = fake.NewKernel(nil)
+	h.Config.Kernel = h.Kernel
+	h.pin(members)
+}
+
+// write sets members of an element as a program does. The other members are zero.
+func (h *convertingHost) write(key int, members map[string]uint64) {
+	h.t.Helper()
+	var value []byte
+	for _, name := range h.members {
+		value = binary.NativeEndian.AppendUint64(value, members[name])
+	}
+	if err := h.Map.Write(countedKey(key), value, 0); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *convertingHost) setTenant(key int, tenant uint64) {
+	h.t.Helper()
+	h.write(key, map[string]uint64{"tenant": tenant})
+}
+
+func (h *convertingHost) remove(key int) {
+	h.t.Helper()
+	if err := h.Map.Remove(countedKey(key), 0); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *convertingHost) add(key int, member string, n uint64) {
+	h.t.Helper()
+	if err := h.Map.Add(countedKey(key), 8*slices.Index(h.members, member), 8, n, 0); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// column returns one member of each element in the kernel map, by key. It leaves zeros out.
+func (h *convertingHost) column(member string) map[int]uint64 {
+	all := make(map[int]uint64)
+	for key, value := range h.Map.Content() {
+		if n := binary.NativeEndian.Uint64([]byte(value[8*slices.Index(h.members, member):])); n != 0 {
+			all[int(binary.NativeEndian.Uint32([]byte(key)))] = n
+		}
+	}
+	return all
+}
+
+func wantColumn(t *testing.T, member string, want map[int]uint64, hosts ...*convertingHost) {
+	t.Helper()
+	for _, h := range hosts {
+		if got := h.column(member); !maps.Equal(got, want) {
+			t.Fatalf("%s has %s\n%v, want\n%v", h.Config.Node, member, got, want)
+		}
+	}
+}
+
+// rollout is a cluster in which programs write while the struct changes, and a model of it.
+type rollout struct {
+	t      *testing.T
+	random *rand.Rand
+	hosts  []*convertingHost
+
+	tenants, hits map[int]uint64 // The last write of a key wins, and the counts add up.
+	written       uint64
+}
+
+const (
+	rolloutKeys    = 24 // Programs write and delete the keys below rolloutKeys.
+	rolloutCounted = 3  // They count in this many further keys.
+	// Each roll-out deletes quietKeys further keys, which the traffic does not write again.
+	firstQuietKey = rolloutKeys + rolloutCounted
+	quietKeys     = 3
+)
+
+// noticed is the time after which each agent has seen a change of its map, also by scan.
+const noticed = 7 * time.Second
+
+// traffic lets each of the hosts write, delete and count. No key changes twice within one scan, because
+// a scan cannot tell the order.
+func (r *rollout) traffic(hosts []*convertingHost) {
+	keys := r.random.Perm(rolloutKeys)
+	for i, h := range hosts {
+		for _, key := range keys[2*i:][:2] {
+			if _, has := h.Map.Get(countedKey(key)); has && r.random.IntN(2) == 0 {
+				h.remove(key)
+				delete(r.tenants, key)
+				continue
+			}
+			r.written++
+			r.tenants[key] = r.written
+			h.setTenant(key, r.written)
+		}
+		key, n := rolloutKeys+r.random.IntN(rolloutCounted), 1+r.random.Uint64N(100)
+		r.hits[key] += n
+		h.add(key, "hits", n)
+	}
+	nodetest.Pass(noticed)
+}
+
+// change gives a host another struct, in one of the ways in which that happens.
+func (r *rollout) change(h *convertingHost, members string) {
+	before := strings.Join(h.members, " ")
+	switch way := r.random.IntN(7); way {
+	case 0:
+		h.pin(members)
+	case 1: // The program comes first.
+		h.Down(r.random.IntN(2) == 0)
+		h.pin(members)
+		h.Up()
+	case 2: // The agent comes first.
+		h.Down(false)
+		h.reboot(members)
+		h.Kernel.Unpin(nodetest.Pin)
+		h.Up()
+		nodetest.Pass(3 * time.Second)
+		h.pin(members)
+	case 3:
+		h.Down(true)
+		h.reboot(members)
+		h.Up()
+	default:
+		moments := []string{"map is no longer replicated here", "map converted", "map converted", "map was reopened", "map bound"}
+		h.killAt(moments[r.random.IntN(len(moments))], func() { h.pin(members) })
+		if way == 5 {
+			h.reboot(members)
+		}
+		if way == 6 { // The loader rolls back, and tries again.
+			h.pin(before)
+			h.Up()
+			nodetest.Pass(noticed)
+			h.pin(members)
+			break
+		}
+		h.Up()
+	}
+	nodetest.Pass(15 * time.Second)
+}
+
+// roll gives all hosts another struct. One host is off for so long that the others collect the
+// tombstone of a key that it still has.
+func (r *rollout) roll(members string, quietKey int) {
+	order := slices.Clone(r.hosts)
+	r.random.Shuffle(len(order)-1, func(i, j int) { order[i], order[j] = order[j], order[i] })
+	running, off := order[:len(order)-1], order[len(order)-1]
+	off.Down(false)
+	running[0].remove(quietKey)
+	delete(r.tenants, quietKey)
+	for i, h := range running {
+		r.traffic(running)
+		r.change(h, members)
+		for range 1 + r.random.IntN(2) {
+			r.traffic(running)
+		}
+		if i == 0 { // The roll-out outlasts the tombstones' age.
+			r.contest(quietKey+1, h, running[1])
+			r.contest(quietKey+2, running[1], h)
+			nodetest.Pass(3 * h.Config.TombstoneMinAge)
+			r.wantNoAlert(running)
+		}
+	}
+	for began := time.Now(); slices.ContainsFunc(running, r.hasTombstones); nodetest.Pass(time.Second) {
+		if time.Since(began) > 10*off.Config.TombstoneMinAge {
+			r.t.Fatal("the tombstones stay after the roll-out")
+		}
+	}
+	off.reboot(members)
+	off.Up()
+	awaitGreen(r.t, r.hosts)
+	nodetest.Pass(noticed)
+	wantColumn(r.t, "tenant", r.tenants, r.hosts...)
+	wantColumn(r.t, "hits", r.hits, r.hosts...)
+}
+
+// contest lets one side write a key, which the other side deletes afterwards.
+func (r *rollout) contest(key int, writer, deleter *convertingHost) {
+	r.written++
+	writer.setTenant(key, r.written)
+	nodetest.Pass(noticed)
+	deleter.remove(key)
+	delete(r.tenants, key)
+}
+
+func (r *rollout) hasTombstones(h *convertingHost) bool { return h.MapStatus(r.t).Tombstones > 0 }
+
+func (r *rollout) wantNoAlert(hosts []*convertingHost) {
+	for _, h := range hosts {
+		if by := h.MapStatus(r.t).HeldBackBy; by != "" {
+			r.t.Errorf("%s blames %s for the tombstones of a roll-out", h.Config.Node, by)
+		}
+	}
+}
+
+// TestConvertRollout rolls a struct forward and back while all hosts write, delete and count.
+func TestConvertRollout(t *testing.T) {
+	t.Parallel()
+	for seed := range nodetest.Seeds(24) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := &rollout{t: t, random: rand.New(rand.NewPCG(seed, 0)), tenants: make(map[int]uint64), hits: make(map[int]uint64)}
+				r.hosts = startConverting(t, seed, 4, countsHits, func(c *node.Config) {
+					c.Capture, c.ScanInterval = []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan}[seed%2], 2*time.Second
+					c.TombstoneMinAge, c.ForgetAfter = 40*time.Second, time.Hour
+					c.Join = []string{"10.0.0.1:7946", "10.0.0.2:7946"}
+				})
+				for key := range firstQuietKey + 2*quietKeys {
+					r.written++
+					r.tenants[key] = r.written
+					r.hosts[key%len(r.hosts)].setTenant(key, r.written)
+				}
+				nodetest.Pass(3 * noticed)
+				r.roll(grownStruct, firstQuietKey)
+				r.roll(oldStruct, firstQuietKey+quietKeys)
+			})
+		})
+	}
+}
+
+// TestConvertMapTypes converts each type of map on a host that is alone.
+func TestConvertMapTypes(t *testing.T) {
+	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypeArray, mapwatch.TypePerCPUHash, mapwatch.TypePerCPUArray} {
+		t.Run(mapType, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := prepareConverting(nodetest.New(t, 1, nodetest.LAN), 0, oldStruct)
+				h.Config.Maps[0].Fields = "value.hits: count up"
+				h.shape = mapwatch.Shape{Type: mapType, MaxEntries: 64}
+				h.pin(oldStruct)
+				if h.Map.Shape().IsPerCPU() {
+					h.Config.Maps[0].PerCPU = node.PerCPUSum
+				}
+				h.Up()
+				nodetest.Pass(noticed)
+				wrote(t, "")(h.Put(t.Context(), "flows", "1", "tenant=7"))
+				h.add(1, "hits", 5)
+				nodetest.Pass(noticed)
+				h.pin(grownStruct)
+				h.write(1, map[string]uint64{"port": 80})
+				nodetest.Pass(3 * noticed)
+				wantColumn(t, "tenant", map[int]uint64{1: 7}, h)
+				wantColumn(t, "hits", map[int]uint64{1: 5}, h)
+				wantColumn(t, "port", map[int]uint64{1: 80}, h)
+			})
+		})
+	}
+}
+
+// TestConvertTakesNewMembersFromLoader checks that the loader's elements give only the new members,
+// and that they lose to a tombstone and to a later write on the other side.
+func TestConvertTakesNewMembersFromLoader(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		hosts := startConverting(t, 1, 2, mode)
+		a, b := hosts[0], hosts[1]
+		for key := range 4 {
+			a.setTenant(key, 7)
+		}
+		nodetest.Pass(noticed)
+		a.remove(3)
+		nodetest.Pass(noticed)
+		a.killAt("map was reopened", func() { // The entries are converted, and the new map is not read yet.
+			a.pin(grownStruct)
+			for _, key := range []int{1, 2, 3, 4} {
+				a.write(key, map[string]uint64{"tenant": 99, "port": 80})
+			}
+		})
+		a.Up()
+		nodetest.Pass(noticed)
+		b.setTenant(2, 8)
+		nodetest.Pass(noticed)
+		b.upgrade(grownStruct)
+		awaitGreen(t, hosts)
+		wantColumn(t, "tenant", map[int]uint64{0: 7, 1: 7, 2: 8, 4: 99}, a, b)
+		wantColumn(t, "port", map[int]uint64{1: 80, 4: 80}, a, b)
+	})
+}
+
+// TestConvertOtherFields changes the declared fields host by host, while the kernel maps stay.
+func TestConvertOtherFields(t *testing.T) {
+	for name, declare := range map[string]func(h *convertingHost, meanwhile func()){
+		"reload": func(h *convertingHost, meanwhile func()) {
+			h.Reconfigure(h.t, countsHits)
+			meanwhile()
+		},
+		"restart": func(h *convertingHost, meanwhile func()) {
+			h.Down(false)
+			meanwhile()
+			countsHits(&h.Config)
+			h.Up()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				hosts := startConverting(t, 1, 2, mode)
+				a, b := hosts[0], hosts[1]
+				for key := range 6 {
+					a.setTenant(key, 7)
+				}
+				nodetest.Pass(noticed)
+				declare(a, func() { a.remove(0); a.setTenant(1, 8) })
+				nodetest.Pass(2 * noticed)
+				b.remove(2)
+				b.setTenant(3, 9)
+				nodetest.Pass(3 * b.Config.TombstoneMinAge)
+				declare(b, func() { b.remove(4) })
+				nodetest.Pass(noticed)
+				awaitGreen(t, hosts)
+				wantColumn(t, "tenant", map[int]uint64{1: 8, 3: 9, 5: 7}, a, b)
+			})
+		})
+	}
+}
+
+// TestConvertRefusal checks that a host converts all entries or none, and stays unfit until a load.
+func TestConvertRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startConverting(t, 1, 2)
+		a, b := hosts[0], hosts[1]
+		a.setTenant(1, 7)
+		a.setTenant(2, 1<<32)
+		nodetest.Pass(noticed)
+		narrow := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "tenant", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}}}}
+		const why = "at key 2, value.tenant is 4294967296, which does not fit"
+		a.pinType(narrow)
+		nodetest.Pass(noticed)
+		if a.Map.Len() != 0 {
+			t.Errorf("%d entries were converted", a.Map.Len())
+		}
+		nodetest.WantVerdicts(t, a.Host, finding.Unhealthy|finding.NotReady|finding.Unfit|finding.OutOfSync, "'mapgossip load flows FILE'")
+		wrote(t, "added=1")(a.Put(t.Context(), "flows", "3", "tenant=3"))
+		a.Down(true)
+		a.Up()
+		nodetest.Pass(3 * a.Config.TombstoneMinAge)
+		nodetest.WantFit(t, a.Host, why)
+		wantColumn(t, "tenant", map[int]uint64{1: 7, 2: 1 << 32}, b)
+
+		// A load on one host ends the refusal on all.
+		b.pinType(narrow)
+		nodetest.Pass(3 * a.Config.TombstoneMinAge)
+		for _, h := range hosts {
+			nodetest.WantFit(t, h.Host, why)
+		}
+		wrote(t, "added=1")(a.Load(t.Context(), "flows", strings.NewReader("1\n"), node.LoadOptions{Value: "tenant=7"}))
+		awaitGreen(t, hosts)
+		nodetest.WantFit(t, b.Host, "")
+	})
+}
+
+// TestConvertNeedsEarlierOption checks that the option does not convert what no hold has protected.
+func TestConvertNeedsEarlierOption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		set := func(value string) func(*node.Config) { return func(c *node.Config) { c.Maps[0].Convert = value } }
+		h := startConverting(t, 1, 1, set(""))[0]
+		h.setTenant(1, 7)
+		nodetest.Pass(noticed)
+		h.Down(false)
+		h.pin(grownStruct)
+		set("on")(&h.Config)
+		h.Up()
+		nodetest.Pass(noticed)
+		nodetest.WantFit(t, h.Host, "the option was not on before the change")
+
+		h.Reconfigure(t, set("off"))
+		nodetest.WantFit(t, h.Host, "")
+		h.setTenant(2, 8)
+		h.Reconfigure(t, set("on"))
+		h.upgrade(oldStruct)
+		nodetest.WantFit(t, h.Host, "")
+		wantColumn(t, "tenant", map[int]uint64{2: 8}, h)
+	})
+}
+
+// TestConvertNewHostWaits checks that new hosts are never fit with an empty map.
+func TestConvertNewHostWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := startConverting(t, 1, 1)[0]
+		old.setTenant(1, 7)
+		hosts := []*convertingHost{old}
+		watch := func(d time.Duration) {
+			t.Helper()
+			for began := time.Now(); time.Since(began) < d; nodetest.Pass(50 * time.Millisecond) {
+				for _, h := range hosts {
+					s, err := h.Status(t.Context())
+					if fit, _ := finding.Fit(s, []string{"flows"}); err != nil || (fit && h.column("tenant")[1] != 7) {
+						t.Fatalf("%s is fit without the entry (%v)", h.Config.Node, err)
+					}
+				}
+			}
+		}
+		for i := 1; i <= 2; i++ {
+			hosts = append(hosts, prepareConverting(old.Rig, i, grownStruct))
+			hosts[i].Up()
+			watch(noticed)
+		}
+		hosts[1].Down(true)
+		hosts[1].Up()
+		watch(noticed)
+		nodetest.WantFit(t, hosts[1].Host, "only members with another layout have its entries")
+		nodetest.WantFit(t, old.Host, "")
+
+		// A new host with the old layout is filled as ever.
+		hosts = append(hosts, prepareConverting(old.Rig, 3, oldStruct))
+		hosts[3].Up()
+		watch(noticed)
+		nodetest.WantFit(t, hosts[3].Host, "")
+
+		old.pin(grownStruct)
+		watch(2 * noticed)
+		for _, h := range hosts {
+			nodetest.WantFit(t, h.Host, "")
+		}
+	})
+}
+
+// TestConvertAdvancesWatermark checks that the old side knows that it has the last write of a host
+// that has left it. Otherwise that write would outlive its delete once tombstones are too many to hold.
+func TestConvertAdvancesWatermark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startConverting(t, 1, 2)
+		nodetest.Pass(time.Minute)
+		hosts[0].setTenant(1, 7)
+		written := time.Now().UnixNano()
+		hosts[0].upgrade(grownStruct)
+		var has int64
+		if err := hosts[1].Call(t.Context(), func() { has = hosts[1].Binding("flows").State.Store.Progress().Has("n0") }); err != nil || has < written {
+			t.Errorf("the watermark is %v before the last write (%v)", time.Duration(written-has), err)
+		}
+	})
+}
+
+func TestConvertRefusedConfigurations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, kernel, _ := nodetest.New(t, 1, nodetest.LAN).Prepare(0, mapwatch.Shape{})
+		defer kernel.Close()
+		defer c.Transport.Shutdown()
+		for want, options := range map[string]node.MapOptions{
+			"needs the types (BTF)":   {Convert: "on"},
+			"has idle-timeout":        {Convert: "on", IdleTimeout: time.Hour},
+			"has apply=takeover":      {Convert: "on", Apply: node.ApplyTakeover},
+			"is for a single map":     {Convert: "on", Into: "/sys/fs/bpf/other"},
+			`convert "yes": want off`: {Convert: "yes"},
+		} {
+			c.Maps[0].MapOptions = options
+			if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+	})
+}
