@@ -217,3 +217,29 @@ func TestScanFails(t *testing.T) {
 		}
 	})
 }
+
+// TestSenderDeletesOutdatedElement checks that a host with direction=send sends its delete of an
+// element whose entry another host has replaced. That entry is never written to the sender's map.
+func TestSenderDeletesOutdatedElement(t *testing.T) {
+	for _, capture := range []mapwatch.Mode{mapwatch.ModeAuto, mapwatch.ModeScan} {
+		t.Run(string(capture), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+				other, sender := r.StartHost(0), r.PrepareHost(1)
+				sender.Config.Capture, sender.Config.Maps[0].Direction = capture, node.DirectionSend
+				sender.Up()
+				nodetest.Pass(5 * time.Second)
+				sender.Write(t, 1, 1)
+				nodetest.Pass(5 * time.Second)
+				other.Write(t, 1, 2)
+				other.Write(t, 2, 2) // The sender never has this key, so it cannot delete it.
+				nodetest.Pass(5 * time.Second)
+				sender.RemoveKeys(t, 1, 2)
+				nodetest.Pass(time.Minute)
+				if n := other.Map.Len(); n != 1 {
+					t.Errorf("the other host has %d elements, want only the one that the sender never had", n)
+				}
+			})
+		})
+	}
+}

@@ -284,7 +284,9 @@ func (m *Map) scanned(s *Scan) {
 // come and gone without being read. Its records, or the next scan, will show that.
 func (m *Map) missing(slot crdt.Slot, began int64) bool {
 	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // After ClocksMoved, the element is there, and only its times are wrong.
-	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !m.keys.is(slot, flagRetained) {
+	// The agent never writes to a send-only map, so an outdated element stays until a program deletes it.
+	outdated := m.options.SendOnly && m.keys.pending(slot) && m.keys.prior(slot) != absence
+	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !outdated && !m.keys.is(slot, flagRetained) {
 		return false
 	}
 	r := m.keys.recent(slot)

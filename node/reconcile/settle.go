@@ -222,7 +222,7 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		k.holds = holdsKnown
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
-	case lost && m.Capacity.mayHaveEvicted(u, k.waits):
+	case lost && m.Capacity.mayHaveEvicted(u, k.waits && !m.options.SendOnly):
 		// If the writes of the takeover have evicted the element, its absence is not a removal on standby.
 		if k.cause = byKernel; !m.Standby.now && m.LRU.pushedOut(slot) {
 			return k
