@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -242,4 +243,36 @@ func TestSenderDeletesOutdatedElement(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestUnsentUpdateOfEvictedKeyStays checks that with events=delete, a program's new element stays
+// although the kernel has evicted an earlier one.
+func TestUnsentUpdateOfEvictedKeyStays(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		var hosts [2]*nodetest.Host
+		for i := range hosts {
+			hosts[i] = r.HostOf(r.Prepare(i, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 8}))
+			mode(&hosts[i].Config)
+		}
+		other, limited := hosts[0], hosts[1]
+		limited.Config.Maps[0].Events = node.EventsDelete
+		other.Up()
+		limited.Up()
+		other.Write(t, 1, 1)
+		nodetest.Pass(time.Minute)
+		for key := range 8 {
+			limited.Write(t, 100+key, 1)
+		}
+		nodetest.Pass(time.Minute)
+		if _, has := limited.Map.Get(nodetest.Number(1)); has {
+			t.Fatal("the kernel has not evicted the key")
+		}
+		limited.Write(t, 1, 2)
+		want, _ := limited.Map.Get(nodetest.Number(1))
+		nodetest.Pass(time.Minute)
+		if got, _ := limited.Map.Get(nodetest.Number(1)); !bytes.Equal(got, want) {
+			t.Errorf("the element is %x, want the program's %x", got, want)
+		}
+	})
 }

@@ -148,6 +148,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		if k.waits && k.holds == holdsEntry {
 			m.keys.synced(slot) // A program has written the entry's value, so the agent need not.
 		}
+		if known && k.holds == holdsChange && u.lookup.Present {
+			m.keys.synced(slot) // The local update stays, so the key is no longer evicted.
+		}
 		if known && !u.lookup.Present {
 			m.Conns.confirmedAbsent(slot, now)
 		}
@@ -206,6 +209,9 @@ func (m *Map) lookupFacts(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	k := facts{holds: holdsChange, policy: m.policy(kernel, slot, known), waits: known && m.keys.waits(slot)}
 	if !known && k.policy == FateUndo {
 		k.policy = FateStay // Without an entry, there is nothing to restore.
+	}
+	if known && k.policy == FateStay && kernel.Present && !m.Values.Same(kernel, entry) {
+		k.waits = m.keys.pending(slot) // An evicted entry is older than the element that a program has inserted since.
 	}
 	lost := m.Capacity.evicts() && entry.Present && !kernel.Present
 	switch {
