@@ -15,10 +15,23 @@ func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
 			"delete the key in all inner maps, or with 'mapgossip delete'")
 	}
 	t := m.Fields()
-	if t == nil || !t.anyCPU {
+	if t == nil {
 		return warnings
 	}
 	value := &t.schema.Value
+	// Initial bytes cannot be summed over CPUs or copies, because other hosts would start with the sum.
+	initialShowsUse := t.keptShowsUse && schema.HasInitial(value)
+	if initialShowsUse && t.Map.Shape().CPUs > 1 {
+		warnings = append(warnings, "a change of a 'local initial' field counts as a use only on the first CPU: "+
+			"declare the last packet's time, or a plain 'local' field that each packet changes")
+	}
+	if initialShowsUse && len(m.Watched()) > 1 {
+		warnings = append(warnings, "a 'local initial' field that differs between the inner maps looks like constant use, so its entry is never idle: "+
+			"declare the last packet's time, or make the field plain 'local'")
+	}
+	if !t.anyCPU {
+		return warnings
+	}
 	hasState := len(value.State(nil, t.zeros)) > 0
 	mayRepeat := hasState && !value.HasKind(schema.Time) // A new element would have a new time.
 	if byScan && mayRepeat && !shape.IsArray() {

@@ -25,6 +25,8 @@ func TestAmbiguitiesOfPerCPUMaps(t *testing.T) {
 		{hash, "value: time deadline", 0, true, ""},
 		{hash, "value: time deadline", time.Minute, true, "latest deadline"},
 		{array, "value: local bits 6-63", 0, false, "late store"},
+		{array, "value: local initial", time.Minute, false, "first CPU"},
+		{array, "value: local initial", 0, false, ""},
 	} {
 		kernel := fake.NewKernel(nil)
 		kernel.AddMap(mapwatch.Shape{Target: pin, Type: test.mapType})

@@ -243,6 +243,9 @@ func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	if !newest.Present {
 		return nil, fmt.Errorf("look up key in maps %s: %w", m.from.target, mapwatch.ErrNotFound)
 	}
+	if m.sumsCopies() {
+		m.setSum(newest.Value, found)
+	}
 	return newest.Value, nil
 }
 
@@ -266,9 +269,18 @@ func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) e
 	if m.sightings.beginRenewal() {
 		defer func() { m.sightings.endRenewal(err == nil) }()
 	}
+	var sums map[string][]byte
+	if m.sumsCopies() {
+		if sums, err = m.readSums(ctx); err != nil {
+			return err
+		}
+	}
 	for index, one := range m.shared {
 		if err := one.Scan(ctx, func(keys, values []byte, n int) error {
 			m.sightings.add(index, keys, n)
+			if sums != nil {
+				m.setSums(sums, keys, values, n)
+			}
 			return fn(keys, values, n)
 		}); err != nil {
 			return err

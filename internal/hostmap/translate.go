@@ -29,7 +29,7 @@ type Translated struct {
 	subset       *Subset // nil: all elements are shared
 	profiled     profiled
 	keepsLater   bool   // Apply preserves later times, which show that a program uses the element.
-	sumsCPUs     bool   // Reads return the sums of all CPUs' local and count fields, see addOtherCPUs.
+	keptShowsUse bool   // Only local and count fields show a use, so reads sum them over all CPUs or copies.
 	anyCPU       bool   // A write on any one CPU is a change of the element.
 	zeros        []byte // one CPU's value in a new element; nil unless anyCPU is set
 	// levels is reconcile.Map.Levels, or nil.
@@ -98,7 +98,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		return nil, err
 	}
 	t.profiled = newProfiled(c)
-	t.sumsCPUs = shape.CPUs > 1 && c.Refresh > 0 && c.Expire > 0 && !t.schema.Value.HasKind(schema.Time)
+	t.keptShowsUse = c.Refresh > 0 && t.schema.Value.Keeps() && !t.schema.Value.HasKind(schema.Time)
 	if first != nil {
 		t.tables = first.tables
 	} else if t.tables, err = o.readTables(t.schema); err != nil {
@@ -349,9 +349,9 @@ func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n in
 }
 
 // addOtherCPUs adds the local and count fields of an element's other CPUs to shared, the shared form of its first CPU's value.
-// Without a time field only those fields show a use, and the element must not expire while packets use it on any CPU.
+// Without a time field only those fields show a use, and a packet on any CPU must renew the element.
 func (m *Translated) addOtherCPUs(shared, element []byte) {
-	if !m.sumsCPUs {
+	if !m.keptShowsUse {
 		return
 	}
 	shape := m.Map.Shape()

@@ -93,3 +93,16 @@ func AddKept(p *Part, sum, value []byte) {
 		}
 	}
 }
+
+// CopyKept gives value the fields of sum that AddKept adds up.
+func CopyKept(p *Part, value, sum []byte) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		if !f.kept() || f.initial || !f.applies(sum) || !f.applies(value) {
+			continue
+		}
+		for j := range f.bytes {
+			value[f.at+j] = value[f.at+j]&^f.own(j) | sum[f.at+j]&f.own(j)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package node_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+// newInnerMaps starts two hosts with two inner maps each. Host.Map is the last one, into which the
+// first host has inserted an element.
+func newInnerMaps(t *testing.T, kind string) *untimedCluster {
+	c := &untimedCluster{T: t, rig: nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})}
+	for i := range 2 {
+		h := c.rig.PrepareHost(i)
+		shape := mapwatch.Shape{Target: "/inner/first", Type: mapwatch.TypeHash, KeyBytes: 4, ValueBytes: 16, MaxEntries: 64}
+		first := h.Kernel.AddMap(shape)
+		shape.Target = "/inner/last"
+		h.Map = h.Kernel.AddMap(shape)
+		h.Kernel.SetInner("/outer", first, h.Map)
+		nodetest.NewFieldHost(&h.Config, time.Hour, nil)
+		m := &h.Config.Maps[0]
+		m.Target, m.Fields, m.Expire, m.Refresh = "/outer/*", "value[0:8]: "+kind, untimedExpire, untimedRefresh
+		h.Up()
+		c.hosts = append(c.hosts, h)
+	}
+	nodetest.Pass(5 * time.Second)
+	if err := c.hosts[0].Map.Write(countedKey(7), counted(5, 0, 1), 0); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Pass(5 * time.Second)
+	return c
+}
+
+// TestCopiesWithOtherLocalBytesExpire checks that a use in any inner map protects an entry, and that
+// the entry then expires although the local fields of its copies differ.
+func TestCopiesWithOtherLocalBytesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newInnerMaps(t, "local")
+		for range 3 * untimedExpire / time.Second {
+			c.use(c.hosts[1])
+			c.want(true, time.Second, c.hosts...)
+		}
+		nodetest.Pass(untimedExpire + 3*untimedRefresh)
+		c.want(false, 2*untimedExpire, c.hosts...)
+	})
+}
+
+// TestCopiesWithOtherTimesExpire checks that an entry expires on time although one copy has the time of
+// a packet that was too old for a refresh.
+func TestCopiesWithOtherTimesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newInnerMaps(t, "time s")
+		c.use(c.hosts[0])
+		nodetest.Pass(untimedExpire + untimedRefresh)
+		c.want(false, 2*untimedExpire, c.hosts...)
+	})
+}
