@@ -30,7 +30,7 @@ TIMEOUT := 60m
 # HOOKS=1 runs a suite in a guest whose kernel allows hooks: go doc ./test/agenttest.
 KERNEL ?= 6.12
 WITH_HOOKS := $(filter-out 0,$(HOOKS))
-HOOKS_TARGETS := test test-readme test-everyday soak-everyday soak-nat soak-upgrade
+HOOKS_TARGETS := test test-readme test-everyday test-combinations soak-everyday soak-combinations soak-nat soak-upgrade
 $(if $(and $(WITH_HOOKS),$(filter-out $(HOOKS_TARGETS),$(MAKECMDGOALS))),$(error HOOKS=1 works only for these targets: $(HOOKS_TARGETS)))
 IN_GUEST = -p 1 -exec '$(GO) run "$(CURDIR)/test/cmd/labrun" -suite -kernel $(KERNEL) -memory 2048 -timeout $(TIMEOUT) --'
 
@@ -42,7 +42,7 @@ STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-
 ROOTTEST = $(STRICT) $(GOTEST)
 RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
 
-.PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday test-combinations explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -95,7 +95,7 @@ endif
 %-fexit:
 	@$(MAKE) --no-print-directory $* HOOKS=1
 
-GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-readme test-proxy test-guides
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-combinations test-readme test-proxy test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
@@ -143,6 +143,11 @@ test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/
 EVERYDAY = $(ROOTTEST) -parallel 16 -tags e2e ./test/e2e/everyday
 test-everyday: # a sample of soak-everyday
 	$(EVERYDAY) -run '^TestEveryday$$/^(restart$(if $(WITH_HOOKS),,|join|leave|reload))$$'
+
+# Run in the package's folder, go test prints the cells by verdict without -v.
+COMBINATIONS = cd test/e2e/combinations && $(ROOTTEST) -tags e2e
+test-combinations: # a sample of soak-combinations
+	$(COMBINATIONS) -run '^TestSample$$'
 
 explore: ## every interleaving that can befall a key, over the real code (20 to 30 minutes of two CPUs)
 	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./node/reconcile

@@ -1,7 +1,7 @@
 # The soak: the long tests. docs/contributing/testing.md says how long the default parts take, and
 # which changes need the other parts. .github/workflows/soak.yml runs all parts each week.
 
-PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest everyday everyday-fexit test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
+PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest everyday everyday-fexit combinations test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
 
 # A part is the target soak-PART, unless its suite already has a target with another name.
 target.bench := test-bench
@@ -30,6 +30,9 @@ soak-upgrade: # The gate runs TestReleasedDecoders, which needs a compiler and s
 
 soak-everyday:
 	$(EVERYDAY)
+
+soak-combinations:
+	$(COMBINATIONS) -run '^TestAllCells$$'
 
 # With -v, go test would list thousands of stories. Run in the package's folder, it prints the counts of passing tests without that.
 STORIES = $(GO) test -C test/chaos -count=1 -vet=off -timeout $(TIMEOUT)

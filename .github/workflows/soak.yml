@@ -17,6 +17,7 @@ jobs:
         parts:
           - '' # the default parts
           - packages sockets simulation upgrade upgrade-fexit
+          - combinations-fexit
           - explore chaos-2 crowds
           - hosts programs churn lab
           - scale thousand five-thousand

@@ -36,7 +36,7 @@ func suiteOf(folder string) (suite, error) {
 	switch folder {
 	case "cmd/mapgossip":
 		return suite{tools: "systemd-analyze"}, nil
-	case "test/e2e/everyday", "test/e2e/nat":
+	case "test/e2e/combinations", "test/e2e/everyday", "test/e2e/nat":
 		return suite{agents: today}, nil
 	case "test/upgrade":
 		return suite{agents: append(today, upgrade.Releases()...)}, nil
