@@ -231,6 +231,11 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 		return false
 	}
 	if u.values.holds(kernel, contentOf(e)) {
+		// The snapshot may belong to another copy with a later time. If this copy replaced the snapshot,
+		// the other one would look newly used in each scan.
+		if u.options.Copies && u.keys.seen(slot) != 0 {
+			return false
+		}
 		u.saw(slot, is, is, at)
 		u.published(slot)
 		return false
