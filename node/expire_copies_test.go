@@ -1,6 +1,8 @@
 package node_test
 
 import (
+	"bytes"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,7 +14,7 @@ import (
 
 // newInnerMaps starts two hosts with two inner maps each. Host.Map is the last one, into which the
 // first host has inserted an element.
-func newInnerMaps(t *testing.T, kind string) *untimedCluster {
+func newInnerMaps(t *testing.T, kind string, adjust func(*nodetest.Host)) *untimedCluster {
 	c := &untimedCluster{T: t, rig: nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})}
 	for i := range 2 {
 		h := c.rig.PrepareHost(i)
@@ -24,6 +26,7 @@ func newInnerMaps(t *testing.T, kind string) *untimedCluster {
 		nodetest.NewFieldHost(&h.Config, time.Hour, nil)
 		m := &h.Config.Maps[0]
 		m.Target, m.Fields, m.Expire, m.Refresh = "/outer/*", "value[0:8]: "+kind, untimedExpire, untimedRefresh
+		adjust(h)
 		h.Up()
 		c.hosts = append(c.hosts, h)
 	}
@@ -39,7 +42,7 @@ func newInnerMaps(t *testing.T, kind string) *untimedCluster {
 // the entry then expires although the local fields of its copies differ.
 func TestCopiesWithOtherLocalBytesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newInnerMaps(t, "local")
+		c := newInnerMaps(t, "local", func(*nodetest.Host) {})
 		for range 3 * untimedExpire / time.Second {
 			c.use(c.hosts[1])
 			c.want(true, time.Second, c.hosts...)
@@ -53,9 +56,62 @@ func TestCopiesWithOtherLocalBytesExpire(t *testing.T) {
 // a packet that was too old for a refresh.
 func TestCopiesWithOtherTimesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newInnerMaps(t, "time s")
+		c := newInnerMaps(t, "time s", func(*nodetest.Host) {})
 		c.use(c.hosts[0])
 		nodetest.Pass(untimedExpire + untimedRefresh)
 		c.want(false, 2*untimedExpire, c.hosts...)
+	})
+}
+
+// racingKernel runs a program once, just before one of the agent's writes.
+type racingKernel struct {
+	mapwatch.Kernel
+	program *atomic.Pointer[func()]
+}
+
+type racingMap struct {
+	mapwatch.Map
+	program *atomic.Pointer[func()]
+}
+
+func (k racingKernel) Open(target string) (mapwatch.Map, error) {
+	m, err := k.Kernel.Open(target)
+	if err != nil {
+		return nil, err
+	}
+	return racingMap{m, k.program}, nil
+}
+
+func (m racingMap) Apply(ops []mapwatch.Op) {
+	if program := m.program.Swap(nil); program != nil {
+		(*program)()
+	}
+	m.Map.Apply(ops)
+}
+
+// TestRefreshSparesChangedCopy checks that the write that gives all copies a refreshed time does not
+// undo a change that a program has made since the scan.
+func TestRefreshSparesChangedCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var program atomic.Pointer[func()]
+		c := newInnerMaps(t, "time s", func(h *nodetest.Host) {
+			h.Config.Capture = mapwatch.ModeScan
+			h.Config.Kernel = racingKernel{h.Config.Kernel, &program}
+		})
+		write := func(state uint32) {
+			const justNow = 3610 // seconds of uptime
+			if err := c.hosts[0].Map.Poke(countedKey(7), counted(justNow, 0, state)); err != nil {
+				t.Error(err)
+			}
+		}
+		change := func() { write(2) }
+		program.Store(&change)
+		write(1)
+		nodetest.Pass(3 * untimedRefresh)
+		for _, h := range c.hosts {
+			if got, _ := h.Map.Get(countedKey(7)); !bytes.HasSuffix(got, counted(0, 0, 2)[8:]) {
+				t.Errorf("%s has %x, want state 2", h.Config.Node, got)
+			}
+		}
 	})
 }

@@ -323,7 +323,15 @@ func (m *Copies) needs(index int, op *mapwatch.Op) bool {
 	if err == nil && len(found) == 0 {
 		return len(m.others) == 0
 	}
-	return err != nil || !bytes.Equal(found[0].Value, op.Value)
+	if err != nil {
+		return true
+	}
+	if m.rules != nil {
+		if outdated := m.rules.Levels(op.Key); outdated != nil {
+			return outdated(found[0])
+		}
+	}
+	return !bytes.Equal(found[0].Value, op.Value)
 }
 
 // applySome applies the ops at the given indexes to m. An op that has already failed keeps its earlier error.

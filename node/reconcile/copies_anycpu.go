@@ -70,7 +70,8 @@ func (m *Map) levelTimes(slot crdt.Slot, kernel Content) {
 
 // Levels returns nil unless the write of a key in Ready.Write only levels the CPUs. Otherwise the
 // caller reads the element, and writes only those CPUs for whose content the result returns true. It
-// writes nothing if the element is missing.
+// writes nothing if the element is missing. With Options.Copies, the result likewise selects among the
+// copies that exist.
 func (m *Map) Levels(key []byte) func(cpu Content) bool {
 	if len(m.cpus.levellings) == 0 {
 		return nil

@@ -138,8 +138,8 @@ func (m *Map) Written(start, end, wall int64) {
 		if fresh && v.Member != m.member && !m.LRU.isBackdated(v.Time) && !(op.Delete && m.Conns.backdatesDeletes()) {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}
+		delete(m.cpus.levellings, slot)
 		if m.options.PerCPU {
-			delete(m.cpus.levellings, slot)
 			m.keys.replace(slot, m.keys.prior(slot))
 		}
 		m.keys.synced(slot)
