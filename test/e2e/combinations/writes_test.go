@@ -228,8 +228,14 @@ func (r *run) erase(p place) {
 }
 
 func (r *run) removed(p place, step string) {
+	local := r.want[p.host].local
 	r.want[p.host] = absent()
 	r.changed(p.host, r.slot(p))
+	undoesOneCopy := r.want[p.host].present && r.form == inner && !r.warnings[hiddenDelete]
+	if undoesOneCopy { // The other inner map never lost its local bytes.
+		other := r.slot(place{p.host, !p.last})
+		r.want[p.host].local[other] = local[other]
+	}
 	r.settle(step)
 }
 
