@@ -157,7 +157,9 @@ func (r *run) shareWindow(places ...place) {
 
 // whileDown is the chapter in which the agent of host a is stopped.
 func (r *run) whileDown() {
-	if r.hasCounts() && !r.option.isOneWay() { // A copied counter would lose one of two additions.
+	// Without a time field, a count makes host b the owner, whose version then wins over host a's write.
+	countMoves := r.option == idleTimeout && r.kind.isLocal()
+	if r.hasCounts() && !r.option.isOneWay() && !countMoves { // A copied counter would lose one of two additions.
 		r.add(place{b, true}, 9)
 	}
 	p := place{a, true}
