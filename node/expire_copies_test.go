@@ -52,15 +52,28 @@ func TestCopiesWithOtherLocalBytesExpire(t *testing.T) {
 	})
 }
 
-// TestCopiesWithOtherTimesExpire checks that an entry expires on time although one copy has the time of
-// a packet that was too old for a refresh.
+// TestCopiesWithOtherTimesExpire checks that an entry expires no later than in a single map, although
+// one copy has the time of a packet that was too old for a refresh.
 func TestCopiesWithOtherTimesExpire(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newInnerMaps(t, "time s", func(*nodetest.Host) {})
-		c.use(c.hosts[0])
-		nodetest.Pass(untimedExpire + untimedRefresh)
-		c.want(false, 2*untimedExpire, c.hosts...)
-	})
+	lifetimeIn := func(target string) (lifetime time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			c := newInnerMaps(t, "time s", func(h *nodetest.Host) { h.Config.Maps[0].Target = target })
+			c.use(c.hosts[0])
+			for ; c.hosts[0].Map.Len() > 0; lifetime += time.Second {
+				if lifetime > 3*untimedExpire {
+					t.Fatalf("%s: the entry does not expire", target)
+				}
+				nodetest.Pass(time.Second)
+			}
+			c.want(false, 2*untimedExpire, c.hosts...)
+		})
+		return lifetime
+	}
+	single := lifetimeIn("/inner/last")
+	copies := lifetimeIn("/outer/*")
+	if copies > single {
+		t.Errorf("the entry expired after %v, and in a single map after %v", copies, single)
+	}
 }
 
 // racingKernel runs a program once, just before one of the agent's writes.
@@ -80,6 +93,14 @@ func (k racingKernel) Open(target string) (mapwatch.Map, error) {
 		return nil, err
 	}
 	return racingMap{m, k.program}, nil
+}
+
+func (k racingKernel) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
+	var opened []mapwatch.Map
+	for _, m := range maps {
+		opened = append(opened, m.(racingMap).Map)
+	}
+	return k.Kernel.Watch(opened, options)
 }
 
 func (m racingMap) Apply(ops []mapwatch.Op) {

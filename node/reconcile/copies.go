@@ -74,7 +74,11 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 		}
 		return 3
 	}
-	return slices.MaxFunc(copies, func(a, b Content) int { return cmp.Compare(rank(a), rank(b)) })
+	// An entry that lacked the latest time would make that copy look newly used, and never expire.
+	return slices.MaxFunc(copies, func(a, b Content) int {
+		byTime := cmp.Compare(m.Values.latest(a.Value), m.Values.latest(b.Value))
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), byTime)
+	})
 }
 
 // sawCopy counts a copy of the key in slot, and reports whether the scan has now read all copies that the key should have.
