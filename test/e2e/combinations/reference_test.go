@@ -58,6 +58,7 @@ func TestEachOptionHasCells(t *testing.T) {
 	covered := []string{
 		"fields", "into", "percpu: same", "percpu: any", "percpu: sum", // Kinds and shapes have these.
 		"key", "types", "profile", "exclude", "members", // These name bytes, or choose options and maps.
+		"convert", "loader", // These matter only between two versions of a map, which the tests of node cover.
 		"group", // The order of updates leaves no trace in a kernel map.
 		"timer", // It needs a program with a callback, which test/e2e/nat has.
 	}
