@@ -269,6 +269,14 @@ type Tally interface {
 	Close() error
 }
 
+// Redeclarer is a Tally whose counters can change while the map exists. A Tally with other counters
+// takes the notes over when it is first used, and keeps their Author. Close the earlier one before.
+type Redeclarer interface {
+	// Redeclare voids what the notes say about some counters, each of which has a bit. Call it if
+	// these were no counters for a time. See TallyMismatch.Unnoted. Exchange reports any failure.
+	Redeclare(counters uint16)
+}
+
 // TallyOp is about one element. It has a number for each counter. Counters of 4 bytes count
 // modulo 2^32.
 type TallyOp struct {
@@ -300,6 +308,9 @@ type TallyMismatch struct {
 	Mark   uint32   // Mark is that of the element's note, or 0 if there is no note.
 	Others []uint64 // Others is how much the note says to be from other hosts.
 	Found  []uint64 // Found is what the counters have.
+	// Unnoted has a bit for each counter that was added or redeclared since the note was made. Such
+	// a note is a mismatch whatever its Mark.
+	Unnoted uint16
 }
 
 func (*TallyMismatch) Error() string { return "the counters are not as expected" }

@@ -3,12 +3,9 @@
 package mapwatch
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -40,13 +37,9 @@ const (
 	tallyOthersAt, tallyOwnAt, tallyFoundAt, tallyNowAt = 0, 8, 16, 24
 )
 
-// The notes about a map are pinned as tally_ID_AUTHOR_PLACES: the map's ID, Tally.Author, and the
-// places of its counters.
-const notesPrefix = "tally_"
-
 // hostTally runs the program of bpf/tally.bpf.c.
 type hostTally struct {
-	author   uint64
+	pins     notesPins
 	counters int
 	zeros    []byte // a new note
 	release  func() // see notesSweeper.hold
@@ -98,12 +91,12 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	shape := spec.Maps[tallyMapTally]
 	shape.KeySize, shape.ValueSize = uint32(s.KeyBytes), uint32(len(c.zeros))
 	shape.MaxEntries = 2 * uint32(s.MaxEntries) // those about deleted elements stay for some time
-	notes, author, err := openNotes(m, shape, counters)
+	notes, pins, err := openNotes(m, shape, counters)
 	if err != nil {
 		return nil, err
 	}
 	defer notes.Close()
-	c.author = author
+	c.pins = pins
 	c.operations, err = openOperations(m, spec, tallyProgExchange, tallyHeadBytes+keyRoom+tallyNumbersBytes*len(counters), map[string]*ebpf.Map{tallyMapTally: notes})
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
@@ -122,79 +115,8 @@ func (c *hostTally) Close() error {
 	return c.operations.Close()
 }
 
-// notesDir returns the directory for the notes about a map: mapgossip, on the BPF file system on
-// which the map is pinned.
-func notesDir(t Target) string {
-	root := pinRoot
-	if t.Path != "" {
-		root = filepath.Dir(t.Path)
-		for sys.OnBPFFS(filepath.Dir(root)) {
-			root = filepath.Dir(root)
-		}
-	}
-	return filepath.Join(root, "mapgossip")
-}
-
-// openNotes opens the notes about a map, or makes them.
-func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf.Map, author uint64, err error) {
-	dir := notesDir(m.target)
-	failed := func(err error) error {
-		return fmt.Errorf("the agent notes in %s what other hosts have counted, so that it knows after a restart: %w", dir, sys.ExplainPinError(err))
-	}
-	if err := sys.MakePinDir(dir); err != nil {
-		return nil, 0, failed(err)
-	}
-	files, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, 0, failed(err)
-	}
-	places := ""
-	for _, c := range counters {
-		places += fmt.Sprintf("_%dx%d", c.At, c.Bytes)
-	}
-	for _, file := range files {
-		id, of, its, is := parseNotes(file.Name())
-		if !is || id != m.shape.ID {
-			continue
-		}
-		path := filepath.Join(dir, file.Name())
-		if its != places {
-			return nil, 0, unsuitedMap("until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (" + path + " has what is from other hosts)")
-		}
-		if notes, err = ebpf.LoadPinnedMap(path, nil); err != nil {
-			return nil, 0, failed(err)
-		}
-		return notes, of, nil
-	}
-	if notes, err = ebpf.NewMap(shape); err != nil {
-		return nil, 0, failed(err)
-	}
-	var random [8]byte
-	rand.Read(random[:])
-	author = binary.NativeEndian.Uint64(random[:])
-	name := fmt.Sprintf("%s%d_%016x%s", notesPrefix, m.shape.ID, author, places)
-	if m.host.Trial { // an agent that starts now must not take these
-		name = fmt.Sprintf("trial_%016x", author)
-	}
-	err = notes.Pin(filepath.Join(dir, name))
-	if err == nil && m.host.Trial {
-		err = notes.Unpin()
-	}
-	if err != nil {
-		notes.Close()
-		return nil, 0, failed(err)
-	}
-	return notes, author, nil
-}
-
-// parseNotes reads the name of a file with notes.
-func parseNotes(name string) (id uint32, author uint64, places string, is bool) {
-	n, err := fmt.Sscanf(name, notesPrefix+"%d_%16x%s", &id, &author, &places)
-	return id, author, places, n == 3 && err == nil
-}
-
 // Author implements Tally.
-func (c *hostTally) Author() uint64 { return c.author }
+func (c *hostTally) Author() uint64 { return c.pins.author }
 
 // Exchange implements Tally.
 func (c *hostTally) Exchange(ops []TallyOp) {
@@ -206,6 +128,9 @@ func (c *hostTally) Exchange(ops []TallyOp) {
 
 // exchange is Exchange for at most operationsAtOnce operations. It makes the notes that are missing.
 func (c *hostTally) exchange(ops []TallyOp) error {
+	if err := c.reviseNotes(); err != nil {
+		return err
+	}
 	unnoted, err := c.runNoted(ops)
 	if err != nil || len(unnoted) == 0 {
 		return err
@@ -301,11 +226,18 @@ func (c *hostTally) runNoted(ops []TallyOp) (unnoted []int, err error) {
 		case tallyDone:
 			c.decode(ops[i].Own, tallyOwnAt)
 		case tallyMismatch:
-			ops[i].Err = &TallyMismatch{
+			found := &TallyMismatch{
 				Mark:   binary.NativeEndian.Uint32(c.op[tallyMarkAt:]),
 				Others: c.decode(make([]uint64, c.counters), tallyOthersAt),
 				Found:  c.decode(make([]uint64, c.counters), tallyNowAt),
 			}
+			if found.Mark != 0 {
+				found.Unnoted, err = c.unnotedOf(ops[i].Key)
+			}
+			if err != nil {
+				return nil, c.m.explain("count in", err)
+			}
+			ops[i].Err = found
 		default:
 			return nil, c.m.explain("count in", unix.EINTR) // it did not run
 		}
@@ -357,6 +289,9 @@ func (c *hostTally) Forget(key []byte) error {
 	defer c.mu.Unlock()
 	if c.closed {
 		return nil
+	}
+	if err := c.reviseNotes(); err != nil {
+		return err
 	}
 	if err := c.collection.Maps[tallyMapTally].Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 		return c.m.explain("forget counts of", err)

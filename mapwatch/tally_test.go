@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -138,8 +139,8 @@ func TestTallyNewElement(t *testing.T) {
 	}
 }
 
-// TestTallyFiles: the notes about a map go once the map is gone, and other places of the counters
-// are refused as long as it is there.
+// TestTallyFiles: the notes about a map go once the map is gone, and notes with other counters
+// replace them when they are first used.
 func TestTallyFiles(t *testing.T) {
 	m, _ := newCountedMap(t, ebpf.Array, 1)
 	tallyOf(t, m)
@@ -157,12 +158,21 @@ func TestTallyFiles(t *testing.T) {
 	if files, err := os.ReadDir(dir); len(files) != 1 {
 		t.Errorf("%d files are left, want that of the map: %v %v", len(files), files, err)
 	}
-	if _, err := m.Tally([]mapwatch.Counter{{At: 16, Bytes: 8}}, valueLayout(m)); !errors.Is(err, mapwatch.ErrUnsupported) {
-		t.Errorf("for a counter at another place, the error is %v", err)
+	other, err := m.Tally([]mapwatch.Counter{{At: 16, Bytes: 8}}, valueLayout(m))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	for _, places := range []string{"_8x8", "_16x8"} {
+		files, err := os.ReadDir(dir)
+		if len(files) != 1 || !strings.HasSuffix(files[0].Name(), places) {
+			t.Errorf("the files are %v (%v), want one that ends with %s", files, err, places)
+		}
+		exchange(t, other, 0, 0)
 	}
 }
 
-// TestTallyTrial: a trial leaves no notes, which would keep the map from getting other counters.
+// TestTallyTrial: a trial leaves no notes.
 func TestTallyTrial(t *testing.T) {
 	m, _ := newCountedMap(t, ebpf.Hash, 1)
 	host := openHost(t)

@@ -65,7 +65,9 @@ type binding struct {
 	sides      sides       // sides is zero without the option convert.
 	conversion *conversion // conversion is nil unless the store is being filled from a former layout.
 
-	counts *counts // nil: the map has no count fields
+	// counted has the count fields of this map's former layouts, as schema.CountFields describes them.
+	counted []string
+	counts  *counts // nil: the map has no count fields
 
 	capture  capture
 	scan     *detect.Map // scan is nil for the second store that holds a map's counters, which has no kernel map.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,6 +49,7 @@ type formerMap struct {
 	Fields     *string                `json:"fields,omitempty"`
 	Counters   int                    `json:"counters,omitempty"`
 	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
+	Counted    []string               `json:"counted,omitempty"` // See binding.counted.
 	Owners     bool                   `json:"owners,omitempty"`
 
 	Conversion savedConversion `json:"conversion,omitzero"`
@@ -125,7 +127,7 @@ func (p *formerMaps) record(name string, was mapMeta) *formerMap {
 	shape := mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}
 	p.byName[name] = &formerMap{At: at, kernelMapID: was.kernelMap(), formerStore: formerStore{Entries: *was.Entries, Progress: was.Progress},
 		Layout: layoutOf(shape, was.Fields), Outline: was.Outline, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes,
-		Fields: &was.Fields, Counters: was.Counters, Provenance: was.Provenance, Owners: was.Owners, Conversion: was.Conversion}
+		Fields: &was.Fields, Counters: was.Counters, Provenance: was.Provenance, Counted: was.Counted, Owners: was.Owners, Conversion: was.Conversion}
 	return p.byName[name]
 }
 
@@ -198,6 +200,7 @@ func (p *formerMaps) adopt(b *binding) {
 		return
 	}
 	b.adopting = true
+	b.counted = latest.countedSoFar()
 	same := b.hasKernelMap(latest.kernelMapID, p.boot())
 	converts := latest == p.byName[b.Name] && p.convert(b, latest, same)
 	if !converts {
@@ -256,9 +259,9 @@ func (p *formerMaps) inheritCounts(c *counts, f *formerMap) {
 		}
 		return
 	}
-	sameCounters := f.KeyBytes == b.Shape.KeyBytes && schema.SameCounters(*f.Fields, b.fields) && outline.Moved(f.Outline, b.outline) == ""
-	if f.Counts != nil && sameCounters {
-		c.sums.Inherit(f.Counts.store, f.Counts.Progress.Floor)
+	columns := f.columnsOf(b)
+	if f.Counts != nil && slices.Max(columns) >= 0 {
+		c.sums.Inherit(f.Counts.store, f.Counts.Progress.Floor, columns)
 		if f == p.byName[b.Name] && f.fits(b) {
 			// With its watermarks, the store refuses the deleted shares that a host brings back which
 			// has dropped the map earlier.
@@ -268,13 +271,67 @@ func (p *formerMaps) inheritCounts(c *counts, f *formerMap) {
 		}
 	}
 	switch {
-	case same && sameCounters:
+	case same && f.hasCountersOf(b):
 		c.sums.SetProvenance(f.Provenance)
+	case same:
+		f.redeclare(c, columns)
 	case f.fits(b):
 		c.sums.Replaced()
 	default:
-		c.sums.SetProvenance(b.Translation().ProvenanceAfter(*f.Fields))
+		c.sums.SetProvenance(b.Translation().ProvenanceAfter(*f.Fields, b.counted))
 	}
+}
+
+// hasCountersOf reports whether f has the same count fields as b.
+func (f *formerMap) hasCountersOf(b *binding) bool {
+	return slices.Equal(schema.CountFields(*f.Fields), schema.CountFields(b.fields))
+}
+
+// columnsOf returns for each number in the counts of b its index in the counts of f, or -1.
+func (f *formerMap) columnsOf(b *binding) []int {
+	columns := slices.Repeat([]int{-1}, b.counts.numbers())
+	if f.KeyBytes != b.Shape.KeyBytes || outline.Moved(f.Outline, b.outline) != "" {
+		return columns
+	}
+	was, is := schema.CountFields(*f.Fields), schema.CountFields(b.fields)
+	for i := range columns {
+		switch {
+		case slices.Equal(was, is):
+			columns[i] = i
+		case len(columns) == len(is): // Counters with windows have more numbers, and start afresh.
+			columns[i] = slices.Index(was, is[i])
+		}
+	}
+	return columns
+}
+
+// redeclare states where the numbers come from if the kernel map of f has got other counters.
+func (f *formerMap) redeclare(c *counts, columns []int) {
+	t := c.of.Translation()
+	provenance := t.ProvenanceAfter(*f.Fields, c.of.counted)
+	var declared uint16
+	for i := range provenance {
+		switch column := columns[i]; {
+		case column < 0:
+			declared |= 1 << i
+		case column < len(f.Provenance): // The former map has not judged its numbers yet.
+			provenance[i] = f.Provenance[column]
+		default:
+			provenance[i] = reconcile.FromKept
+		}
+	}
+	c.sums.SetProvenance(provenance)
+	t.Redeclare(declared)
+}
+
+// countedSoFar returns the count fields of f and of its own former maps.
+func (f *formerMap) countedSoFar() []string {
+	if f.Fields == nil {
+		return nil
+	}
+	all := slices.Concat(f.Counted, schema.CountFields(*f.Fields))
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // resumeCounts states where the numbers in the kernel map of a restored map come from. last is the

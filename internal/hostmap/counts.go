@@ -88,15 +88,24 @@ func narrowOf(counters []schema.Counter) (narrow uint16) {
 }
 
 // ProvenanceAfter returns where the counters' numbers come from, if this host has replicated the map
-// with another layout before. described is the String of that layout's Translated.
-func (m *Translated) ProvenanceAfter(described string) []reconcile.Provenance {
+// with another layout before. described is the String of that layout's Translated. counted has the
+// count fields of all earlier layouts: a local field still holds the sum that it had as a counter.
+func (m *Translated) ProvenanceAfter(described string, counted []string) []reconcile.Provenance {
 	provenance := make([]reconcile.Provenance, len(m.counters))
 	for i, c := range m.counters {
-		if provenance[i] = reconcile.FromShared; schema.WasLocal(described, c) {
+		provenance[i] = reconcile.FromShared
+		if schema.WasLocal(described, c) && !schema.WasCounted(counted, c) {
 			provenance[i] = reconcile.FromPrograms
 		}
 	}
 	return provenance
+}
+
+// Redeclare calls mapwatch.Redeclarer.Redeclare. Counters with windows have no notes to void.
+func (m *Translated) Redeclare(counters uint16) {
+	if tally, can := m.tally.(mapwatch.Redeclarer); can {
+		tally.Redeclare(counters)
+	}
 }
 
 // HasSum reports whether the count fields of a kernel element hold the totals in sum, one for each

@@ -33,15 +33,20 @@ func WasLocal(described string, c Counter) bool {
 	return false
 }
 
-// SameCounters reports whether two schemas have the same Count fields.
-func SameCounters(described, other string) bool {
-	counters := func(described string) []string {
-		return slices.DeleteFunc(strings.Split(described, ", "), func(text string) bool {
-			_, _, kind := valueField(text)
-			return kind != Count
-		})
-	}
-	return slices.Equal(counters(described), counters(other))
+// CountFields returns the description of each Count field of a schema, in the order of Part.Counters.
+func CountFields(described string) []string {
+	return slices.DeleteFunc(strings.Split(described, ", "), func(text string) bool {
+		_, _, kind := valueField(text)
+		return kind != Count
+	})
+}
+
+// WasCounted reports whether a counter's bytes are in one of these results of CountFields.
+func WasCounted(fields []string, c Counter) bool {
+	return slices.ContainsFunc(fields, func(text string) bool {
+		from, to, _ := valueField(text)
+		return Overlap(from, to-from, c.At, c.Bytes)
+	})
 }
 
 // valueField reads the description of a value's field. For any other text, kind is empty.

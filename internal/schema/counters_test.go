@@ -1,6 +1,9 @@
 package schema
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func compileCounters(t *testing.T, text string) *Schema {
 	t.Helper()
@@ -44,7 +47,7 @@ func TestWasLocal(t *testing.T) {
 	}
 }
 
-func TestSameCounters(t *testing.T) {
+func TestCountFields(t *testing.T) {
 	described := compileCounters(t, "value[8:16]: count").String()
 	for text, want := range map[string]bool{
 		"value[0:8]: time\nvalue[8:16]: count up": true,
@@ -52,8 +55,8 @@ func TestSameCounters(t *testing.T) {
 		"value[8:12]: count":                      false,
 		"value[8:16]: local":                      false,
 	} {
-		if got := SameCounters(described, compileCounters(t, text).String()); got != want {
-			t.Errorf("SameCounters is %v for %q", got, text)
+		if got := slices.Equal(CountFields(described), CountFields(compileCounters(t, text).String())); got != want {
+			t.Errorf("for %q, that the count fields are the same is %v", text, got)
 		}
 	}
 }

@@ -135,6 +135,7 @@ func mapTests() []test {
 		{"ApplyEvicts", applyEvicts, lru},
 		{"TallyFollowsTwin", tallyFollowsTwin, all},
 		{"TallyChecks", tallyChecks, all},
+		{"TallyChangesCounters", tallyChangesCounters, all},
 		{"TallyOfMostCounters", tallyOfMostCounters, all},
 		{"TallyOutlastsEvictions", tallyOutlastsEvictions, lru},
 		{"WindowFollowsTwin", windowFollowsTwin, all},

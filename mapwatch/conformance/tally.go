@@ -160,6 +160,56 @@ func tallyChecks(t *testing.T, s Subject) {
 	holds("without a mark", 1, 9, 9)
 }
 
+// tallyChangesCounters adds, redeclares and removes counters of a map that has notes.
+func tallyChangesCounters(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 16, 8)
+	m = unwrap(m)
+	first, second := mapwatch.Counter{At: 0, Bytes: 8}, mapwatch.Counter{At: 8, Bytes: 8}
+	earlier, err := m.Tally([]mapwatch.Counter{second}, layout.Layout{})
+	if m.InPlace(layout.Layout{}) != nil {
+		wantError(t, "for this type of map", err, mapwatch.ErrUnsupported)
+		return
+	}
+	must(t, err)
+	defer earlier.Close()
+	open := func(counters ...mapwatch.Counter) mapwatch.Tally {
+		tally, err := m.Tally(counters, layout.Layout{})
+		must(t, err)
+		t.Cleanup(func() { tally.Close() })
+		if tally.Author() != earlier.Author() {
+			t.Error("the author has changed")
+		}
+		return tally
+	}
+	// exchange gives the element these counts of other hosts, and returns the mismatch that it had to resolve.
+	exchange := func(tally mapwatch.Tally, others ...uint64) *mapwatch.TallyMismatch {
+		ops := []mapwatch.TallyOp{{Key: s.key(4, 1), Mark: 7, Others: others, Own: make([]uint64, len(others))}}
+		tally.Exchange(ops)
+		found, is := errors.AsType[*mapwatch.TallyMismatch](ops[0].Err)
+		if is {
+			ops[0].Found = found.Found
+			tally.Exchange(ops)
+		}
+		must(t, ops[0].Err)
+		return found
+	}
+	want := func(when string, got, want *mapwatch.TallyMismatch) {
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s, the mismatch is %#v, want %#v", when, got, want)
+		}
+	}
+	must(t, p.Update(s.key(4, 1), make([]byte, 16)))
+	exchange(earlier, 100)
+	both := open(first, second)
+	want("beside a Tally that is only open", exchange(earlier, 110), nil)
+	want("with a further counter", exchange(both, 5, 120), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0, 110}, Found: []uint64{0, 110}, Unnoted: 1})
+	want("in the next process", exchange(open(first, second), 5, 120), nil)
+	both.(mapwatch.Redeclarer).Redeclare(2)
+	want("after Redeclare", exchange(both, 6, 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{5, 0}, Found: []uint64{5, 120}, Unnoted: 2})
+	want("with the first counter only", exchange(open(first), 6), nil)
+	want("with the counter of the beginning", exchange(open(second), 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0}, Found: []uint64{130}, Unnoted: 1})
+}
+
 // tallyOfMostCounters has a real kernel verify the largest program.
 func tallyOfMostCounters(t *testing.T, s Subject) {
 	p, m := s.create(t, 4, 8*mapwatch.CountersLimit, 8)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 
@@ -13,14 +14,16 @@ import (
 
 // notes are those of a map's Tally. They live as long as the map.
 type notes struct {
-	author uint64
-	byKey  map[string]note
+	author   uint64
+	counters []mapwatch.Counter
+	byKey    map[string]note
 }
 
 // note is about one element. Its mark is 0 if there is none.
 type note struct {
-	mark   uint32
-	others []uint64 // what is from other hosts
+	mark    uint32
+	others  []uint64 // what is from other hosts
+	unnoted uint16   // see mapwatch.TallyMismatch
 }
 
 type tally struct {
@@ -39,13 +42,45 @@ func (h *handle) Tally(counters []mapwatch.Counter, _ layout.Layout) (mapwatch.T
 		return nil, fmt.Errorf("count in map %s: %w", h.shape.Target, mapwatch.ErrUnsupported)
 	}
 	if h.m.notes == nil {
-		h.m.notes = &notes{rand.Uint64(), make(map[string]note)}
+		h.m.notes = &notes{rand.Uint64(), counters, make(map[string]note)}
 	}
 	return &tally{h, counters}, nil
 }
 
 func (c *tally) Author() uint64 { return c.h.m.notes.author }
 func (c *tally) Close() error   { return nil }
+
+// Redeclare implements mapwatch.Redeclarer.
+func (c *tally) Redeclare(counters uint16) {
+	c.h.k.mu.Lock()
+	defer c.h.k.mu.Unlock()
+	c.reviseLocked(counters)
+}
+
+// reviseLocked gives the notes the counters of c, and voids some of them.
+func (c *tally) reviseLocked(voided uint16) {
+	all := c.h.m.notes
+	if voided == 0 && slices.Equal(all.counters, c.counters) {
+		return
+	}
+	for key, was := range all.byKey {
+		revised := note{mark: was.mark, others: make([]uint64, len(c.counters))}
+		for i, counter := range c.counters {
+			column := slices.Index(all.counters, counter)
+			if column < 0 || voided>>i&1 != 0 || was.unnoted>>column&1 != 0 {
+				revised.unnoted |= 1 << i
+			} else {
+				revised.others[i] = was.others[column]
+			}
+		}
+		all.byKey[key] = revised
+		isMissing := c.h.m.values[key] == nil && !c.h.m.shape.IsArray()
+		if isMissing && bits.OnesCount16(revised.unnoted) == len(c.counters) {
+			delete(all.byKey, key)
+		}
+	}
+	all.counters = c.counters
+}
 
 func (c *tally) Forget(key []byte) error {
 	c.h.k.mu.Lock()
@@ -57,6 +92,7 @@ func (c *tally) Forget(key []byte) error {
 func (c *tally) Exchange(ops []mapwatch.TallyOp) {
 	c.h.k.mu.Lock()
 	defer c.h.k.mu.Unlock()
+	c.reviseLocked(0)
 	for i := range ops {
 		ops[i].Err = c.exchangeLocked(&ops[i])
 	}
@@ -89,8 +125,8 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 			had[i], fallen = now[i], true
 		}
 	}
-	if op.Mark != 0 && op.Found == nil && (fallen || was.mark != op.Mark) {
-		return &mapwatch.TallyMismatch{Mark: was.mark, Others: was.others, Found: now}
+	if op.Mark != 0 && op.Found == nil && (fallen || was.mark != op.Mark || was.unnoted != 0) {
+		return &mapwatch.TallyMismatch{Mark: was.mark, Others: was.others, Found: now, Unnoted: was.unnoted}
 	}
 	others := slices.Clone(op.Others)
 	for i, counter := range c.counters {
@@ -103,7 +139,7 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 	if was.mark == 0 && m.shape.Evicts() && len(m.notes.byKey) >= 2*m.shape.MaxEntries {
 		maps.DeleteFunc(m.notes.byKey, func(key string, _ note) bool { return m.values[key] == nil })
 	}
-	m.notes.byKey[string(op.Key)] = note{max(op.Mark, 1), others}
+	m.notes.byKey[string(op.Key)] = note{mark: max(op.Mark, 1), others: others}
 	m.storeLocked(string(op.Key), value)
 	return nil
 }

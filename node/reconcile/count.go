@@ -232,13 +232,29 @@ func (c *Counts) restore(e crdt.Entry) error {
 	return err
 }
 
-// Inherit takes over the entries of an earlier Counts with the same counters. The entries keep their
-// versions, so members that inherit the same shares count them once. The earlier Counts had
-// collected its tombstones up to floor.
-func (c *Counts) Inherit(earlier *crdt.Store, floor int64) {
+// Inherit takes over the entries of an earlier Counts. The entries keep their versions, so members
+// that inherit the same shares count them once. columns has each counter's index in the earlier
+// Counts, or -1 if the counter is new. The earlier Counts had collected its tombstones up to floor.
+func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
+	hasNew := slices.Contains(columns, -1)
+	totals := make([]uint64, c.counters)
 	for e := range earlier.All() {
-		if wasCollected(e, floor) {
+		// This host's share is read from the kernel again. Inherited, it would erase what it has in a
+		// redeclared counter on the hosts that have kept that counter.
+		isReadAgain := hasNew && !e.Deleted && authorOf(e.Key) == c.author
+		if isReadAgain {
+			c.Read(elementOf(e.Key))
+		}
+		if isReadAgain || wasCollected(e, floor) {
 			continue
+		}
+		if !e.Deleted {
+			for i, column := range columns {
+				if column >= 0 {
+					totals[i] = binary.BigEndian.Uint64(e.Value[column*countBytes:])
+				}
+			}
+			e.Value = valueOf(totals)
 		}
 		slot, won, _ := c.merge(e) // The caller has compared the sizes.
 		c.note(slot, won, false)

@@ -177,16 +177,19 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 // second operation. It returns false if the element must stay as it is for now.
 func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, how *Counting, wall int64) bool {
 	added := make([]uint64, c.counters) // Programs have added this much that no share has yet.
-	var reset []uint64
+	var raised, reset []uint64
 	switch {
-	case element.Mark == markNone:
+	case element.Unnoted != 0 && !how.Synced:
+		return false
+	case c.unnoted(element) == c.allCounters():
 		// The element is new, or is about to be deleted. Its entry will tell.
 		e, known := how.Elements.Store.Get(op.Key)
 		stays := how.Elements.array || (how.Evicts && Dropped(e))
 		if known && e.Deleted && !stays {
 			return false
 		}
-		if reset = c.adopt(op.Key, element.Found, added, how); reset != nil && !how.Synced {
+		raised = c.adopt(op.Key, element, added, how)
+		if raised != nil && !how.Synced {
 			return false
 		}
 		c.provenance.forget(op.Key)
@@ -202,10 +205,16 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		op.Rising = math.MaxUint16
 	default:
 		for i, found := range element.Found {
+			if element.Unnoted>>i&1 != 0 {
+				continue
+			}
 			had := how.fit(i, element.Others[i]+op.Own[i])
 			if added[i] = found - had; how.rises(i) && found < had {
 				reset = element.Found
 			}
+		}
+		if reset == nil && element.Unnoted != 0 {
+			raised = c.adopt(op.Key, element, added, how)
 		}
 		if reset != nil && how.Evicts && !how.hasWrapped(&op, element) {
 			reset = nil
@@ -214,6 +223,18 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 				copy(added, element.Found)
 			}
 		}
+	}
+	switch {
+	case raised == nil:
+	case !c.keepsCounter(element):
+		reset = c.raisedSums(op.Key, added, raised, how)
+		if element.Mark > op.Mark && !how.ReceiveOnly {
+			// An absent host may have shares of a generation that only the void note remembers.
+			c.sumOf(op.Key).generation = generation(element.Mark - markGeneration)
+		}
+	case !how.ReceiveOnly:
+		c.raiseSeed(op.Key, raised, wall)
+		op = c.operation(op.Key, how)
 	}
 	if reset != nil {
 		if clear(added); !how.ReceiveOnly {

@@ -68,8 +68,9 @@ func (c *Counts) AwaitsEntry(element []byte, how *Counting) bool {
 func (how *Counting) hasWrapped(op *mapwatch.TallyOp, element *mapwatch.TallyMismatch) bool {
 	for i, found := range element.Found {
 		had := how.fit(i, element.Others[i]+op.Own[i])
+		isNoted := element.Unnoted>>i&1 == 0
 		isNarrow := how.Narrow>>i&1 != 0
-		if isNarrow && found < had && had-found > math.MaxUint32/2 {
+		if isNarrow && isNoted && found < had && had-found > math.MaxUint32/2 {
 			return true
 		}
 	}
