@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,9 @@ type counts struct {
 	only   int   // elements with counts and no entry, when they were last read
 	err    error // why the kernel map does not have all counts; nil: it has
 
+	// detachedAt is reconcile.Counting.DetachedAt. It lasts until the next kernel map has been judged.
+	detachedAt int64
+
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
 
@@ -67,6 +71,9 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	bd.maps.counts[&b.Map] = b.counts
 	b.counts.bind()
+	if reconcile.Loader(b.Loader) == reconcile.LoaderCopies { // formerMaps knows better if the map has a past.
+		sums.Replaced()
+	}
 }
 
 // bind ties the counts to the current kernel map, which has the ID under which this host's share of
@@ -97,6 +104,14 @@ func (c *counts) provenance() []reconcile.Provenance {
 		return nil
 	}
 	return c.sums.Provenance()
+}
+
+// detachedSince returns detachedAt.
+func (c *counts) detachedSince() int64 {
+	if c == nil {
+		return 0
+	}
+	return c.detachedAt
 }
 
 // hasFallen reports whether the status must show that a counter has fallen. now is the boot time.
@@ -141,6 +156,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 		}
 	})
 	on.Maintain.Add(x.checkInherited)
+	on.Maintain.Add(x.noteDetached)
 	on.Polling.Add(x.poll)
 	on.Flushing.Add(x.flush)
 	on.Fault.Add(func(m *feature.Map) error {
@@ -208,6 +224,19 @@ func (x *countsFeature) checkInherited(_ context.Context, m *feature.Map, _ int6
 	}
 }
 
+// noteDetached notes since when the target of a map has led to no kernel map. A loader may have saved
+// the counters before.
+func (x *countsFeature) noteDetached(_ context.Context, m *feature.Map, now int64) {
+	c := x.maps.counts[m]
+	switch {
+	case c == nil:
+	case c.of.Kernel == nil || c.of.gone != nil:
+		c.detachedAt = cmp.Or(c.detachedAt, x.host.Wall(now))
+	case c.sums.Provenance() == nil:
+		c.detachedAt = 0
+	}
+}
+
 // counting describes a map's counters, and this host's part in them.
 func (x *countsFeature) counting(c *counts) reconcile.Counting {
 	var how reconcile.Counting
@@ -216,6 +245,8 @@ func (x *countsFeature) counting(c *counts) reconcile.Counting {
 	}
 	c.synced = c.synced || c.known && x.ready()
 	how.Elements, how.Synced = c.of.State, c.synced
+	how.Loader = reconcile.Loader(c.of.Loader)
+	how.DetachedAt = c.detachedAt
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
 	return how
 }

@@ -61,7 +61,8 @@ type mapMeta struct {
 	// Provenance says where the counters' numbers come from, until all elements have been judged.
 	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
 
-	Counted []string `json:"counted,omitempty"` // See binding.counted.
+	Counted    []string `json:"counted,omitempty"`     // See binding.counted.
+	DetachedAt int64    `json:"detached_at,omitempty"` // See counts.detachedAt.
 
 	// Unstamped has the times of the new keys that wait for the fill, see reconcile.FirstRead.
 	Unstamped []crdt.Timestamp `json:"unstamped,omitempty"`

@@ -16,7 +16,7 @@ func (n *Node) features() []feature.Feature {
 	n.undeclared = &undeclaredCounters{log: n.log, self: n.config.Node, newSampler: n.sampling.newSampler}
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.Mode}
-	n.firstReads = &firstReads{host: host, shared: func(name string) bool {
+	n.firstReads = &firstReads{host: host, maps: n.maps, shared: func(name string) bool {
 		living, _ := n.cluster.Taking(name)
 		return len(living) > 0
 	}}

@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -17,6 +18,7 @@ const firstReadShown = time.Hour
 // reports what the read has done, and has the new keys stamped. See reconcile.FirstRead.
 type firstReads struct {
 	host   feature.Host
+	maps   *table
 	shared func(name string) bool // shared reports whether another living member has the map.
 	shown  map[*feature.Map]shownRead
 }
@@ -43,6 +45,25 @@ func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
 		f.report(m, now)
 		read.StampNew(f.host.Wall(now), now)
 	}
+	// Counters are judged apart from the other fields, and their part of the report comes last.
+	if c := f.maps.counts[m]; c != nil && m.Kernel != nil && !read.Open() {
+		f.reportGuesses(m, c.sums.TakeGuesses(), now)
+	}
+}
+
+// reportGuesses adds to the report that the agent has judged counters without the option loader.
+func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses, now int64) {
+	if g.Elements == 0 {
+		return
+	}
+	r := status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Guessed: g.Elements, GuessedExample: inspect.KeyText(m.Kernel, m.DeclaredKey(), g.Example)}
+	f.host.Log.Warn(finding.FirstRead(m.Name, r).String(), "map", m.Name, "guessed", g.Elements)
+	if earlier, has := f.shown[m]; has {
+		whole := *earlier.FirstRead
+		whole.Guessed, whole.GuessedExample = r.Guessed, r.GuessedExample
+		r = whole
+	}
+	f.shown[m] = shownRead{&r, now + int64(firstReadShown)}
 }
 
 func (f *firstReads) report(m *feature.Map, now int64) {

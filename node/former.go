@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -25,6 +26,7 @@ type formerMaps struct {
 	maps  *table
 	boot  func() string // boot returns the kernel's boot ID.
 	held  func() bool   // held reports whether a roll-out waits for this agent, see rolloutHold.
+	self  string
 	keep  time.Duration
 	// restored is called for a store that has got the Progress of a former one.
 	restored func(*binding)
@@ -278,7 +280,7 @@ func (p *formerMaps) inheritCounts(c *counts, f *formerMap) {
 	case f.fits(b):
 		c.sums.Replaced()
 	default:
-		c.sums.SetProvenance(b.Translation().ProvenanceAfter(*f.Fields, b.counted))
+		c.sums.SetProvenanceOfNewMap(b.Translation().ProvenanceAfter(*f.Fields, b.counted))
 	}
 }
 
@@ -342,11 +344,14 @@ func (p *formerMaps) resumeCounts(b *binding, last kernelMapID) {
 		return
 	}
 	c.known = c.store.saved != nil
+	c.detachedAt = b.saved.DetachedAt
 	if b.hasKernelMap(last, p.boot()) {
 		c.sums.SetProvenance(b.saved.Provenance)
-	} else {
-		c.sums.Replaced()
+		return
 	}
+	c.sums.Replaced()
+	lastRan := b.State.Store.Progress().Seen(p.self)
+	c.detachedAt = cmp.Or(c.detachedAt, lastRan)
 }
 
 // expire forgets the maps that are replicated again or were dropped too long ago, and releases the

@@ -59,6 +59,10 @@ func FirstRead(mapName string, r status.FirstRead) Finding {
 		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster"+forExample(r.AddedExample))
 		remedies = append(remedies, "an old image or file can bring back keys that the cluster deleted long ago, so check the added keys, and empty the map before a host joins")
 	}
+	if r.Guessed > 0 {
+		effects = append(effects, "it guessed whether the counters of "+phrase.Count(r.Guessed, "key")+" are copies or new counts"+forExample(r.GuessedExample))
+		remedies = append(remedies, "a wrong guess loses counts or doubles a sum, so set 'loader: fresh' if your loader starts with empty counters, or 'loader: copies' if it copies them")
+	}
 	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ")
 	return Finding{Map: mapName, Kind: notice, Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
 }

@@ -120,6 +120,11 @@ type MapOptions struct {
 	// roll-out. Empty or "off": a map with another layout starts empty.
 	Convert string
 
+	// Loader says what the counters of a new kernel map hold when the agent first reads them. "fresh":
+	// only new counts, which add to the sums. "copies": earlier sums, which never add twice. Empty:
+	// the agent guesses from the numbers.
+	Loader string
+
 	// PerCPU is for per-CPU maps, which need it, and for no others.
 	PerCPU PerCPU
 

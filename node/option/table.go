@@ -102,6 +102,14 @@ prefix for an LPM trie of addresses (default: none)`,
 			example: `key: ipv4           # or ipv4-host-order, ipv6, prefix, port, port-host-order, mac. Default: none`,
 		},
 		{
+			name: "loader", choices: []string{"fresh", "copies"}, without: true,
+			text: &o.Loader,
+			help: `what your loader puts into the counters of a new map. fresh:
+nothing, so all numbers add to the sums; copies: the numbers of
+the old map, which never add twice (default: the agent guesses)`,
+			example: `loader: fresh       # counters of a new map begin at zero. copies: with the old numbers. Default: a guess`,
+		},
+		{
 			name: "convert", choices: []string{"off", "on"}, without: true,
 			text: &o.Convert,
 			help: `on: when the value's struct changes, the agent converts the

@@ -61,6 +61,7 @@ type Counts struct {
 	deferred map[string]struct{} // These elements wait for ReadDeferred.
 
 	provenance provenance
+	guesses    Guesses
 
 	key []byte // entry reuses this buffer.
 }

@@ -41,6 +41,10 @@ type Counting struct {
 	Idle bool
 	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
 	Exchanged int64
+	Loader    Loader
+	// DetachedAt is the wall time from which this host's programs have had no kernel map with the
+	// sums, or 0.
+	DetachedAt int64
 	// Elements is the Map of the other fields, whose entries say which elements exist.
 	Elements *Map
 }
@@ -192,6 +196,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if raised != nil && !how.Synced {
 			return false
 		}
+		c.noteGuess(op.Key, element.Found, how)
 		c.provenance.forget(op.Key)
 	case element.Mark == markReleased && !how.Synced:
 		// A reset that this member has missed may have subtracted its share, which must then get

@@ -25,6 +25,15 @@ const (
 	FromKept Provenance = "kept"
 )
 
+// Loader is what the user has said about the numbers in a new kernel map. A copy and a new count look
+// alike, so without a Loader any rule is a guess.
+type Loader string
+
+const (
+	LoaderFresh  Loader = "fresh"  // Programs have counted the numbers, from zero.
+	LoaderCopies Loader = "copies" // The numbers may include earlier sums.
+)
+
 // seedAuthor is in the key of an element's seed, which has the numbers that counters had when they
 // were declared beside running ones. A seed is a share that all members write, so the last writer
 // wins, and the numbers count once. A base would end what the hosts with the former counters add
@@ -36,8 +45,21 @@ var seedAuthor = Author{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}
 
 // provenance is what a Counts knows about the numbers of a kernel map, until it has read them all.
 type provenance struct {
-	of        []Provenance        // of has the Provenance of each counter. nil means FromPrograms.
-	lastKnown map[string][]uint64 // lastKnown has the sums that the replaced kernel map had.
+	of        []Provenance // of has the Provenance of each counter. nil means FromPrograms.
+	newMap    bool         // The numbers are in a kernel map that a loader has just made.
+	lastKnown map[string]lastKnown
+}
+
+// lastKnown is what an element had in the replaced kernel map.
+type lastKnown struct {
+	sums       []uint64
+	generation generation
+}
+
+// Guesses are the elements of a new kernel map whose numbers a Loader would have decided.
+type Guesses struct {
+	Elements int
+	Example  []byte // Example is the key of one of them.
 }
 
 // from returns the Provenance of a counter that has no note. redeclared says that the element has a
@@ -62,10 +84,25 @@ func (c *Counts) SetProvenance(of []Provenance) {
 	if !slices.Contains(of, FromReplaced) {
 		return
 	}
-	c.provenance.lastKnown = make(map[string][]uint64)
+	c.provenance.newMap = true
+	c.provenance.lastKnown = make(map[string]lastKnown)
 	for element := range c.Elements() {
-		c.provenance.lastKnown[element] = slices.Clone(c.Sum([]byte(element)))
+		c.provenance.lastKnown[element] = lastKnown{slices.Clone(c.Sum([]byte(element))), c.sums[element].generation}
 	}
+}
+
+// SetProvenanceOfNewMap is SetProvenance for a new kernel map with another layout.
+func (c *Counts) SetProvenanceOfNewMap(of []Provenance) {
+	c.SetProvenance(of)
+	c.provenance.newMap = true
+}
+
+// TakeGuesses returns the Guesses since the last call, once all elements have been judged.
+func (c *Counts) TakeGuesses() (g Guesses) {
+	if c.provenance.of == nil {
+		g, c.guesses = c.guesses, Guesses{}
+	}
+	return g
 }
 
 // Provenance returns what SetProvenance got last.
@@ -89,18 +126,27 @@ func (c *Counts) allCounters() uint16 { return uint16(1<<c.counters - 1) }
 func (c *Counts) adopt(key []byte, element *mapwatch.TallyMismatch, added []uint64, how *Counting) (raised []uint64) {
 	sums := make([]uint64, c.counters)
 	copy(sums, c.Sum(key))
-	lastKnown := c.provenance.lastKnown[string(key)]
+	last := make([]uint64, c.counters)
+	copy(last, c.provenance.lastKnown[string(key)].sums)
 	raised = make([]uint64, c.counters)
 	for i, found := range element.Found {
 		if c.unnoted(element)>>i&1 == 0 {
 			continue
 		}
-		sum := how.fit(i, sums[i])
-		switch from := c.provenance.from(i, element.Mark != markNone); {
-		case from == FromShared, from == FromReplaced && how.rises(i):
+		sum, had := how.fit(i, sums[i]), how.fit(i, last[i])
+		from := c.provenance.from(i, element.Mark != markNone)
+		switch {
+		case from != FromShared && from != FromReplaced, c.provenance.newMap && how.Loader == LoaderFresh:
+			added[i] = found
+		case from == FromReplaced && c.missedReset(key, how):
+		case from == FromShared, how.rises(i):
 			raised[i] = max(found, sum) - sum
-		case from == FromReplaced && lastKnown != nil && found >= how.fit(i, lastKnown[i]):
-			added[i] = found - how.fit(i, lastKnown[i])
+		case how.Loader == LoaderCopies:
+			if found > had { // Otherwise the number is a copy, although the sum may have fallen since.
+				raised[i] = max(found, sum) - sum
+			}
+		case found >= had:
+			added[i] = found - had
 		default:
 			added[i] = found
 		}
@@ -109,6 +155,28 @@ func (c *Counts) adopt(key []byte, element *mapwatch.TallyMismatch, added []uint
 		return nil
 	}
 	return raised
+}
+
+// missedReset reports whether an element was reset after the replaced kernel map last got its sums.
+// A copy of that map holds what the reset has wiped. The generations tell that whatever the clocks
+// say, but only the time outlasts a restart of the agent.
+func (c *Counts) missedReset(element []byte, how *Counting) bool {
+	base, _ := c.entry(element, baseAuthor)
+	whileDetached := how.DetachedAt != 0 && base.Version.Time.Wall > how.DetachedAt
+	return whileDetached || c.sumOf(element).generation > c.provenance.lastKnown[string(element)].generation
+}
+
+// noteGuess counts an element that adopt has judged, if a Loader could have changed the result. That
+// takes a number in the element, and a past that the number may be a copy of.
+func (c *Counts) noteGuess(element []byte, found []uint64, how *Counting) {
+	if !c.provenance.newMap || how.Loader != "" || !slices.ContainsFunc(found, isCounted) {
+		return
+	}
+	if c.Sum(element) == nil && c.provenance.lastKnown[string(element)].sums == nil {
+		return
+	}
+	c.guesses.Elements++
+	c.guesses.Example = append(c.guesses.Example[:0], element...)
 }
 
 // keepsCounter reports whether some counter of an element has been counting before the others.

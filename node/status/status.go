@@ -192,6 +192,10 @@ type FirstRead struct {
 	Added        int       `json:"added"`         // keys that this host added to a running cluster
 	Example      string    `json:"example"`       // one of the replaced or deleted keys, as people read it
 	AddedExample string    `json:"added_example"` // one of the added keys
+	// Guessed is the number of elements whose counters may be copies or new counts, so that the agent
+	// had to guess. The option loader settles that. GuessedExample is one of their keys.
+	Guessed        int    `json:"guessed,omitempty"`
+	GuessedExample string `json:"guessed_example,omitempty"`
 }
 
 // Counters of one map since the agent started. They never decrease.
