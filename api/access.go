@@ -137,24 +137,6 @@ func (s *Server) recheck(level access.Level, r *http.Request) func() error {
 	}
 }
 
-// configAdviser is a Node whose program has a configuration file, and knows whether that file is in force.
-type configAdviser interface {
-	ConfigAdvice() []string
-}
-
-// settingsAdvice returns the advice on the agent's own settings: whether its file is in force, and whether every user of
-// this host can command the agent.
-func (s *Server) settingsAdvice() (advice []string) {
-	if n, can := s.node.(configAdviser); can {
-		advice = n.ConfigAdvice()
-	}
-	config := s.config.Load()
-	if at, _ := ParseEndpoint(config.HTTP); at.Network == "tcp" && len(config.Operators) == 0 {
-		advice = append(advice, access.OpenWarning)
-	}
-	return advice
-}
-
 // callerOf queries the kernel for the user who sent r. Only the name in the log depends on withConn, because
 // a program may serve the handler with an http.Server of its own.
 func callerOf(r *http.Request) access.Caller {

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/selinux"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -311,6 +312,7 @@ func (c Client) send(ctx context.Context, method, path string, body io.Reader) (
 		return nil, at.unreachable(endOf(ctx, err))
 	}
 	if response.StatusCode == http.StatusOK {
+		inspect.PassWarning(ctx, response.Header.Get(inspect.WarningHeader))
 		return &reply{response, at}, nil
 	}
 	defer response.Body.Close()

@@ -19,7 +19,7 @@ func Fit(s node.Status) (fit bool, reasons []string) { return finding.Fit(s, nil
 // fitz answers /fitz and /fitz?map=NAME. An agent of an earlier release ignores the query, and judges all its maps.
 func (s *Server) fitz(w http.ResponseWriter, r *http.Request) {
 	status, err := s.node.Status(r.Context())
-	fit, reasons := finding.Fit(status, r.URL.Query()["map"])
+	fit, reasons := finding.Fit(status, r.URL.Query()["map"], s.board.Current()...)
 	if err != nil {
 		fit, reasons = false, []string{err.Error()}
 	}

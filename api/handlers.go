@@ -10,12 +10,12 @@ import (
 	"io"
 	"net/http"
 	"net/http/pprof"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -59,14 +59,14 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	answerOr(w, s.withAdvice(status), err)
 }
 
-func (s *Server) withAdvice(status node.Status) Status {
-	advice := append([]string{}, finding.Advice(status, s.now())...)
-	advice, notices := append(advice, s.settingsAdvice()...), finding.Notices(status)
-	if slices.Contains(advice, access.OpenWarning) {
-		notices = append(notices, access.OpenWarning)
+func (s *Server) withAdvice(status node.Status) overview.Status {
+	known := s.board.List()
+	config := s.config.Load()
+	at, _ := ParseEndpoint(config.HTTP)
+	if at.Network == "tcp" && len(config.Operators) == 0 {
+		known = append(known, finding.CodeOpenAccess.With(finding.Finding{Evidence: access.OpenWarning}))
 	}
-	further := finding.OfSource(s.node).Lines()
-	return Status{status, append(advice, further...), append(notices, further...)}
+	return overview.Judge(status, s.now(), known)
 }
 
 func (s *Server) overview(w http.ResponseWriter, r *http.Request) {
@@ -75,8 +75,7 @@ func (s *Server) overview(w http.ResponseWriter, r *http.Request) {
 		answerOr(w, nil, err)
 		return
 	}
-	whole := s.withAdvice(status)
-	answer(w, http.StatusOK, overview.Of(status, whole.Advice, whole.Notices, r.URL.Query()["member"]))
+	answer(w, http.StatusOK, overview.Of(s.withAdvice(status), r.URL.Query()["member"]))
 }
 
 func (s *Server) members(w http.ResponseWriter, _ *http.Request) {
@@ -193,6 +192,14 @@ func (s *Server) configuration(w http.ResponseWriter, r *http.Request) {
 
 // What streams.
 
+// warnIfUnfilled sets the warning header if the map of the request is not filled yet. Call it before
+// reading the map, or the fill could end between the read and the check.
+func (s *Server) warnIfUnfilled(w http.ResponseWriter, r *http.Request) {
+	if text := finding.UnfilledWarning(s.node, r.PathValue("name")); text != "" {
+		w.Header().Set(inspect.WarningHeader, text)
+	}
+}
+
 func (s *Server) entries(w http.ResponseWriter, r *http.Request) {
 	tombstones, err := wantsTombstones(r.URL.Query())
 	if err != nil {
@@ -203,6 +210,7 @@ func (s *Server) entries(w http.ResponseWriter, r *http.Request) {
 	if form == nil {
 		return
 	}
+	s.warnIfUnfilled(w, r)
 	s.stream(w, r, lineStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
 		return form.sendEntries(ctx, name, tombstones, wants, send)
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -40,7 +41,7 @@ func TestNames(t *testing.T) {
 		value any
 	}{
 		{"/healthz, /readyz", Health{}},
-		{"/v1/status", Status{}},
+		{"/v1/status", overview.Status{}},
 		{"/v1/members", Members{}},
 		{"/v1/maps", Maps{}},
 		{"/v1/maps/NAME", Map{}},

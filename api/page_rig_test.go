@@ -38,6 +38,7 @@ const screenshotsVariable = "MAPGOSSIP_SCREENSHOTS"
 // agentFake answers the requests of the page as an agent does. Its clock advances with
 // each status.
 type agentFake struct {
+	known  finding.List // known is on the board.
 	status node.Status
 	views  []node.View
 	held   map[string][]node.Copy // by map/key; other keys are malformed
@@ -76,7 +77,7 @@ func (a *agentFake) handler() http.Handler {
 	mux.HandleFunc("/v1/status", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, a.tell()) })
 	mux.HandleFunc("/v1/overview", func(w http.ResponseWriter, r *http.Request) {
 		s := a.tell()
-		answer(w, http.StatusOK, overview.Of(s.Status, s.Advice, s.Notices, r.URL.Query()["member"]))
+		answer(w, http.StatusOK, overview.Of(s, r.URL.Query()["member"]))
 	})
 	mux.HandleFunc("/v1/convergence", func(w http.ResponseWriter, r *http.Request) {
 		a.noteAsked(r.URL.Query()["member"])
@@ -117,7 +118,7 @@ func (a *agentFake) handler() http.Handler {
 }
 
 // tell returns the next status. Its counters grow at varying speed.
-func (a *agentFake) tell() Status {
+func (a *agentFake) tell() overview.Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ticks++
@@ -128,7 +129,7 @@ func (a *agentFake) tell() Status {
 		c.Local += uint64(300*a.ticks + 40*(a.ticks%7) + 25*(a.ticks%3))
 		c.Applied += uint64(180*a.ticks + 30*(a.ticks%5))
 	}
-	return Status{s, finding.Advice(s, fake.Now()), finding.Notices(s)}
+	return overview.Judge(s, fake.Now(), a.known)
 }
 
 // metrics returns lags of mostly up to 4 ms, some up to 250 ms.

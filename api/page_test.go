@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -98,7 +99,7 @@ func advises(p *tab, a *agentFake) {
 			}
 		}
 	}
-	got, want := p.text("#todo li"), finding.GroupByCause(advice, a.status.Members)
+	got, want := p.text("#todo li"), finding.GroupAdvice(advice, a.status, overview.Judge(a.status, fake.Now(), nil).Findings)
 	if !slices.Equal(got, want) {
 		p.t.Errorf("what to do:\n%s\nthe command says:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
@@ -367,11 +368,6 @@ func TestPageNotices(t *testing.T) {
 		t.Errorf("what to do:\n%s\nnotices:\n%s", todo, noted)
 	}
 	p.until(`document.querySelector('#zone').hidden && document.querySelector('#find-form').hidden`)
-	for _, reason := range []string{"", hooks + "bad address", hooks + "this kernel has no BTF: " + mapwatch.ErrUnsupported.Error(), hooks + mapwatch.ErrPermission.Error()} {
-		if got := eval[string](p, fmt.Sprintf(`import('/page/verdict.js').then(m => m.captureCause(%s))`, oneLine(reason))); got != finding.CaptureCause(reason) {
-			t.Errorf("%q: the page says %q, the command %q", reason, got, finding.CaptureCause(reason))
-		}
-	}
 }
 
 // TestPageOfLargeCluster: the page groups 150 members as the command does, and shows all of them on request.

@@ -31,6 +31,7 @@ func (s *Server) search(w http.ResponseWriter, r *http.Request) {
 	}
 	if done := s.load.begin(w, r, s.load.streams); done != nil {
 		defer done()
+		s.warnIfUnfilled(w, r)
 		page, err := n.Search(r.Context(), r.PathValue("name"), q)
 		answerOr(w, page, err)
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -141,6 +143,7 @@ type Server struct {
 	config  atomic.Pointer[Config] // without the number of keys, which changes
 	policy  atomic.Pointer[access.Policy]
 	log     *slog.Logger
+	board   *finding.Board // board is that of the Node, or an empty one.
 	load    *load
 	now     func() time.Time
 	ending  context.Context // done when Stop begins: streams end then
@@ -155,6 +158,7 @@ type Server struct {
 func NewServer(n Node, leaving <-chan struct{}, leave func(), config Config, now func() time.Time, log *slog.Logger) *Server {
 	ending, end := context.WithCancel(context.Background())
 	s := &Server{node: n, leaving: leaving, leave: leave, log: log, load: newLoad(), now: now, ending: ending}
+	s.board = cmp.Or(finding.BoardOf(n), finding.NewBoard(log))
 	s.SetConfig(config)
 	s.Server, s.probes = newHTTPServer(s.handler(), log), newHTTPServer(s.probesHandler(), log)
 	s.RegisterOnShutdown(end)

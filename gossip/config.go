@@ -98,6 +98,9 @@ type Config struct {
 	// encrypts. It is called after a member changed the keys, one call at a time, may
 	// block, and owns what it gets. Nil: a change lasts until Close.
 	KeepKeyring func(keys [][]byte) error
+	// NameTaken is called with the address of a member that has started later under this member's
+	// node ID. It must not block, and may be nil.
+	NameTaken func(addr string)
 	// SyncInterval is the time between two rounds of anti-entropy. Each is with one
 	// random member.
 	SyncInterval time.Duration

@@ -105,6 +105,9 @@ func (de *detector) reportDuplicate(node string, first, second *member) {
 	if !known {
 		de.log.Error("duplicate node ID", "member", node, "addr", first.addr, "other_addr", second.addr)
 	}
+	if first.self && de.cfg.NameTaken != nil {
+		de.cfg.NameTaken(second.addr)
+	}
 	if second.self && starting {
 		de.life.fail(fmt.Errorf("join cluster %s: node ID %q is in use by the member at %s, and this one at %s came later: give this host another node ID or stop the other: %w",
 			de.cfg.Cluster, node, first.addr, second.addr, ErrDuplicateNode))

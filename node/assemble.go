@@ -41,10 +41,10 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
 		Capture: n.capture, FixedInterval: c.ScanInterval != 0, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
-	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
+	n.binder = &binder{loop: n.loop, log: n.log, board: n.board, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
 		opener: opener, patterns: n.patterns, former: former, disk: n.disk, capture: n.capture, scanner: n.scanner,
 		self: c.Node, hlc: hlc, seed: seed, random: random}
-	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
+	n.progress = &progress{log: n.log, board: n.board, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
 	former.held, former.restored = n.disk.rollout.isHeld, n.progress.resume
 	n.binder.converter = &converter{log: n.log, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}

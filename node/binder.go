@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/deletion"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -31,6 +32,7 @@ import (
 type binder struct {
 	loop     *loop.Loop
 	log      *slog.Logger
+	board    *finding.Board
 	clock    *clocks
 	maps     *table
 	on       *feature.Hooks
@@ -400,9 +402,7 @@ func (bd *binder) finishImport(ctx context.Context, m *feature.Map) {
 	}
 	entries, _ := b.State.Store.Len()
 	bd.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.Shape.ID, "entries", entries)
-	for _, a := range hostmap.Ambiguities(b.Parsed, b.Kernel, b.State.NoRecords) {
-		bd.log.Warn(a, "map", b.Name)
-	}
+	postAmbiguities(bd.board, b)
 	if b.announcement == unannounced {
 		bd.announce(ctx, b)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -12,7 +13,7 @@ var errSlowDetach = errors.New("the kernel is slow to detach them")
 // unpin begins to remove the pinned capture, whose records nobody will read. Call it after close.
 // The kernel can take minutes to detach hooks, so wait blocks only until the deadline. A failure is
 // logged, because the member has left all the same.
-func (cp *capturer) unpin(deadline time.Time) (wait func()) {
+func (cp *capturer) unpin(board *finding.Board, deadline time.Time) (wait func()) {
 	if cp.pins == "" {
 		return func() {}
 	}
@@ -35,8 +36,8 @@ func (cp *capturer) unpin(deadline time.Time) (wait func()) {
 			}
 		}
 		if err != nil {
-			cp.log.Warn("pinned hooks may still slow down map updates on this host; remove the directories capture_* in --capture-pins",
-				"directory", cp.pins, "error", err)
+			f := finding.Finding{Evidence: "pinned hooks may still slow down map updates on this host", Remedy: "remove the directories capture_* in --capture-pins"}
+			board.Set(finding.CodePinnedHooks.With(f), "directory", cp.pins, "error", err)
 		}
 	}
 }

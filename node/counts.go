@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/clock"
@@ -28,13 +27,6 @@ import (
 // exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
 const exchangeLimit = 4096
 
-// A counter that goes down by design does so all day. So the warning about that is given once in
-// fallRepeated, and the status shows it for fallShown.
-const (
-	fallRepeated = 24 * time.Hour
-	fallShown    = time.Hour
-)
-
 // counts holds the replicated counters of one map. A nil *counts stands for a map without counters, and may be queried.
 type counts struct {
 	of    *binding          // the map
@@ -51,8 +43,6 @@ type counts struct {
 
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
-
-	fellAt int64 // fellAt is the boot time of the last warning that a counter has fallen, or 0.
 
 	clocks clock.Members // for windows
 }
@@ -112,11 +102,6 @@ func (c *counts) detachedSince() int64 {
 		return 0
 	}
 	return c.detachedAt
-}
-
-// hasFallen reports whether the status must show that a counter has fallen. now is the boot time.
-func (c *counts) hasFallen(now int64) bool {
-	return c != nil && c.fellAt != 0 && time.Duration(now-c.fellAt) < fallShown
 }
 
 // countsFeature keeps the sums in the kernel maps.
@@ -203,10 +188,7 @@ func (x *countsFeature) exchange(c *counts) {
 		x.execute(c.store)
 	}
 	if c.sums.Fell() {
-		if now := x.host.Now(); c.fellAt == 0 || time.Duration(now-c.fellAt) >= fallRepeated {
-			c.fellAt = now
-			x.host.Log.Warn(finding.CounterFell(b.Name, x.self).String(), "map", b.Name, "member", x.self)
-		}
+		x.host.Board.Report(finding.CounterFell(b.Name, x.self))
 	}
 }
 

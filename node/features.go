@@ -15,8 +15,8 @@ func (n *Node) features() []feature.Feature {
 	n.sampling = newSampling(n.kernel, n.log, n.config)
 	n.undeclared = &undeclaredCounters{log: n.log, self: n.config.Node, newSampler: n.sampling.newSampler}
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
-	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.Mode}
-	n.firstReads = &firstReads{host: host, maps: n.maps, shared: func(name string) bool {
+	n.lists = &listWarnings{board: n.board, self: n.config.Node, modeOf: n.capture.Mode}
+	reads := &firstReads{host: host, maps: n.maps, shared: func(name string) bool {
 		living, _ := n.cluster.Taking(name)
 		return len(living) > 0
 	}}
@@ -41,10 +41,11 @@ func (n *Node) features() []feature.Feature {
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0, nil) }}
 
 	all := []feature.Feature{
+		feature.Func(n.subscribeBoard),
 		n.sampling,
 		n.undeclared,
 		n.auditor,
-		&stalePins{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
+		&stalePins{loop: n.loop, log: n.log, board: n.board, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
 	}
 	all = append(all, n.lifetime.Expiry...)
 	return append(all,
@@ -61,7 +62,7 @@ func (n *Node) features() []feature.Feature {
 			on.Tick.Add(func(int64) { n.binder.former.expire() })
 		}),
 		&lru.Cache{Host: host, Cluster: func() lru.Peers { return n.cluster }, Unmet: n.disk.unmet, RaiseFloor: n.progress.raiseFloorToDropped},
-		n.firstReads,
+		reads,
 		n.lifetime.Preexisting,
 		n.lists,
 		feature.Func(func(on *feature.Hooks) { on.Maintain.Add(n.capture.attributeMisses) }),
@@ -74,7 +75,7 @@ func (n *Node) features() []feature.Feature {
 // featureHost returns what every feature sees of the Node.
 func (n *Node) featureHost() feature.Host {
 	return feature.Host{
-		Self: n.config.Node, Loop: n.loop, Log: n.log, Now: n.clock.now, Wall: n.clock.wall,
+		Self: n.config.Node, Loop: n.loop, Log: n.log, Board: n.board, Now: n.clock.now, Wall: n.clock.wall,
 		Confine: func(maps ...*feature.Map) { n.replicator.scope.confine(maps...) },
 		Widen:   func() { n.replicator.scope.widen() },
 		Maps:    func() []*feature.Map { return n.maps.views },

@@ -55,11 +55,12 @@ const (
 // It answers what programs and people ask, and passes on what they order. Its parts do the work.
 type Node struct {
 	searchable
-	noticeSource
+	findingSource
 
 	config  Config
 	given   atomic.Pointer[Config] // given is what the method Config returns.
 	log     *slog.Logger
+	board   *finding.Board
 	kernel  mapwatch.Kernel
 	cluster *gossip.Cluster
 	started time.Time
@@ -86,7 +87,6 @@ type Node struct {
 	undeclared *undeclaredCounters
 	auditor    *auditor
 	lists      *listWarnings
-	firstReads *firstReads
 	followers  *followers
 	handover   *handover
 
@@ -119,13 +119,12 @@ func New(config Config) (_ *Node, err error) {
 		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.given.Store(given)
 	n.searchable = inspect.NewSearchable(func(mapName string) inspect.Source { return source{n, mapName} })
-	n.noticeSource = finding.NewSource(n.enumNotices)
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
 	}
-	for _, warning := range config.Warnings() {
-		n.log.Warn(warning)
-	}
+	n.board = finding.NewBoard(n.log)
+	n.findingSource = finding.NewSource(n.board, n.unfilled)
+	n.postOptionConflicts(config.Maps)
 	n.started = config.Now()
 	if n.kernel == nil {
 		host, err := mapwatch.OpenHost()
@@ -163,6 +162,9 @@ func New(config Config) (_ *Node, err error) {
 	if err := n.capture.firstWatch(n.disk.replays); err != nil {
 		return nil, err
 	}
+	for _, m := range n.maps.views { // A dry run ends before the first tick.
+		n.lists.checkRenewals(m)
+	}
 	n.auditor.constants = n.auditor.setup().ReadConstants(context.Background())
 	members := n.gossipConfig(random)
 	if err := members.Validate(); err != nil { // a map whose entries are too large, for example
@@ -187,6 +189,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 	c.Resumed = n.resumed()
 	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.keyringKeeper()
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
+	c.NameTaken = func(addr string) { n.board.Report(finding.DuplicateName(n.config.Node, addr)) }
 	c.Random, c.Origin = random, n.clock.time().UnixNano()
 	for b := range n.maps.stores() {
 		c.Origin = min(c.Origin, b.State.Store.Progress().Report().Origin)
@@ -349,7 +352,7 @@ func (n *Node) close(began time.Time) error {
 	errs = append(errs, n.capture.close(n.disk.inUse() && n.cluster != nil && n.maps.allLive()))
 	awaitUnpin := func() {}
 	if n.retired.Load() {
-		awaitUnpin = n.capture.unpin(began.Add(diskTimeout))
+		awaitUnpin = n.capture.unpin(n.board, began.Add(diskTimeout))
 	}
 	if n.cluster != nil { // nil: New failed
 		n.disk.appendMeta()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -44,6 +45,7 @@ var ErrMemberAlive = gossip.ErrMemberAlive
 // event loop uses it.
 type progress struct {
 	log         *slog.Logger
+	board       *finding.Board
 	clock       *clocks
 	maps        *table
 	cluster     *gossip.Cluster
@@ -194,8 +196,9 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 			stable = min(stable, has)
 			continue
 		}
-		pr.log.Warn("too many tombstones to wait for a member that stopped without state: empty its map before its agent starts, or deleted entries can come back",
-			"map", b.Name, "member", member)
+		f := finding.Finding{Map: b.Name, Member: member, Remedy: "empty its map before its agent starts, or deleted entries can come back",
+			Evidence: "map " + b.Name + ": too many tombstones to wait for a member that stopped without state (" + member + ")"}
+		pr.board.Report(finding.CodeTombstonesDropped.With(f))
 		p.Release(member, wall)
 	}
 	floor := min(stable, reported-int64(age))
@@ -273,9 +276,10 @@ func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
 	}
 	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {
 		b.forgotten = true
-		pr.log.Warn("this agent has returned without state, and the other members have forgotten the deletes of its absence, "+
-			"so deleted entries can come back, or this host's new ones be lost: check the map, and give --state-dir DIR",
-			"map", b.Name, "absent_since", time.Unix(0, has).UTC())
+		f := finding.Finding{Map: b.Name, Remedy: "check the map, and give --state-dir DIR",
+			Evidence: "map " + b.Name + ": this agent has returned without state, and the other members have forgotten the deletes of its absence, " +
+				"so deleted entries can come back, or this host's new ones be lost"}
+		pr.board.Report(finding.CodeForgottenDeletes.With(f), "absent_since", time.Unix(0, has).UTC())
 	}
 }
 

@@ -26,6 +26,7 @@ const (
 type stalePins struct {
 	loop    *loop.Loop
 	log     *slog.Logger
+	board   *finding.Board
 	maps    *table
 	kernel  mapwatch.Kernel
 	capture mapwatch.Mode

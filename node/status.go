@@ -74,19 +74,6 @@ func (n *Node) addCensus(maps []MapStatus) {
 	}
 }
 
-// noticeSource is embedded in Node under this private name, so that it is no part of the API.
-type noticeSource = finding.Source
-
-// enumNotices returns a notice for each enum that other members number differently.
-func (n *Node) enumNotices() (notices finding.List) {
-	for _, r := range n.cluster.Renumberings() {
-		if !strings.HasSuffix(r.Map, option.CountsSuffix) { // The counts have the outline of their map.
-			notices = append(notices, finding.Renumbered(r))
-		}
-	}
-	return notices
-}
-
 // status returns the state of a map of which only the configuration is known.
 func (a absentMap) status() MapStatus {
 	return MapStatus{Name: a.Name, Target: a.Target, Error: a.why.Error(),
@@ -119,15 +106,12 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
 	s.UndoingFor = b.State.Conns.Undone.Owner(n.clock.now())
-	s.Purged, s.MissesRenewals = n.lists.maps[&b.Map].purged, n.lists.maps[&b.Map].missesRenewals
-	s.FirstRead = n.firstReads.shown[&b.Map].FirstRead
-	s.CounterFell = b.counts.hasFallen(n.clock.now())
+	n.board.Fill(&s)
 	if d := b.DeclaredKey(); d.Implied {
 		s.ProfileKey = d.Kind
 	} else {
 		s.Key = d.Kind
 	}
-	s.LoadRefused = n.lists.maps[&b.Map].loadRefused
 	s.HeldBackBy = n.progress.heldBackBy(b, wall)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, MissedFound: b.capture.misses.found, Caught: c.Caught,
@@ -165,7 +149,15 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			f.OwnSplits = append(f.OwnSplits, split.String())
 		}
 	}
-	joined, waits := n.cluster.Ready()
+	wait := func(code finding.Code, mapName, reason string) {
+		if last := len(f.Waits) - 1; last < 0 || f.Waits[last].Evidence != reason { // A map and its counts have the same reason.
+			f.Waits = append(f.Waits, code.With(finding.Finding{Map: mapName, Evidence: reason}))
+		}
+	}
+	joined, reasons := n.cluster.Ready()
+	for _, reason := range reasons {
+		wait(finding.CodeNotReady, "", reason)
+	}
 	var filling []string
 	f.Err = n.loop.Call(ctx, func() {
 		n.clock.read()
@@ -180,7 +172,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 		inGrace := func(name string) bool { return slices.Contains(f.Reloading, name) }
 		onlyGrace := len(f.Reloading) > 0 && !slices.ContainsFunc(n.maps.all, func(b *binding) bool { return b.Kernel != nil && !inGrace(b.Name) })
 		if n.capture.attaching() && !onlyGrace {
-			waits = append(waits, finding.Attaching)
+			wait(finding.CodeAttaching, "", finding.Attaching)
 		}
 		for _, a := range n.maps.absent {
 			if !errors.Is(a.why, mapwatch.ErrNotFound) && !inGrace(a.Name) {
@@ -195,8 +187,8 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			if b.Stage != feature.Live || b.refusal != nil || inGrace(b.Name) { // Its status or f.Reloading has the reason.
 				continue
 			}
-			if wait := cmp.Or(b.readinessWait(), n.progress.incompleteWait(b)); wait != "" {
-				waits = append(waits, "map "+b.Name+": "+wait)
+			if reason := cmp.Or(b.readinessWait(), n.progress.incompleteWait(b)); reason != "" {
+				wait(finding.CodeNotReady, b.Name, "map "+b.Name+": "+reason)
 			} else if joined {
 				filling = append(filling, b.storeNames()...)
 			}
@@ -204,10 +196,10 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	})
 	for _, name := range filling {
 		if filled, why := n.cluster.Filled(name); !filled {
-			waits = append(waits, fmt.Sprintf("map %s: not filled: %s", strings.TrimSuffix(name, option.CountsSuffix), why))
+			mapName := strings.TrimSuffix(name, option.CountsSuffix)
+			wait(finding.CodeNotFilled, mapName, "map "+mapName+": not filled: "+why)
 		}
 	}
-	f.Waits = slices.Compact(waits) // a map and its counts
 	return f
 }
 
@@ -270,13 +262,16 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
 	if err := n.loop.Call(ctx, func() {
-		s.Unshared = append([]string{}, n.undeclared.addFindings(n.auditor.findings(), n.maps.views).Lines()...)
+		facts.Audited = n.undeclared.addFindings(n.auditor.findings(), n.maps.views)
+		s.Unshared = append([]string{}, facts.Audited.Lines()...)
 		s.Capture, s.CaptureReason = n.capture.describe()
 		s.HandoverTo, s.HandoverFrom = n.maps.roles.To, n.maps.roles.From
 	}); err != nil {
 		return Status{}, err
 	}
 	findings := finding.Of(facts)
+	n.board.Observe(findings)
+	n.postRenumberings(s.Maps)
 	s.InSync, _ = findings.Verdict(finding.OutOfSync)
 	s.Ready, s.NotReady = findings.Verdict(finding.NotReady)
 	s.Healthy, s.Unhealthy = findings.Verdict(finding.Unhealthy)

@@ -40,8 +40,12 @@ async function look() {
   let latest;
   try {
     const named = route.member ? [route.member] : found()?.shown.map(m => m.node) ?? [];
-    const answer = await ask(byID('all').checked ? '/v1/status' : overviewPath(named));
+    const answer = await ask(overviewPath(named));
     latest = await answer.json();
+    if (byID('all').checked) { // The advice stays grouped.
+      const whole = await (await ask('/v1/status')).json();
+      latest = {...latest, members: whole.members, findings: whole.findings, alike: []};
+    }
     if (Array.isArray(latest?.members)) {
       sayDown(latest);
       expand(latest);

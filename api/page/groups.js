@@ -1,7 +1,6 @@
 // A large cluster's members are grouped by cause, as in 'mapgossip status'.
 
 const maxUngrouped = 32, rowsPerGroup = 3;
-const separator = /:? |[,;()']/, quantity = /^[+-]?\d[\d.µnmshd]*$/;
 
 export const isLarge = members => members.length > maxUngrouped;
 
@@ -14,29 +13,21 @@ export function some(names) {
 // named lists all names in a small cluster, and the first few in a large cluster.
 export const named = (names, members) => isLarge(members) ? some(names) : names.join(', ');
 
-// mentions reports whether a sentence names a member. lb-1 is not part of lb-10.
-export function mentions(line, node) {
-  const parts = line.split(node);
-  return parts.slice(1).some((after, i) => !/[\w.-]$/.test(parts[i]) && !/^\.?[\w-]/.test(after));
-}
+// likeness mirrors Likeness of internal/finding.
+const likeness = m => JSON.stringify([m.self, m.state, m.absent, m.why_not.length, m.differ, m.lacks, m.alone, m.without, m.unbacked, m.unproven,
+  m.missing?.map(lost => [lost.map, lost.waiting > 0, lost.evicted > 0, lost.unresolved > 0])]);
 
-// groupByCause mirrors GroupByCause of internal/finding.
-export function groupByCause(lines, members) {
-  if (!isLarge(members)) return lines;
-  const others = members.filter(m => !m.self), nodes = new Set(others.map(m => m.node)), addrs = new Set(others.map(m => m.addr));
-  const kept = [], byCause = new Map();
-  for (const line of lines) {
-    const words = line.split(', last exchange ')[0].split(separator), subject = words.find(word => nodes.has(word));
-    const cause = subject ? words.filter(word => word && !nodes.has(word) && !addrs.has(word) && !quantity.test(word)).join('\n') : line;
-    const group = byCause.get(cause);
-    if (group && !group.subjects.has(subject)) {
-      group.subjects.add(subject);
-    } else {
-      kept.push({line, subjects: new Set([subject])});
-      byCause.set(cause, kept.at(-1));
-    }
+// laggards returns a line for each member that is not in sync, or in a large cluster for each group of like members.
+export function laggards(members, lineOf) {
+  const behind = members.filter(m => m.why_not?.length);
+  if (!isLarge(members)) return behind.map(lineOf);
+  const groups = new Map();
+  for (const m of behind) {
+    const key = likeness(m);
+    if (!groups.has(key)) groups.set(key, []);
+    groups.get(key).push(m);
   }
-  return kept.map(({line, subjects}) => subjects.size > 1 ? `${line} (likewise ${some([...subjects].slice(1))})` : line);
+  return [...groups.values()].map(([first, ...rest]) => lineOf(first) + (rest.length ? ` (likewise ${some(rest.map(m => m.node))})` : ''));
 }
 
 // memberGroups returns [{shown, omitted}]: the first members of each state, verdict and role, and the number of the

@@ -1,10 +1,10 @@
 // One member: why it is not in sync, its maps and its last exchanges.
 
-import {isLarge, mentions} from './groups.js';
+import {isLarge} from './groups.js';
 import {link, memberCell} from './route.js';
 import {stateCell} from './tables.js';
 import {ago, byID, define, fill, list, never, rounded, short, signed, thousands, write} from './text.js';
-import {remedies} from './verdict.js';
+import {remedies, remediesFor} from './verdict.js';
 import {byName, isDown, standing} from './zones.js';
 
 const tones = {alive: 'good', late: 'worry', down: 'bad', left: ''};
@@ -18,7 +18,7 @@ export function showMember(node, status, views, now) {
   const own = m?.self ? [...status.not_ready ?? [], ...status.unhealthy ?? []] : [];
   list(byID('member-why'), m ? [...new Set([...(m.why_not ?? []).map(why => `${node} ${why}`), ...own])] : named ? [] : ['It may have left the cluster, or been removed.']);
   const ways = (status.ways ?? []).filter(w => w.member === node).map(w => w.advice);
-  const todo = m ? [...new Set([...remedies(status).filter(line => m.self || mentions(line, node)), ...ways])] : [];
+  const todo = m ? [...new Set([...(m.self ? remedies(status) : remediesFor(status, node)), ...ways])] : [];
   list(byID('member-todo'), todo);
   byID('member-todo-title').hidden = todo.length === 0;
   if (!m) return;

@@ -2,7 +2,7 @@
 // same JSON. Times of day replace ages, so that a screen reader reads a text again
 // only if there is something new.
 
-import {groupByCause} from './groups.js';
+import {laggards} from './groups.js';
 import {clock, count, never} from './text.js';
 import {isDown} from './zones.js';
 
@@ -10,15 +10,16 @@ import {isDown} from './zones.js';
 export function verdict(s, now) {
   const others = s.members.filter(m => !m.self), alive = others.filter(m => m.state === 'alive');
   const behind = alive.filter(m => !m.in_sync).length, down = others.filter(isDown).length;
-  const because = groupByCause(s.members.flatMap(m => lagging(m, now)), s.members);
+  const because = laggards(s.members, m => lagging(m, now));
   const seen = new Set();
   for (const text of [...s.splits ?? [], ...s.conflicts ?? [], ...s.not_ready ?? [], ...s.unhealthy ?? [], s.state_error]) {
     if (text && !seen.has(text)) because.push(text);
     seen.add(text);
   }
-  const todo = groupByCause(remedies(s), s.members);
+  const todo = remedies(s);
   const living = 1 + others.filter(m => m.state === 'alive' || m.state === 'suspect').length;
-  let headline = living === 2 ? 'Both members are in sync' : `All ${living} members are in sync`, tone = s.healthy ? 'good' : 'worry';
+  let headline = living === 2 ? 'Both members are in sync' : `All ${living} members are in sync`, tone = 'good';
+  const needsHuman = !s.healthy || s.findings.some(f => !f.notice);
   if (s.splits?.length) {
     headline = 'Not in sync: a seed leads to another cluster';
     tone = 'bad';
@@ -36,7 +37,8 @@ export function verdict(s, now) {
     else if (s.members.some(m => m.self && !m.in_sync)) headline = 'Not in sync: this member is not';
     else if (down > 0) headline = `Not in sync: ${count(down, 'member')} ${down === 1 ? 'is' : 'are'} down`;
     else headline = 'Not in sync: some members do not answer';
-  } else if (!s.healthy) {
+  } else if (needsHuman) {
+    tone = 'worry';
     headline += ', but something needs you';
   }
   return {tone, headline, because, todo};
@@ -47,29 +49,27 @@ export function remedies(s) {
   return (s.advice ?? []).filter(line => !s.notices?.includes(line));
 }
 
+// remediesFor returns those of the remedies that are about one member.
+export function remediesFor(s, node) {
+  const lines = s.findings.filter(f => f.member === node).flatMap(f => [f.evidence, f.remedy, `${f.evidence}: ${f.remedy}`]);
+  return remedies(s).filter(line => lines.includes(line));
+}
+
 // notices returns the facts of a status that are worth knowing, but do not decide the verdict.
 export function notices(s) {
   const texts = [...s.notices ?? []];
-  const plain = 'not encrypted'; // The agent says so itself, unless it listens only on loopback.
-  if (s.encrypted === false && !texts.some(text => text.includes(plain))) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
+  // The agent says so itself, unless it listens only on loopback.
+  if (s.encrypted === false && !s.findings.some(f => f.code === 'unencrypted')) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
   if (s.capture_reason) {
-    const cause = s.capture ? captureCause(s.capture_reason) : s.capture_reason;
+    const cause = s.capture ? s.capture_cause : s.capture_reason;
     texts.push(`captures by ${s.capture || 'nothing'}: ${cause}` + (cause === s.capture_reason ? '' : " (details: 'mapgossip status --wide')"));
   }
   return [...texts, ...s.refused ?? []];
 }
 
-// captureCause mirrors CaptureCause of internal/finding.
-export function captureCause(reason) {
-  const fewestWords = 4, aside = /^capture by [^:]*: | \([^)]*\)|: not permitted|: not supported by this kernel/g;
-  const parts = reason.replace(aside, '').split('; ')[0].split(': ');
-  return parts.slice(Math.max(0, parts.findLastIndex(part => part.split(' ').length >= fewestWords))).join(': ');
-}
-
 // lagging says why a member is not in sync.
 function lagging(m, now) {
-  const why = (m.why_not ?? []).join('; ');
-  if (!why) return [];
-  if (m.self) return [`${m.node} (this member) ${why}`];
-  return [`${m.node} ${why}` + (never(m.last_sync) ? '' : `, last exchange at ${clock(m.last_sync, now)}`)];
+  const why = m.why_not.join('; ');
+  if (m.self) return `${m.node} (this member) ${why}`;
+  return `${m.node} ${why}` + (never(m.last_sync) ? '' : `, last exchange at ${clock(m.last_sync, now)}`);
 }

@@ -16,10 +16,12 @@ export const isDown = m => m.absent || m.state === 'dead';
 // The agent's own sentences stay, because scripts read them.
 export function sayDown(status) {
   const reasons = new Map([['is dead', 'is down'], ['stopped, and is not back', 'is down after a clean stop']]);
-  for (const m of status.members.filter(isDown)) {
-    const silent = `${m.node} does not answer:`;
-    m.why_not = m.why_not?.map(why => reasons.get(why) ?? why);
-    status.advice = status.advice?.map(line => line.startsWith(silent) ? `${m.node} is down:${line.slice(silent.length)}` : line);
+  const down = status.members.filter(isDown);
+  for (const m of down) m.why_not = m.why_not?.map(why => reasons.get(why) ?? why);
+  for (const f of status.findings.filter(f => f.code === 'member-silent' && down.some(m => m.node === f.member))) {
+    const said = f.evidence;
+    f.evidence = `${f.member} is down`;
+    status.advice = status.advice.map(line => line.startsWith(`${said}:`) ? f.evidence + line.slice(said.length) : line);
   }
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -62,7 +63,7 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 	if c.format == "table" {
 		_ = t.row(c.heading("KEY", "WRITTEN", "ON", "STATE", "VALUE")...) // cannot fail: the row is held
 	}
-	err := showRows(ctx, c, of, out, of.agent.Entries(ctx, of.mapName, tombstones), &done, func(e node.Entry, now time.Time) error {
+	err := showRows(ctx, c, of, out, of.agent.Entries(inspect.WithWarnings(ctx, c.warn), of.mapName, tombstones), &done, func(e node.Entry, now time.Time) error {
 		if c.format == "list" {
 			_, err := fmt.Fprintln(out, of.listed(ctx, e))
 			return err

@@ -21,7 +21,8 @@ func runMembers(ctx context.Context, c *call) error {
 	a, err := c.agent.Members(ctx)
 	return show(c, a, err, func(m api.Members) {
 		writeMembers(c.stdout, m.Members, a.Now, true, c.palette)
-		for _, text := range lagging(m.Members, a.Now) {
+		reasons, _ := lagging(m.Members, a.Now)
+		for _, text := range reasons {
 			fmt.Fprintln(c.stdout, text)
 		}
 	})

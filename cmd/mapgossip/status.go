@@ -3,9 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,6 +57,7 @@ func runStatus(ctx context.Context, c *call) error {
 	if err := show(c, a, err, func(s api.Status) {
 		with := c.statusDetail()
 		with.leastMembers = least
+		with.findings = findingsOf(a)
 		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, with, c.palette)
 	}); err != nil {
 		return err
@@ -74,6 +77,8 @@ type detail struct {
 	reasons      bool // reasons shows full reasons, and the line "fit" also if it says yes.
 	missed       bool // missed counts missed members, too, among those that should have a map.
 	leastMembers int  // leastMembers is the value of --members, or 0.
+
+	findings []finding.Shown // findings is nil for an agent of release 0.7.0 or older.
 }
 
 // statusDetail keeps all columns and lines for a pipe or a file, because released scripts search for them.
@@ -93,12 +98,6 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 			line("", "- "+text)
 		}
 	}
-	byCause := func(texts []string) []string {
-		if with.reasons {
-			return texts
-		}
-		return finding.GroupByCause(texts, s.Members)
-	}
 	verdict := syncVerdict(s.Status, now)
 	switch shortage := memberShortage(s.Members, with.leastMembers); {
 	case shortage != "" && s.InSync:
@@ -114,7 +113,11 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	more(s.Splits)
 	_, unmatched := finding.OfStatus(s.Status, now).OfKind(finding.EmptyPattern).Verdict(finding.OutOfSync)
 	more(unmatched)
-	more(byCause(lagging(s.Members, now)))
+	lags, laggards := lagging(s.Members, now)
+	if !with.reasons && len(s.Members) > finding.MaxUngrouped {
+		lags = finding.GroupMembers(lags, laggards)
+	}
+	more(lags)
 	if with.columns || !s.Ready {
 		line("ready", p.yesNo(s.Ready))
 	}
@@ -184,12 +187,36 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	}
 	writeMembers(w, s.Members, now, with.columns, p)
 
-	if len(s.Advice) > 0 {
+	advice := s.Advice
+	if !with.reasons {
+		advice = finding.GroupAdvice(without(advice, untimely(s.Maps)), s.Status, with.findings)
+	}
+	if len(advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))
-		for _, text := range grouped(byCause(s.Advice)) {
+		for _, text := range grouped(advice) {
 			fmt.Fprintf(w, "  - %s\n", text)
 		}
 	}
+}
+
+// findingsOf returns the findings in an agent's answer, or nil if the agent's release has none.
+func findingsOf(a api.Answer[api.Status]) []finding.Shown {
+	var whole struct {
+		Findings []finding.Shown `json:"findings"`
+	}
+	_ = json.Unmarshal(a.JSON, &whole) // The Client has decoded the same text.
+	printable(reflect.ValueOf(&whole).Elem())
+	return whole.Findings
+}
+
+// untimely returns the notices about renewals in maps where no entry has expired yet.
+func untimely(maps []node.MapStatus) (lines []string) {
+	for _, m := range maps {
+		if m.MissesRenewals && m.Counters.Expired == 0 {
+			lines = append(lines, finding.MissedRenewals(m.Name).String())
+		}
+	}
+	return lines
 }
 
 // grouped joins lines that differ only in the map: "map a: why" and "map b: why" become
@@ -302,12 +329,15 @@ func havingWord(m node.MapStatus, p palette) string {
 	return word
 }
 
-// lagging says of each member that is not in sync why not.
-func lagging(members []node.Member, now time.Time) (reasons []string) {
+// lagging says of each member that is not in sync why not, and returns these members.
+func lagging(members []node.Member, now time.Time) (reasons []string, laggards []node.Member) {
 	for _, m := range members {
 		why := strings.Join(m.WhyNot, "; ")
+		if why == "" {
+			continue
+		}
+		laggards = append(laggards, m)
 		switch {
-		case why == "":
 		case m.Self:
 			reasons = append(reasons, m.Node+" (self) "+why)
 		case m.LastSync.IsZero():
@@ -316,7 +346,7 @@ func lagging(members []node.Member, now time.Time) (reasons []string) {
 			reasons = append(reasons, fmt.Sprintf("%s %s, last exchange %s", m.Node, why, ago(m.LastSync, now)))
 		}
 	}
-	return reasons
+	return reasons, laggards
 }
 
 // syncVerdict says whether all living members are in sync.

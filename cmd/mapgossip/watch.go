@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -36,7 +37,7 @@ func runWatch(ctx context.Context, c *call) error {
 		if err := t.read(ctx, c.flags.Args()[1:]); err != nil {
 			return err
 		}
-		return watchAgent(ctx, t, print)
+		return watchAgent(inspect.WithWarnings(ctx, c.warn), t, print)
 	}
 	kernel, err := mapwatch.OpenHost()
 	if err != nil {

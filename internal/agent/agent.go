@@ -10,13 +10,13 @@ import (
 	"os/signal"
 	"runtime/debug"
 	"runtime/pprof"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -41,23 +41,16 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	level.Set(o.LogLevel)
 	log, flushLog := newLogger(stderr, level, o.LogFormat)
 	defer flushLog()
-	for _, warning := range source.Warnings() {
-		log.Warn(warning.Error())
-	}
-	if all, inFile := source.Overrides(); len(inFile) > 0 {
-		log.Warn("the environment overrides settings of the configuration file: remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env",
-			"file", o.File, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
-	} else if len(all) > 0 {
-		log.Info("settings come from the environment, which wins over the configuration file", "file", o.File, "from_environment", strings.Join(all, " "))
-	}
+	early := finding.NewBoard(log) // This board serves until the node has its own.
+	checkEnvironment(early, log, source, o.File)
 	reloader := &reloader{source: source, level: level, log: log, file: newConfigFile(o), keyring: keyringFile{log: log, path: o.KeyringFile, known: o.Config.Keyring}}
+	checkKeyringMode(early, o.KeyringFile)
 	if o.KeyringFile != "" {
-		warnOpenKeyring(log, o.KeyringFile)
 		o.Config.KeepKeyring = reloader.keyring.write
 	}
 	warnOpenBind(log, o.Config)
 	if !o.HTTP.Off() && !o.HTTP.IsLocal() && len(o.Operators) == 0 {
-		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.HTTP)
+		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.HTTP, "code", string(finding.CodeOpenAccess))
 	}
 	o.Config.Logger = log
 	if o.Check {
@@ -67,14 +60,14 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		}
 		return check(ctx, o, capabilities, source.Warnings(), stdout)
 	}
-	warnUnknownOperators(log, o)
+	checkOperators(early, o)
 	if o.Config.StateDir == "" {
 		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
 	}
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.
-	memory := &memoryWatch{limit: memoryLimit(os.DirFS("/")), log: log}
+	memory := &memoryWatch{limit: memoryLimit(os.DirFS("/")), board: early}
 	memory.checkTargets(o.Config)
 	n, err := node.New(o.Config)
 	if err != nil {
@@ -84,7 +77,12 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	if ctx.Err() != nil { // A stop signal arrived while node.New was attaching the capture programs.
 		return nil
 	}
-	server := api.NewServer(advisedNode{n, reloader.file}, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
+	board := finding.BoardOf(n)
+	board.Adopt(early)
+	board.BeforeList(func() { reloader.file.check(board) })
+	memory.board = board
+	reloader.board = board
+	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
 	stopHTTP, err := startHTTP(server, o)
 	if err != nil {
 		return err
@@ -115,7 +113,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()
 	if o.KeyringFile != "" { // The agent does not wait for this goroutine, because the file's disk may hang.
-		go reloader.keyring.watch(ctx, n.UntilBeat, func(content keys) error { return reloader.setKeys(ctx, content) })
+		go reloader.keyring.watch(ctx, board, n.UntilBeat, func(content keys) error { return reloader.setKeys(ctx, content) })
 	}
 	err = n.Run(ctx)
 	if errors.Is(err, node.ErrStuck) {

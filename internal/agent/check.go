@@ -141,6 +141,9 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 	for _, text := range slices.Concat(seen.unwritable, seen.probes.texts(), seen.limited, seen.auditWarnings) {
 		warn("warning", text)
 	}
+	for _, text := range seen.notices {
+		row("notice", text)
+	}
 	for i, text := range seen.skipped {
 		row([]string{"left out", ""}[min(i, 1)], text)
 	}

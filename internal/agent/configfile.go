@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
 // configReadWait is how long a status waits for the configuration file. Health checks query the
@@ -51,30 +50,31 @@ func (f *configFile) noteRefusal() {
 	f.refused = true
 }
 
-// ConfigAdvice says how to put the file in force, or returns nil if it is in force. While the disk
-// stalls, the advice rests on the last complete read. It quotes nothing from the file, because
-// every user may read the status.
-func (f *configFile) ConfigAdvice() []string {
+// check posts how to put the file in force, unless it is in force. While the disk stalls, the
+// finding rests on the last complete read. It quotes nothing from the file, because every user may
+// read the status.
+func (f *configFile) check(board *finding.Board) {
 	if f.path == "" {
-		return nil
+		return
 	}
 	<-f.startRead()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var text string
+	post := func(evidence, remedy string) {
+		board.Set(finding.CodeConfigFile.With(finding.Finding{Evidence: "the configuration file " + f.path + " " + evidence, Remedy: remedy}))
+	}
 	switch {
 	case f.missing:
-		text = "is gone: restore it, or the agent cannot start again"
+		post("is gone", "restore it, or the agent cannot start again")
 	case f.present != f.loaded && f.refused:
-		text = "has changed since the agent loaded it, and the last reload failed: correct what the agent's log names, and reload again"
+		post("has changed since the agent loaded it, and the last reload failed", "correct what the agent's log names, and reload again")
 	case f.present != f.loaded:
-		text = "has changed since the agent loaded it: run 'systemctl reload mapgossip', or send SIGHUP to the agent"
+		post("has changed since the agent loaded it", "run 'systemctl reload mapgossip', or send SIGHUP to the agent")
 	case len(f.restart) > 0:
-		text = fmt.Sprintf("has changes that a reload cannot apply (%s): restart the agent", strings.Join(f.restart, ", "))
+		post("has changes that a reload cannot apply ("+strings.Join(f.restart, ", ")+")", "restart the agent")
 	default:
-		return nil
+		board.Clear(finding.CodeConfigFile, "")
 	}
-	return []string{"the configuration file " + f.path + " " + text}
 }
 
 // startRead reads the file in the background, unless a read is in progress. It returns
@@ -101,11 +101,4 @@ func (f *configFile) startRead() <-chan struct{} {
 		f.present, f.missing, f.reading = sum, errors.Is(err, fs.ErrNotExist), nil
 	}(f.loaded)
 	return f.reading
-}
-
-// advisedNode is the Node that the HTTP server gets. The server adds ConfigAdvice to the advice in
-// /v1/status.
-type advisedNode struct {
-	*node.Node
-	*configFile
 }

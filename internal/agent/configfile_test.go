@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,8 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
+
+func adviceOn(f *configFile) []string {
+	board := finding.NewBoard(slog.New(slog.DiscardHandler))
+	f.check(board)
+	return board.List().Lines()
+}
 
 func TestConfigAdvice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // Virtual time stands still during a read, so a slow disk cannot fail the test.
@@ -42,7 +50,7 @@ func TestConfigAdvice(t *testing.T) {
 			{func() { _ = unix.Mkfifo(path, 0o600) }, ""},
 		} {
 			step.do()
-			if got := strings.Join(f.ConfigAdvice(), ""); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
+			if got := strings.Join(adviceOn(f), ""); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
 				t.Errorf("step %d: got %q, want %q", i, got, step.want)
 			}
 		}
@@ -61,14 +69,14 @@ func TestConfigAdviceDuringStall(t *testing.T) {
 	}
 	f := newConfigFile(config.Options{File: file.Name()}) // The file differs from the zero sum.
 	for range 3 {
-		if advice := f.ConfigAdvice(); advice != nil {
+		if advice := adviceOn(f); advice != nil {
 			t.Fatalf("the advice has waited for the disk: %q", advice)
 		}
 	}
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_UNLCK); err != nil {
 		t.Fatal(err)
 	}
-	for f.ConfigAdvice() == nil {
+	for adviceOn(f) == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
 }

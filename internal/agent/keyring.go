@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
 // keyringInterval is the time between two reads of the keyring file. New keys apply once two reads
@@ -32,7 +34,6 @@ type keyringFile struct {
 	known   keys
 	pending keys   // pending has the keys of the last read, which the next read must confirm.
 	fault   string // fault is the error of the last read.
-	warned  bool   // warned means that fault has been logged.
 }
 
 // note records that the agent has read the file at path, or has written it.
@@ -70,7 +71,7 @@ func (f *keyringFile) write(content [][]byte) error {
 
 // watch calls apply with each new, stable content of the file, until ctx ends. pause adjusts the
 // polling interval, so that each read coincides with another wakeup of the process.
-func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.Duration, apply func(keys) error) {
+func (f *keyringFile) watch(ctx context.Context, board *finding.Board, pause func(time.Duration) time.Duration, apply func(keys) error) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -79,31 +80,40 @@ func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.
 		}
 		path := f.name()
 		content, err := config.ReadKeyring(path)
-		if !f.isNew(content, err) {
+		checkKeyringMode(board, path)
+		if !f.isNew(board, content, err) {
+			board.Clear(finding.CodeKeyringNotApplied, "")
 			continue
 		}
 		if err := apply(content); err != nil {
-			f.log.Error("the keyring file has changed, and its keys are not in force yet", "file", path, "error", err)
+			stale := finding.Finding{Evidence: "the keyring file has changed, and its keys are not in force yet", Remedy: "the agent keeps trying, and its log has the cause"}
+			board.Set(finding.CodeKeyringNotApplied.With(stale), "file", path, "error", err)
 			continue
 		}
+		board.Clear(finding.CodeKeyringNotApplied, "")
 		f.note(path, content)
 		f.log.Info("keyring reloaded", "file", path, "keys", len(content))
 	}
 }
 
 // isNew records the result of a read, and reports whether two reads in a row have found the same
-// new keys. It warns once if two reads in a row fail alike.
-func (f *keyringFile) isNew(content keys, err error) bool {
+// new keys. It posts a finding if two reads in a row fail alike.
+func (f *keyringFile) isNew(board *finding.Board, content keys, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	previous, fault := f.pending, ""
-	if f.pending = content; err != nil {
-		fault = err.Error()
+	previous := f.pending
+	f.pending = content
+	switch {
+	case err == nil:
+		f.fault = ""
+		board.Clear(finding.CodeKeyringUnusable, "")
+	case err.Error() != f.fault:
+		f.fault = err.Error()
+	default:
+		cause, _, _ := strings.Cut(f.fault, "\n") // A file can have a fault in each line.
+		board.Set(finding.CodeKeyringUnusable.With(finding.Finding{
+			Evidence: "the keyring file is unusable: the keys in force stay, but the agent could not start again (" + cause + ")",
+			Remedy:   "restore the file, for example from another member"}))
 	}
-	lasting := fault != "" && fault == f.fault
-	if lasting && !f.warned {
-		f.log.Warn("the keyring file is unusable: the keys in force stay, but the agent could not start again", "error", err)
-	}
-	f.fault, f.warned = fault, lasting
 	return err == nil && content.equal(previous) && !content.equal(f.known)
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
 func TestKeyringFileIsFollowed(t *testing.T) {
@@ -39,9 +41,10 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
 		f, applied := &keyringFile{log: slog.New(slog.NewTextHandler(&logged, nil))}, make(chan keys, 10)
+		board := finding.NewBoard(f.log)
 		swap(t, line(first))
 		f.note(path, keys{first})
-		go f.watch(t.Context(), func(d time.Duration) time.Duration { return d }, func(k keys) error { applied <- k; return nil })
+		go f.watch(t.Context(), board, func(d time.Duration) time.Duration { return d }, func(k keys) error { applied <- k; return nil })
 		time.Sleep(time.Second)
 		want := func(what string, reads time.Duration, wanted keys) {
 			t.Helper()
@@ -64,6 +67,9 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 		for _, text := range []string{"", line(third) + "no key\n"} {
 			swap(t, text)
 			want("an unusable file", 5, nil)
+			if got := board.List(); len(got) != 1 || finding.CodeOf(got[0]) != finding.CodeKeyringUnusable {
+				t.Errorf("an unusable file has the findings %q", got.Lines())
+			}
 		}
 		swap(t, line(first))
 		if err := f.write(keys{third}); err == nil {
@@ -75,6 +81,9 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 		}
 		want("the agent's own write", 5, nil)
 		synctest.Wait()
+		if got := board.List(); len(got) > 0 {
+			t.Errorf("the restored file has the findings %q", got.Lines())
+		}
 		if n := strings.Count(logged.String(), "is unusable"); n != 2 {
 			t.Errorf("%d warnings, want one for each unusable file:\n%s", n, &logged)
 		}

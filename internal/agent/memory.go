@@ -3,12 +3,12 @@ package agent
 import (
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
@@ -69,9 +69,8 @@ func memoryWarning(limit int64, shapes []mapwatch.Shape) string {
 // memoryWatch warns before the maps outgrow the memory limit, because a killed agent cannot say why
 // it ended.
 type memoryWatch struct {
-	limit  int64
-	log    *slog.Logger
-	warned string
+	limit int64
+	board *finding.Board
 }
 
 // checkTargets compares the limit with the maps that exist at the start, because restoring their
@@ -114,8 +113,10 @@ func (w *memoryWatch) checkStatus(s node.Status) {
 }
 
 func (w *memoryWatch) check(shapes []mapwatch.Shape) {
-	if text := memoryWarning(w.limit, shapes); text != "" && text != w.warned {
-		w.warned = text
-		w.log.Warn(text)
+	text := memoryWarning(w.limit, shapes)
+	if text == "" {
+		w.board.Clear(finding.CodeMemoryLimit, "")
+		return
 	}
+	w.board.Set(finding.CodeMemoryLimit.With(finding.Finding{Evidence: text}))
 }

@@ -43,6 +43,11 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	seen.address, seen.addressOrigin = n.Address()
 	seen.skipped = n.Skipped()
+	for _, f := range finding.BoardOf(n).Current() {
+		if finding.CodeOf(f) == finding.CodeMissedRenewals {
+			seen.notices = append(seen.notices, f.String())
+		}
+	}
 	for _, target := range slices.Sorted(maps.Keys(seen.maps)) {
 		if why := hostmap.CapacityOf(seen.maps[target], host).Reason; why != "" {
 			seen.limited = append(seen.limited, finding.LimitedCapacity(target, why).String())
@@ -67,6 +72,7 @@ type observer struct {
 	matched       map[string][]string       // matched has the pins that each pattern matched.
 	skipped       []string                  // skipped lists the matched pins that are not replicated, with reasons.
 	limited       []string                  // limited warns of maps that the agent cannot fill up to max_entries.
+	notices       []string                  // notices report no fault, so they do not count as warnings.
 	unwritable    []string                  // unwritable warns of maps that would refuse remote entries.
 	probes        warningList               // probes collects the warnings about failed kernel feature probes.
 	auditWarnings []string                  // auditWarnings name what the programs need and the configuration lacks.

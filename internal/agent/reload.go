@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
@@ -29,6 +30,7 @@ type reloader struct {
 	keyring keyringFile
 	level   *slog.LevelVar
 	log     *slog.Logger
+	board   *finding.Board
 	files   stall.Gate
 
 	mu      sync.Mutex     // mu guards options and dropped, because dropPrivileges may run during a reload.
@@ -69,9 +71,7 @@ func (r *reloader) reload(ctx context.Context) {
 	r.events.setProgram(next.OnEvent)
 	r.publish(config.Describe(next))
 	r.log.Info("configuration reloaded", "maps", len(next.Config.Maps), "seeds", len(next.Config.Join), "keys", len(next.Config.Keyring), "log_level", next.LogLevel)
-	if len(restart) > 0 {
-		r.log.Warn("restart the agent: these settings have changed, and take effect only at its next start", "settings", strings.Join(restart, ", "))
-	}
+	r.file.check(r.board)
 }
 
 // setKeys puts other keys in force, and leaves the rest of the configuration as it is.
@@ -107,14 +107,11 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		next.Config.Maps, next.Config.Join, next.LogLevel = read.Config.Maps, read.Config.Join, read.LogLevel
 		next.OnEvent, next.Config.Local = read.OnEvent, read.Config.Local
 		next.Operators, next.HTTPHosts, next.FileSum = read.Operators, read.HTTPHosts, read.FileSum
-		warnUnknownOperators(r.log, next)
+		checkOperators(r.board, next)
 		if (read.KeyringFile == "") == (next.KeyringFile == "") {
 			next.KeyringFile, next.Config.Keyring = read.KeyringFile, read.Config.Keyring
 		} else {
 			restart = append(restart, "keyring")
-		}
-		if next.KeyringFile != "" {
-			warnOpenKeyring(r.log, next.KeyringFile)
 		}
 		return checkCapabilities(next, dropped)
 	}); err != nil {

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -22,9 +24,27 @@ func unknownOperators(o config.Options) (warnings []string) {
 	return warnings
 }
 
-func warnUnknownOperators(log *slog.Logger, o config.Options) {
+func checkOperators(board *finding.Board, o config.Options) {
+	var list finding.List
 	for _, text := range unknownOperators(o) {
-		log.Warn(text)
+		list = append(list, finding.Finding{Evidence: text})
+	}
+	board.Replace(finding.CodeUnknownOperator, "", list)
+}
+
+// checkEnvironment posts the settings of the environment that override those of the file. The
+// probable mistakes are only logged, because they can quote a variable's value.
+func checkEnvironment(board *finding.Board, log *slog.Logger, source *config.Source, file string) {
+	for _, warning := range source.Warnings() {
+		log.Warn(warning.Error())
+	}
+	all, inFile := source.Overrides()
+	if len(inFile) > 0 {
+		f := finding.Finding{Evidence: "the environment overrides settings of the configuration file (" + strings.Join(inFile, ", ") + ")",
+			Remedy: "remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env"}
+		board.Set(finding.CodeEnvironment.With(f), "file", file, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
+	} else if len(all) > 0 {
+		log.Info("settings come from the environment, which wins over the configuration file", "file", file, "from_environment", strings.Join(all, " "))
 	}
 }
 
@@ -36,11 +56,15 @@ func accessWarnings(o config.Options) []string {
 	return unknownOperators(o)
 }
 
-// warnOpenKeyring logs a warning if every user of this host can read the keyring.
-func warnOpenKeyring(log *slog.Logger, path string) {
-	if stat, err := os.Stat(path); err == nil && stat.Mode().Perm()&0o004 != 0 {
-		log.Warn("every user of this host can read the keyring: chmod 600 it", "file", path, "mode", stat.Mode().Perm())
+// checkKeyringMode posts whether every user of this host can read the keyring. path may be "".
+func checkKeyringMode(board *finding.Board, path string) {
+	stat, err := os.Stat(path)
+	if err != nil || stat.Mode().Perm()&0o004 == 0 {
+		board.Clear(finding.CodeKeyringReadable, "")
+		return
 	}
+	f := finding.Finding{Evidence: "every user of this host can read the keyring", Remedy: "chmod 600 it"}
+	board.Set(finding.CodeKeyringReadable.With(f), "file", path, "mode", stat.Mode().Perm())
 }
 
 // warnOpenBind logs a warning if other hosts can join the cluster without a key.

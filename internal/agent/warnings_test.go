@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -16,7 +17,7 @@ func TestOpenKeyringIsToldOf(t *testing.T) {
 	for mode, want := range map[os.FileMode]bool{0o600: false, 0o640: false, 0o644: true} {
 		var logged bytes.Buffer
 		path := writeFile(t, "", mode)
-		warnOpenKeyring(slog.New(slog.NewTextHandler(&logged, nil)), path)
+		checkKeyringMode(finding.NewBoard(slog.New(slog.NewTextHandler(&logged, nil))), path)
 		if got := strings.Contains(logged.String(), fmt.Sprintf("file=%s mode=%s", path, mode)); got != want {
 			t.Errorf("mode %s: logged %q, want a warning: %v", mode, &logged, want)
 		}

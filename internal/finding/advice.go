@@ -2,7 +2,6 @@ package finding
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/node/status"
@@ -10,12 +9,14 @@ import (
 
 // Advice returns what an operator can do about the findings of a status, the most urgent first. If
 // the member is not ready or not in sync and no finding has a remedy, a line says whether waiting
-// is enough.
-func Advice(s status.Status, now time.Time) []string {
+// is enough. OfStatus explains known.
+func Advice(s status.Status, now time.Time, known ...Finding) []string {
 	var advice, later []string // later has the advice that does not explain why this member is not ready.
-	list := OfStatus(s, now)
+	list := OfStatus(s, now, known...)
 	for _, f := range list {
 		switch {
+		case f.Kind == posted:
+			later = append(later, f.String())
 		case f.Remedy == "":
 		case f.Kind == Encryption || f.Kind == LossRisk || f.Kind == notice || f.Kind == Redundancy || f.Kind == EmptyPattern && f.Severity == Suspect:
 			later = append(later, f.String())
@@ -27,8 +28,8 @@ func Advice(s status.Status, now time.Time) []string {
 			advice = append(advice, f.Remedy)
 		}
 	}
-	// The status may come from another release, and has its reasons only as text.
-	filling := len(s.NotReady) > 0 && !slices.ContainsFunc(s.NotReady, func(why string) bool { return !strings.Contains(why, ": not filled: ") })
+	waitsForMore := slices.ContainsFunc(s.NotReady, func(why string) bool { return waitOf(why, s, known).code != CodeNotFilled })
+	filling := len(s.NotReady) > 0 && !waitsForMore
 	switch {
 	case len(advice) > 0:
 	case !s.Ready && filling && livingOthers(s) > 0:

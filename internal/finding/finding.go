@@ -3,6 +3,8 @@ package finding
 import (
 	"slices"
 	"strings"
+
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Finding is one fact about a host that an operator should know.
@@ -17,6 +19,11 @@ type Finding struct {
 	Answers     []string // Answers are configuration lines, any one of which resolves a question.
 	Cause       string   // Cause is the part of a question's text that other questions can have in common.
 	Values      string   // Values has a few samples of suspect bytes. Only a rehearsal sets it, because it reveals map content.
+
+	code Code // See CodeOf.
+	// textOnly means that a status has only the text of this finding, so the Board keeps the rest.
+	textOnly bool
+	field    func(*status.MapStatus) // field sets the released field that stands for this finding, if there is one.
 }
 
 // String returns the evidence and the remedy in one line.
@@ -98,6 +105,7 @@ const (
 	LossRisk                                  // Entries or deletes can get lost although the agent works as configured.
 	HeldRollout                               // The configuration has switched to a target that no member has found.
 	notice                                    // A setting or an ordinary operation has a result that may surprise. See Notices.
+	posted                                    // A part of the agent has put the finding on the Board.
 )
 
 // List holds findings in the order in which views show them.

@@ -11,9 +11,10 @@ import (
 
 // Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those
 // maps and the host as a whole count, so that one program's map does not keep another program waiting.
-func Fit(s status.Status, names []string) (fit bool, reasons []string) {
+// OfStatus explains known.
+func Fit(s status.Status, names []string, known ...Finding) (fit bool, reasons []string) {
 	if len(names) > 0 {
-		s = restrict(s, names)
+		s = restrict(s, names, known)
 	}
 	_, reasons = OfStatus(s, time.Time{}).Verdict(Unfit)
 	for _, name := range names {
@@ -27,14 +28,25 @@ func Fit(s status.Status, names []string) (fit bool, reasons []string) {
 	return len(reasons) == 0 && s.Ready, append([]string{}, reasons...)
 }
 
+// WithoutProgram returns the evidence for each map that had a program and has lost it. If names is
+// not empty, only those maps count.
+func WithoutProgram(known List, names []string) (reasons []string) {
+	for _, f := range known {
+		counts := len(names) == 0 || slices.Contains(names, f.Map)
+		if f.code == CodeProgramGone && counts {
+			reasons = append(reasons, f.Evidence)
+		}
+	}
+	return reasons
+}
+
 // restrict returns a copy of s without the problems of maps that are not in names.
-func restrict(s status.Status, names []string) status.Status {
+func restrict(s status.Status, names []string, known List) status.Status {
 	other := func(name string) bool { return !slices.Contains(names, name) }
-	about := func(reason, name string) bool { return strings.HasPrefix(reason, "map "+name+": ") }
 	wasReady, all := len(s.NotReady) == 0, s.Maps
-	s.NotReady = without(s.NotReady, func(reason string) bool { // A status of any release has these reasons only as text.
-		return !slices.ContainsFunc(names, func(name string) bool { return about(reason, name) }) &&
-			slices.ContainsFunc(all, func(m status.MapStatus) bool { return about(reason, m.Name) })
+	s.NotReady = without(s.NotReady, func(reason string) bool {
+		about := waitOf(reason, s, known).Map
+		return about != "" && other(about)
 	})
 	s.Ready = s.Ready || !wasReady && len(s.NotReady) == 0
 	s.Maps, s.Unmatched = without(all, func(m status.MapStatus) bool { return other(m.Name) }), nil

@@ -1,6 +1,7 @@
 package finding
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,35 +18,98 @@ var (
 	quantity   = regexp.MustCompile(`^[+-]?\d[\d.µnmshd]*$`) // A quantity is a count or a duration.
 )
 
-// GroupByCause shortens the lines about the members of a large cluster. Lines that differ only in
-// members, addresses and quantities are merged into the first such line, which then names some of
-// the other members. GroupByCause compares text, because the status of every release has its
-// reasons and advice only as text.
-//
-// The page does the same in api/page/groups.js.
-func GroupByCause(lines []string, members []status.Member) []string {
-	if len(members) <= MaxUngrouped {
+// GroupAdvice shortens the advice of a large cluster. The lines of findings that differ only in the
+// member are merged into the first such line, which then names some of the other members. The lines
+// about the members in apart stay as they are. If findings is nil, the agent is of release 0.7.0 or
+// older, and the texts are compared.
+func GroupAdvice(lines []string, s status.Status, findings []Shown, apart ...string) []string {
+	if len(s.Members) <= MaxUngrouped {
 		return lines
 	}
-	nodes, addrs := make(map[string]bool), make(map[string]bool)
-	for _, m := range members {
-		if !m.Self {
-			nodes[m.Node], addrs[m.Addr] = true, true
-		}
+	if findings == nil {
+		return groupOlder(lines, s.Members)
 	}
+	byLine := make(map[string]Shown)
+	for _, f := range findings { // A line of advice is a whole finding, or only its remedy.
+		byLine[Finding{Evidence: f.Evidence, Remedy: f.Remedy}.String()] = f
+		byLine[f.Remedy] = f
+	}
+	causeOf := causes(s)
+	return merge(lines, func(i int) (member, cause string) {
+		f := byLine[lines[i]]
+		if f.Member == "" || slices.Contains(apart, f.Member) {
+			return "", lines[i]
+		}
+		return f.Member, causeOf(f)
+	})
+}
+
+// GroupFindings keeps the first of the findings that differ only in the member, and counts the
+// others in it. The findings about the members in apart stay as they are.
+func GroupFindings(findings []Shown, s status.Status, apart []string) []Shown {
+	kept := []Shown{}
+	index := make(map[string]int) // index maps a cause to the position of its kept finding.
+	causeOf := causes(s)
+	for _, f := range findings {
+		if f.Member != "" && !slices.Contains(apart, f.Member) {
+			i, repeats := index[causeOf(f)]
+			if repeats {
+				kept[i].Others++
+				continue
+			}
+			index[causeOf(f)] = len(kept)
+		}
+		kept = append(kept, f)
+	}
+	return kept
+}
+
+// GroupMembers merges the lines about members that are alike. lines[i] is about members[i].
+func GroupMembers(lines []string, members []status.Member) []string {
+	return merge(lines, func(i int) (member, cause string) { return members[i].Node, Likeness(members[i]) })
+}
+
+// Likeness returns the same text for members that have the same state, verdict and reasons, apart
+// from quantities.
+func Likeness(m status.Member) string {
+	var text strings.Builder
+	fmt.Fprintln(&text, m.Self, m.State, m.Absent, m.InSync, len(m.WhyNot), m.Differ, m.Lacks, m.Alone, m.Without, m.Unbacked, m.Unproven)
+	for _, missing := range m.Missing {
+		fmt.Fprintln(&text, missing.Map, missing.Waiting > 0, missing.Evicted > 0, missing.Unresolved > 0)
+	}
+	return text.String()
+}
+
+// causes returns a function that gives the same text for findings of s that differ only in the member.
+func causes(s status.Status) func(Shown) string {
+	details := make(map[subject]string)
+	for _, m := range s.Members {
+		details[subject{code: codeOutOfSync, member: m.Node}] = Likeness(m)
+	}
+	for _, w := range s.Ways {
+		details[subject{code: codePath, member: w.Member}] = w.Fault
+	}
+	return func(f Shown) string {
+		return fmt.Sprintln(f.Code, f.Map, f.Member == s.Node, details[subject{code: f.Code, member: f.Member}])
+	}
+}
+
+// merge keeps the first line of each cause, and adds the members of the other lines to it.
+func merge(lines []string, about func(i int) (member, cause string)) []string {
 	var kept []string
-	var subjects [][]string       // subjects has the members that each kept line stands for.
+	var members [][]string        // members has the members that each kept line stands for.
 	index := make(map[string]int) // index maps a cause to the position of its kept line.
-	for _, line := range lines {
-		subject, cause := splitCause(line, nodes, addrs)
-		if i, ok := index[cause]; ok && !slices.Contains(subjects[i], subject) {
-			subjects[i] = append(subjects[i], subject)
+	for at, line := range lines {
+		member, cause := about(at)
+		if i, ok := index[cause]; ok && !slices.Contains(members[i], member) {
+			members[i] = append(members[i], member)
 			continue
 		}
 		index[cause] = len(kept)
-		kept, subjects = append(kept, line), append(subjects, []string{subject})
+		kept = append(kept, line)
+		members = append(members, []string{member})
 	}
-	for i, names := range subjects {
+	for i, names := range members {
 		if len(names) > 1 {
 			kept[i] += " (likewise " + phrase.Some(names[1:]) + ")"
 		}
@@ -53,23 +117,21 @@ func GroupByCause(lines []string, members []status.Member) []string {
 	return kept
 }
 
-func wordsOf(line string) []string { return strings.Fields(separators.Replace(line)) }
-
-// WithoutQuantities returns the words of a reason that are the same for each member with its cause.
-func WithoutQuantities(reason string) string {
-	return strings.Join(slices.DeleteFunc(wordsOf(reason), quantity.MatchString), " ")
-}
-
-// Mentions reports whether a line names one of the members.
-func Mentions(line string, nodes []string) bool {
-	return slices.ContainsFunc(wordsOf(line), func(word string) bool { return slices.Contains(nodes, word) })
+// groupOlder merges the lines that differ only in members, addresses and quantities.
+func groupOlder(lines []string, members []status.Member) []string {
+	nodes, addrs := make(map[string]bool), make(map[string]bool)
+	for _, m := range members {
+		if !m.Self {
+			nodes[m.Node], addrs[m.Addr] = true, true
+		}
+	}
+	return merge(lines, func(i int) (member, cause string) { return splitCause(lines[i], nodes, addrs) })
 }
 
 // splitCause returns the first member that a line names, and the words that would be the same for
 // another member. A line that names no member is its own cause.
 func splitCause(line string, nodes, addrs map[string]bool) (subject, cause string) {
-	reason, _, _ := strings.Cut(line, ", last exchange ")
-	words := wordsOf(reason)
+	words := strings.Fields(separators.Replace(line))
 	first := slices.IndexFunc(words, func(word string) bool { return nodes[word] })
 	if first < 0 {
 		return "", line

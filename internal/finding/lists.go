@@ -3,6 +3,8 @@ package finding
 import (
 	"fmt"
 	"time"
+
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // lossRisks adds the findings about entries or deletes that can get lost although the agent works
@@ -13,8 +15,7 @@ func (c *collector) lossRisks() {
 			c.add(Purged(m.Name, c.Node, m.Purged))
 		}
 		if !m.LoadRefused.IsZero() {
-			c.add(Finding{Map: m.Name, Kind: LossRisk, Evidence: "map " + m.Name + ": the last load was refused at " + m.LoadRefused.UTC().Format(time.RFC3339) + ", so the list is out of date",
-				Remedy: "the agent's log has the cause; correct that, and load the list again"})
+			c.add(LoadRefused(m.Name, m.LoadRefused))
 		}
 		if m.MissesRenewals {
 			c.add(MissedRenewals(m.Name))
@@ -24,14 +25,21 @@ func (c *collector) lossRisks() {
 		}
 	}
 	if c.Stateless {
-		c.add(Finding{Kind: notice, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
+		c.add(Finding{code: codeStateless, Kind: notice, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
 	}
+}
+
+// LoadRefused returns the finding that the agent has refused the last load of a map.
+func LoadRefused(mapName string, at time.Time) Finding {
+	return Finding{code: CodeLoadRefused, Map: mapName, Kind: LossRisk, field: func(s *status.MapStatus) { s.LoadRefused = at },
+		Evidence: "map " + mapName + ": the last load was refused at " + at.UTC().Format(time.RFC3339) + ", so the list is out of date",
+		Remedy:   "the agent's log has the cause; correct that, and load the list again"}
 }
 
 // Purged returns the finding that a program on a member has deleted, at once, most of the entries
 // that other hosts wrote.
 func Purged(mapName, member string, deleted int) Finding {
-	return Finding{Map: mapName, Member: member, Kind: LossRisk,
+	return Finding{code: CodePurge, Map: mapName, Member: member, Kind: LossRisk, field: func(s *status.MapStatus) { s.Purged = deleted },
 		Evidence: fmt.Sprintf("map %s: a program on %s deleted most of the entries that other hosts wrote (%d), and all hosts apply these deletes", mapName, member, deleted),
 		Remedy:   "if that was a mistake, restore them with 'mapgossip load'; deletes=newest lets a program delete only its own host's entries"}
 }
@@ -39,14 +47,14 @@ func Purged(mapName, member string, deleted int) Finding {
 // MissedRenewals returns the finding that the agent cannot see a program write the same value
 // again, so that the option expire deletes entries which the program renews that way.
 func MissedRenewals(mapName string) Finding {
-	return Finding{Map: mapName, Kind: notice,
+	return Finding{code: CodeMissedRenewals, Map: mapName, Kind: notice, field: func(s *status.MapStatus) { s.MissesRenewals = true },
 		Evidence: "map " + mapName + ": this agent cannot see a program write the same value again, so expire deletes entries that are renewed that way",
 		Remedy:   "renew them with 'mapgossip load' or 'mapgossip put'"}
 }
 
 // CounterFell returns the finding that a program on a member has lowered a plain count field.
 func CounterFell(mapName, member string) Finding {
-	return Finding{Map: mapName, Member: member, Kind: notice,
+	return Finding{code: CodeCounterFell, Map: mapName, Member: member, Kind: notice, field: func(s *status.MapStatus) { s.CounterFell = true },
 		Evidence: fmt.Sprintf("map %s: a program on %s lowered a counter, which counts as a subtraction: resets on several hosts subtract the sum several times, "+
 			"and what a dead or rebooted host has added is never subtracted", mapName, member),
 		Remedy: "if only resets lower the counter, declare it 'count up'; if it counts things that are open, such as connections, " +

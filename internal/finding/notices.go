@@ -12,12 +12,13 @@ import (
 
 // Notices returns the lines of Advice that report no fault: they are about a choice in the
 // configuration, or about the result of an ordinary operation.
-func Notices(s status.Status) []string {
-	return OfStatus(s, time.Time{}).where(Finding.isNotice).Lines()
+func Notices(s status.Status, known ...Finding) []string {
+	return OfStatus(s, time.Time{}, known...).where(Finding.isNotice).Lines()
 }
 
 func (f Finding) isNotice() bool {
-	return f.Kind == notice || f.Kind == Encryption || f.Kind == UnsharedMap || f.Kind == EmptyPattern && f.Severity == Suspect
+	otherMapsWork := f.Kind == EmptyPattern && f.Severity == Suspect
+	return CodeOf(f).is(harmless) || f.Kind == UnsharedMap || otherMapsWork
 }
 
 // notices adds the findings about results that may surprise the operator although nothing has
@@ -28,7 +29,7 @@ func (c *collector) notices() {
 			c.add(FirstRead(m.Name, *m.FirstRead))
 		}
 		if m.DifferingOptions != "" {
-			c.add(Finding{Map: m.Name, Kind: notice, Evidence: "map " + m.Name + ": " + m.DifferingOptions,
+			c.add(Finding{code: codeOptionsDiffer, Map: m.Name, Kind: notice, Evidence: "map " + m.Name + ": " + m.DifferingOptions,
 				Remedy: "what one host deletes is deleted on all hosts, so finish the roll-out, or give all hosts the same options and reload their agents"})
 		}
 	}
@@ -36,7 +37,7 @@ func (c *collector) notices() {
 
 // Renumbered returns the notice that members give a name of an enum another number than this host.
 func Renumbered(r gossip.Renumbering) Finding {
-	return Finding{Map: r.Map, Kind: notice,
+	return Finding{code: CodeEnumRenumbered, Map: r.Map,
 		Evidence: "map " + r.Map + ": an enum has other numbers on " + phrase.Some(r.Members) + ", where " + r.Change,
 		Remedy:   "entries keep their bytes and so change their meaning; give the names their former numbers, and add new names at the end"}
 }
@@ -64,7 +65,22 @@ func FirstRead(mapName string, r status.FirstRead) Finding {
 		remedies = append(remedies, "a wrong guess loses counts or doubles a sum, so set 'loader: fresh' if your loader starts with empty counters, or 'loader: copies' if it copies them")
 	}
 	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ")
-	return Finding{Map: mapName, Kind: notice, Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
+	return Finding{code: CodeFirstRead, Map: mapName, Kind: notice, field: func(s *status.MapStatus) { s.FirstRead = &r },
+		Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
+}
+
+// KeysReleased returns the finding that keys which had stayed on this host have reached the cluster,
+// because the map's options now let this host send. example is one of these keys.
+func KeysReleased(mapName string, keys int, example string) Finding {
+	return Finding{code: CodeKeysReleased, Map: mapName,
+		Evidence: "map " + mapName + ": this host used to only receive, and has now added " + phrase.Count(keys, "key") + " of its own to the cluster" + forExample(example),
+		Remedy:   "check these keys, and remove unwanted ones with 'mapgossip delete'"}
+}
+
+// DuplicateName returns the finding that an agent at another address has used this member's name.
+func DuplicateName(name, addr string) Finding {
+	return Finding{code: CodeDuplicateName, Evidence: "another agent, at " + addr + ", has tried to join under this member's name " + name,
+		Remedy: "give that host a --node of its own, and start its agent again"}
 }
 
 func forExample(key string) string {

@@ -1,19 +1,41 @@
 package finding
 
-// Source lets the HTTP server read the notices of a Node for which a status has no field. It has no
-// exported method, so it adds nothing to the API of a type that embeds it, which a release would
-// freeze.
-type Source struct{ list func() List }
+// Source gives the agent and the HTTP server the Board of a Node. It has no exported method, so it
+// adds nothing to the API of a type that embeds it, which a release would freeze.
+type Source struct {
+	board    *Board
+	unfilled func(mapName string) string
+}
 
-// NewSource returns a Source that calls list, which must be safe for concurrent use.
-func NewSource(list func() List) Source { return Source{list} }
+// NewSource returns a Source. unfilled says why a map is not filled yet, or returns "". It must be
+// safe for concurrent use.
+func NewSource(board *Board, unfilled func(mapName string) string) Source {
+	return Source{board, unfilled}
+}
 
-func (s Source) findings() List { return s.list() }
+func (s Source) findingSource() Source { return s }
 
-// OfSource returns the findings of a value that embeds a Source at any depth, or else nil.
-func OfSource(v any) List {
-	if s, embeds := v.(interface{ findings() List }); embeds {
-		return s.findings()
+type embedder interface{ findingSource() Source }
+
+// BoardOf returns the Board of a value that embeds a Source at any depth, or else nil.
+func BoardOf(v any) *Board {
+	if e, embeds := v.(embedder); embeds {
+		return e.findingSource().board
 	}
 	return nil
+}
+
+// UnfilledWarning returns the warning for a reader of a map that may still miss entries of the
+// cluster. It returns "" if the map is filled, or if v embeds no Source.
+func UnfilledWarning(v any, mapName string) string {
+	e, embeds := v.(embedder)
+	if !embeds {
+		return ""
+	}
+	why := e.findingSource().unfilled(mapName)
+	if why == "" {
+		return ""
+	}
+	return "map " + mapName + " is not filled yet, so entries of the cluster may be missing (" + why + "): " +
+		"wait with 'mapgossip status --self --wait 5m', or ask another host"
 }

@@ -27,7 +27,7 @@ const RolloutRemedy = "correct the target, or roll back. If the change is meant,
 // rolloutHold adds a finding if this host's configuration must not be rolled out to further hosts.
 func (c *collector) rolloutHold() {
 	if c.RolloutHold != "" {
-		c.add(Finding{Kind: HeldRollout, Severity: BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
+		c.add(Finding{code: codeRolloutHeld, Kind: HeldRollout, Severity: BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
 	}
 }
 
@@ -46,8 +46,14 @@ func (c *collector) patterns() {
 
 // UnmatchedPattern returns the finding for a configured pattern of pins that matches no replicated map.
 func UnmatchedPattern(pattern string) Finding {
-	return Finding{Kind: EmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
+	return Finding{code: codeEmptyPattern, Kind: EmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
+}
+
+// ProgramGone returns the finding that no program uses a map any longer.
+func ProgramGone(mapName string) Finding {
+	return Finding{code: CodeProgramGone, Map: mapName, Evidence: "map " + mapName + ": no program uses it any longer",
+		Remedy: "load the program again, and keep traffic away from this host until then"}
 }
 
 // staleMaps adds a finding for each map that a member replicates although its programs have
@@ -59,7 +65,7 @@ func (c *collector) staleMaps() {
 			if u.Why != gossip.UnbackedStale {
 				continue
 			}
-			f := Finding{Map: u.Map, Member: member.Node, Kind: StaleMap, Severity: OutOfSync,
+			f := Finding{code: codeStaleMap, Map: u.Map, Member: member.Node, Kind: StaleMap, Severity: OutOfSync,
 				Evidence: "map " + u.Map + ": the program on " + member.Node + " uses another kernel map of the same name",
 				Remedy:   "map " + u.Map + ": on " + member.Node + ", " + StaleRemedy}
 			if i := slices.IndexFunc(c.Maps, func(m status.MapStatus) bool { return m.Name == u.Map }); member.Self && i >= 0 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -15,12 +16,35 @@ import (
 // names no more than that (phrase.Some).
 const listedPerKind = 3
 
-// Overview answers /v1/overview. The JSON names are a contract.
-type Overview struct {
+// Status answers /v1/status. It is api.Status with the findings, which that released type cannot
+// gain. The JSON names are a contract.
+type Status struct {
 	status.Status
 	Advice  []string `json:"advice"`
 	Notices []string `json:"notices,omitempty"`
-	Alike   []Alike  `json:"alike"` // Alike has all members that Members leaves out.
+	// Findings is missing in the answer of release 0.7.0 and older.
+	Findings []finding.Shown `json:"findings,omitzero"`
+}
+
+// Judge returns a status with its findings, and the advice for them. known are the findings on the
+// agent's board.
+func Judge(s status.Status, now time.Time, known finding.List) Status {
+	return Status{
+		Status:   s,
+		Advice:   append([]string{}, finding.Advice(s, now, known...)...),
+		Notices:  finding.Notices(s, known...),
+		Findings: finding.Show(finding.OfStatus(s, now, known...)),
+	}
+}
+
+// Overview answers /v1/overview. The JSON names are a contract.
+type Overview struct {
+	status.Status
+	Advice       []string        `json:"advice"`
+	Notices      []string        `json:"notices,omitempty"`
+	Findings     []finding.Shown `json:"findings,omitzero"`
+	CaptureCause string          `json:"capture_cause,omitempty"` // CaptureCause is CaptureReason in a few words.
+	Alike        []Alike         `json:"alike"`                   // Alike has all members that Members leaves out.
 }
 
 // Alike has the members of one zone that are like a listed member: they have its state, verdict, role
@@ -33,31 +57,20 @@ type Alike struct {
 
 // Of returns the overview of a status and its advice. It lists the named members in any case, with
 // their own advice. A small cluster's overview has the whole status.
-func Of(s status.Status, advice, notices, named []string) Overview {
-	o := Overview{Status: s, Advice: advice, Notices: notices, Alike: []Alike{}}
+func Of(whole Status, named []string) Overview {
+	s := whole.Status
+	o := Overview{Status: s, Advice: whole.Advice, Notices: whole.Notices, Findings: whole.Findings,
+		CaptureCause: finding.CaptureCause(s.CaptureReason), Alike: []Alike{}}
 	if len(s.Members) <= finding.MaxUngrouped {
 		return o
 	}
 	o.Members, o.Alike = groupMembers(s.Members, named)
-	o.NotReady, o.Unhealthy = groupLines(s.NotReady, s.Members, named), groupLines(s.Unhealthy, s.Members, named)
+	o.Findings = finding.GroupFindings(whole.Findings, s, named)
 	// A notice must keep its text, by which a client finds it in the advice.
-	remedies := slices.DeleteFunc(slices.Clone(advice), func(line string) bool { return slices.Contains(notices, line) })
-	o.Advice = append(groupLines(remedies, s.Members, named), notices...)
+	remedies := slices.DeleteFunc(slices.Clone(whole.Advice), func(line string) bool { return slices.Contains(whole.Notices, line) })
+	o.Advice = append([]string{}, finding.GroupAdvice(remedies, s, whole.Findings, named...)...)
+	o.Advice = append(o.Advice, whole.Notices...)
 	return o
-}
-
-// groupLines merges the lines with a common cause. The lines about the named members stay as they are,
-// and come last.
-func groupLines(lines []string, members []status.Member, named []string) []string {
-	var own, others []string
-	for _, line := range lines {
-		if len(named) > 0 && finding.Mentions(line, named) {
-			own = append(own, line)
-		} else {
-			others = append(others, line)
-		}
-	}
-	return append(append([]string{}, finding.GroupByCause(others, members)...), own...)
 }
 
 func groupMembers(members []status.Member, named []string) (listed []status.Member, alike []Alike) {
@@ -88,15 +101,9 @@ func groupMembers(members []status.Member, named []string) (listed []status.Memb
 // kindOf returns the same text for members that are alike.
 func kindOf(m status.Member) string {
 	var kind strings.Builder
-	fmt.Fprintln(&kind, m.Self, m.State, m.Absent, m.InSync, m.Role, m.Differ, m.Lacks, m.Alone, m.Unbacked)
-	for _, missing := range m.Missing {
-		fmt.Fprintln(&kind, "missing", missing.Map)
-	}
+	fmt.Fprintln(&kind, m.Role, finding.Likeness(m))
 	for _, room := range m.Room {
 		fmt.Fprintln(&kind, "room", room.Map)
-	}
-	for _, reason := range m.WhyNot {
-		fmt.Fprintln(&kind, finding.WithoutQuantities(reason))
 	}
 	return kind.String()
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func overviewOf(s status.Status, named ...string) Overview {
-	return Of(s, finding.Advice(s, fake.Now()), finding.Notices(s), named)
+	return Of(Judge(s, fake.Now(), nil), named)
 }
 
 func TestSmallClusterIsWhole(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 )
@@ -14,6 +15,8 @@ type Host struct {
 	Self string // Self is this member's node ID.
 	Loop *loop.Loop
 	Log  *slog.Logger
+	// Board takes the warnings that last. It drops those about a map when the map is removed.
+	Board *finding.Board
 
 	// Confine says that the present iteration of the event loop changes only these maps and those
 	// that are linked with them. The iteration then ends without a visit of the others. Several

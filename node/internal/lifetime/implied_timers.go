@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -99,6 +100,7 @@ func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *tim
 
 func (f *impliedTimers) leaveAlone(m *feature.Map, e *timerEvidence, why error) {
 	e.hidden, e.deletes = true, false
-	f.host.Log.Warn("the values of a map have a bpf_timer, and the agent leaves it alone", "map", m.Name, "why", why,
-		"todo", "if that timer deletes its element, add timer="+m.IdleTimeout.String())
+	ignored := finding.Finding{Map: m.Name, Evidence: "map " + m.Name + ": its values have a bpf_timer, and the agent leaves it alone",
+		Remedy: "if that timer deletes its element, add timer=" + m.IdleTimeout.String()}
+	f.host.Board.Set(finding.CodeTimerIgnored.With(ignored), "why", why)
 }
