@@ -123,13 +123,15 @@ func (k *Timekeeper) Confirmed() bool {
 	return len(k.others) > 0 && (k.state.relation == clockAgrees || k.state.relation == clockAhead)
 }
 
-// Offset returns how far this host's clock is ahead of the median of the others. It is
-// negative if the clock is behind, and 0 if no other clock is known.
+// Offset returns how far this host's clock is ahead of the median of the others. It is negative if
+// the clock is behind, and 0 if no other clock is known. An even number of clocks has two medians,
+// and the nearer one counts: otherwise one wrong clock of three would put the blame on the others.
 func (k *Timekeeper) Offset() time.Duration {
 	if len(k.others) == 0 {
 		return 0
 	}
-	return time.Duration(k.own - k.median())
+	upperMedian := k.others[len(k.others)/2]
+	return time.Duration(k.own - min(max(k.own, k.median()), upperMedian))
 }
 
 // Describe returns a message that says how this host's clock disagrees with most others, with the

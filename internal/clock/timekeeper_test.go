@@ -45,9 +45,11 @@ func TestTimekeeper(t *testing.T) {
 		{"beyond it", 5*s + 1, []time.Duration{0, 0, 0}, 0, 5*s + 1, "5s ahead of those of 3 of 3"},
 		{"a bad other", 0, []time.Duration{0, 0, h}, 0, 0, ""},
 		{"a bad other behind", 0, []time.Duration{0, 0, -h}, 0, 0, ""},
-		{"half of the others bad", 0, []time.Duration{0, -h}, 0, h, ""},
+		{"half of the others bad", 0, []time.Duration{0, -h}, 0, 0, ""},
+		{"half of the others ahead", 0, []time.Duration{0, h}, 0, 0, ""},
+		{"the slow one of three", -h, []time.Duration{0, 0}, -h, -h, "1h0m0s behind those of 2 of 2"},
 		{"ahead of most, with one bad", h, []time.Duration{h, 0, 0}, 0, h, "ahead of those of 2 of 3"},
-		{"ahead of most by little, of the median by much", 10 * s, []time.Duration{10 * s, 0, 2 * s, -h}, 0, 10 * s, "10s ahead of those of 3 of 4"},
+		{"ahead of most by little, of the median by much", 10 * s, []time.Duration{10 * s, 0, 2 * s, -h}, 0, 8 * s, "8s ahead of those of 3 of 4"},
 		{"all over the place", 0, []time.Duration{-h, h, 0}, 0, 0, "ahead of those of 1 and behind those of 1 of 3"},
 		{"all the same wrong", h, []time.Duration{h, h, h}, h, 0, ""},
 	} {
@@ -189,7 +191,7 @@ func TestTimekeeperLaws(t *testing.T) {
 					after++
 				}
 			}
-			if 2*before >= len(others) || 2*after > len(others) {
+			if 2*before > len(others) || 2*after > len(others) {
 				t.Fatalf("offset %v: %d are behind that and %d ahead, of %d", k.Offset(), before, after, len(others))
 			}
 		}
