@@ -279,7 +279,7 @@ func (b *binding) describe(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.Shape.Type, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.Shape.ID, Progress: b.State.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Provenance: b.counts.provenance(), Standby: b.State.Standby.From(),
-		Unstamped: b.State.FirstRead.Pending(), Owners: b.State.HasOwners(), Conversion: b.savedConversion(), Counted: b.counted, DetachedAt: b.counts.detachedSince(),
+		Unstamped: b.State.FirstRead.Pending(), Owners: b.State.HasOwners(), Conversion: b.savedConversion(), Counted: b.counted, DetachedAt: b.counts.detachedSince(), KeptKeys: keepsKeys(b.MapConfig),
 		AgentTimers: b.State.Conns.ImpliedExpiry.Adopts(), Changing: b.State.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && b.State.Backlog.Evicted() == 0, Horizon: b.State.LRU.Cache.Horizon()}
 }
 
@@ -413,6 +413,9 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 	}
 	if was.AgentTimers && same {
 		b.State.Conns.ImpliedExpiry.RecallAdopts()
+	}
+	if was.KeptKeys && !keepsKeys(b.MapConfig) {
+		b.State.FirstRead.Release()
 	}
 	if was.Changing {
 		b.State.Conns.Activity.RecallChange(d.clock.now())

@@ -64,6 +64,9 @@ type mapMeta struct {
 	Counted    []string `json:"counted,omitempty"`     // See binding.counted.
 	DetachedAt int64    `json:"detached_at,omitempty"` // See counts.detachedAt.
 
+	// KeptKeys means that the options kept new keys on this host. Releases up to 0.7.0 do not write it.
+	KeptKeys bool `json:"kept_keys,omitempty"`
+
 	// Unstamped has the times of the new keys that wait for the fill, see reconcile.FirstRead.
 	Unstamped []crdt.Timestamp `json:"unstamped,omitempty"`
 

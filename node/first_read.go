@@ -27,6 +27,9 @@ func (f *firstReads) Subscribe(on *feature.Hooks) {
 
 func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
 	read := &m.State.FirstRead
+	if m.Stage == feature.Live {
+		f.reportReleased(m)
+	}
 	if read.Open() && !read.Isolated() && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
 		f.report(m)
 		read.StampNew(f.host.Wall(now), now)
@@ -48,6 +51,17 @@ func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses) {
 	whole := *earlier.FirstRead
 	whole.Guessed, whole.GuessedExample = r.Guessed, r.GuessedExample
 	f.host.Board.Extend(finding.FirstRead(m.Name, r), finding.FirstRead(m.Name, whole), "guessed", g.Elements)
+}
+
+// keepsKeys reports whether the options keep the keys that programs add on this host.
+func keepsKeys(c MapConfig) bool { return c.Direction == DirectionReceive || c.Events == EventsDelete }
+
+// reportReleased reports the keys that have reached the cluster because keepsKeys has become false.
+func (f *firstReads) reportReleased(m *feature.Map) {
+	keys, example := m.State.FirstRead.TakeReleased()
+	if keys > 0 {
+		f.host.Board.Report(finding.KeysReleased(m.Name, keys, inspect.KeyText(m.Kernel, m.DeclaredKey(), example)), "added", keys)
+	}
 }
 
 func (f *firstReads) report(m *feature.Map) {

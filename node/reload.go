@@ -290,6 +290,9 @@ func (bd *binder) reread(b *binding, before *option.Parsed) {
 	b.scan.EndScans()
 	b.Scans.Count = 0
 	b.State.Reconfigured(bd.rules(before), imported, bd.clock.now())
+	if keepsKeys(before.MapConfig) && !keepsKeys(b.MapConfig) {
+		b.State.FirstRead.Release()
+	}
 }
 
 // reopen closes the kernel map of b, and opens the target with the present options. After an error, bindDue tries again.

@@ -73,7 +73,7 @@ func FirstRead(mapName string, r status.FirstRead) Finding {
 // because the map's options now let this host send. example is one of these keys.
 func KeysReleased(mapName string, keys int, example string) Finding {
 	return Finding{code: CodeKeysReleased, Map: mapName,
-		Evidence: "map " + mapName + ": this host used to only receive, and has now added " + phrase.Count(keys, "key") + " of its own to the cluster" + forExample(example),
+		Evidence: "map " + mapName + ": its options no longer keep new keys on this host, so this host added " + phrase.Count(keys, "key") + " to the cluster" + forExample(example),
 		Remedy:   "check these keys, and remove unwanted ones with 'mapgossip delete'"}
 }
 

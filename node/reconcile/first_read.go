@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 	"time"
 
@@ -34,6 +35,10 @@ type FirstRead struct {
 	read    []fingerprint // read has the content of each slot's element, or 0, until Conclude.
 	outcome Outcome
 
+	// released has the keys that only this host had, if Release was called. A set is needed because
+	// a scan can read a key in several kernel maps.
+	released map[string]bool
+
 	complete bool             // Resume or Remember was called, so an unknown key is new.
 	earlier  *crdt.Store      // See Remember.
 	replaced bool             // See Remember.
@@ -50,7 +55,30 @@ type Outcome struct {
 	Lost, New         []byte // These are the keys of one replaced or deleted element, and of one added element.
 }
 
-func (f *FirstRead) applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
+// Release notes that new keys have stayed on this host until now, and that the next first scan
+// replicates them.
+func (f *FirstRead) Release() { f.released = make(map[string]bool) }
+
+// sawUnknown notes a key that the first scan has found, and that the store does not have.
+func (f *FirstRead) sawUnknown(key []byte, kernel Content) {
+	if f.released != nil && !f.isBlank(kernel.Value) {
+		f.released[string(key)] = true
+	}
+}
+
+// TakeReleased returns how many keys the scan after Release has found, and the least of them. Call
+// it when that scan has ended. It returns each key once.
+func (f *FirstRead) TakeReleased() (keys int, example []byte) {
+	keys = len(f.released)
+	if keys > 0 {
+		example = []byte(slices.Min(slices.Collect(maps.Keys(f.released))))
+	}
+	f.released = nil
+	return keys, example
+}
+
+// Applies reports whether the map is of a kind whose first read has an Outcome.
+func (f *FirstRead) Applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
 
 // Begin notes that the agent has opened a kernel map at the given wall time.
 func (f *FirstRead) Begin(wall int64) { f.began, f.read, f.outcome = wall, nil, Outcome{} }
@@ -68,7 +96,7 @@ func (f *FirstRead) Resume(pending []crdt.Timestamp) {
 func (f *FirstRead) Exchanged() { f.isolated = false }
 
 // Isolated reports whether a filled store may still lack what the cluster wrote during this member's absence.
-func (f *FirstRead) Isolated() bool { return f.isolated && f.applies() }
+func (f *FirstRead) Isolated() bool { return f.isolated && f.Applies() }
 
 // Pending returns what the next run must know about the new keys that are not stamped yet.
 func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
@@ -78,7 +106,7 @@ func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 // meanwhile. Programs and operators were free to change the kernel map, so no other entry is taken
 // over, unless replaced is set: a loader has then written the elements, and the old entries win.
 func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
-	if f.applies() {
+	if f.Applies() {
 		f.complete, f.isolated, f.earlier, f.replaced = true, true, earlier, replaced
 	}
 }
@@ -112,7 +140,7 @@ func (f *FirstRead) isBlank(value []byte) bool {
 
 // saw notes an element of unknown age whose key has the given slot.
 func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
-	if !f.applies() || f.isBlank(kernel.Value) {
+	if !f.Applies() || f.isBlank(kernel.Value) {
 		return
 	}
 	if missing := int(slot) + 1 - len(f.read); missing > 0 {
@@ -123,7 +151,7 @@ func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
 
 // imported is saw for an element that has just become the entry e.
 func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
-	if !f.applies() || f.isBlank(e.Value) {
+	if !f.Applies() || f.isBlank(e.Value) {
 		return
 	}
 	f.saw(slot, contentOf(e))

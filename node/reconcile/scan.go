@@ -103,6 +103,9 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			m.FirstRead.takeAdded(slot, kernel)
 			m.FirstRead.saw(slot, kernel)
 		}
+		if importing && !known && m.restored.stayed() {
+			m.FirstRead.sawUnknown(key, kernel)
+		}
 		k := m.scanFacts(kernel, slot, known, importing)
 		switch decide(k) {
 		case verdictInSync:

@@ -154,6 +154,9 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 		}
 		return
 	}
+	if m.State.FirstRead.Applies() { // The report of the first read covers these elements.
+		return
+	}
 	text := "entries of other members have overwritten or deleted elements that were in the map before the agent started; " +
 		"to keep this host's values, write them again now, while the agent runs"
 	if f.stateless {
@@ -166,8 +169,9 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 // logReplaced warns that the agent has changed the contents of a map that a loader has replaced.
 // Filling a map after a reboot causes no warning.
 func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override) {
-	undone := o.Overwritten+o.Deleted > 0 || o.Added > 0 && !f.refills(m)
-	if undone && !f.wasStandby(m) {
+	unreported := o.Overwritten+o.Deleted > 0 && !m.State.FirstRead.Applies()
+	restored := o.Added > 0 && !f.refills(m)
+	if (unreported || restored) && !f.wasStandby(m) {
 		f.host.Log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
 			"write them with 'mapgossip load', whose --replace deletes all other entries, and stop replacing the map",
 			"map", m.Name, "added", o.Added, "overwritten", o.Overwritten, "deleted", o.Deleted)

@@ -216,8 +216,8 @@ func TestStartWithoutEvidence(t *testing.T) {
 			hosts[1-first].begin(r)
 			nodetest.Pass(15 * time.Second)
 			r.Converge(t, 0)
-			lines := hosts[1].lines("write them again")
-			if hosts[1].stateOf(0) != 1 || len(lines) != 1 || !strings.Contains(lines[0], "overwritten=3 without_evidence=3") || len(hosts[0].lines("overwritten")) > 0 {
+			lines := hosts[1].lines("level=WARN")
+			if hosts[1].stateOf(0) != 1 || len(lines) != 1 || !strings.Contains(lines[0], "replaced=3") || len(hosts[0].lines("replaced")) > 0 {
 				t.Errorf("n%d first: state %d, log %q", first, hosts[1].stateOf(0), lines)
 			}
 			hosts[1].put(t, 0, user{state: 2})
