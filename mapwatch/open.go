@@ -234,6 +234,8 @@ func openID(id uint32) (int, error) {
 
 func explainID(err error) error {
 	switch {
+	case errors.Is(err, unix.EPERM) && sys.InUserNamespace():
+		return sys.ExplainNoBPF()
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("%w: the kernel finds maps by ID or name for CAP_SYS_ADMIN only; use a pin path, or run with that capability", ErrPermission)
 	case errors.Is(err, unix.ENOSYS):

@@ -64,6 +64,8 @@ func explainRefusalOn(arch string, version uint32, action string, err error) err
 	var verifier *ebpf.VerifierError
 	oldARM := arch == "arm64" && version < arm64Trampolines // On these kernels, a verifier error hides that trampolines are missing.
 	switch {
+	case errors.Is(err, unix.EPERM) && sys.InUserNamespace():
+		return fmt.Errorf("%s: %s: %w", action, sys.UserNamespaceAdvice, bpfmap.ErrPermission)
 	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) && !errors.As(err, &verifier):
 		missing, capErr := sys.MissingCapabilities()
 		return explainEPERM(action, missing, capErr)

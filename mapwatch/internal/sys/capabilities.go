@@ -4,15 +4,35 @@ package sys
 
 import (
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
+// UserNamespaceAdvice is the cause and the remedy of EPERM in a user namespace.
+const UserNamespaceAdvice = "this process is in a user namespace, and bpf(2) counts only capabilities of the host's namespace; " +
+	"run it outside: not in a rootless or unprivileged container, and without --userns, PrivateUsers= or hostUsers: false"
+
+// InUserNamespace reports whether this process is outside the initial user namespace.
+func InUserNamespace() bool {
+	text, err := os.ReadFile("/proc/self/uid_map") // A kernel without user namespaces has no such file.
+	return err == nil && !mapsAllUsers(string(text))
+}
+
+// mapsAllUsers reports whether the text of a uid_map is that of the initial user namespace.
+func mapsAllUsers(text string) bool {
+	return slices.Equal(strings.Fields(text), []string{"0", "0", "4294967295"})
+}
+
 // ExplainNoBPF explains why bpf(2) returns EPERM for every command.
 func ExplainNoBPF() error {
+	if InUserNamespace() {
+		return fmt.Errorf("%w: %s", bpfmap.ErrPermission, UserNamespaceAdvice)
+	}
 	missing, err := MissingCapabilities()
 	if err != nil || slices.Contains(missing, "CAP_BPF") {
 		return fmt.Errorf("%w: run with CAP_BPF (kernel.unprivileged_bpf_disabled is set)", bpfmap.ErrPermission)

@@ -24,3 +24,16 @@ func TestLackingCapabilities(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheInitialNamespaceMapsAllUsers(t *testing.T) {
+	for text, want := range map[string]bool{
+		"         0          0 4294967295\n": true,
+		"         0          0          1\n": false,
+		"0 1000 1\n1 100000 65536\n":         false,
+		"":                                   false,
+	} {
+		if got := mapsAllUsers(text); got != want {
+			t.Errorf("%q: got %t", text, got)
+		}
+	}
+}
