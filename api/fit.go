@@ -16,10 +16,15 @@ import (
 // unless the others probably have it under another name.
 func Fit(s node.Status) (fit bool, reasons []string) { return finding.Fit(s, nil) }
 
-// fitz answers /fitz and /fitz?map=NAME. An agent of an earlier release ignores the query, and judges all its maps.
+// fitz answers /fitz. An agent of an earlier release ignores the parameters that it does not know.
 func (s *Server) fitz(w http.ResponseWriter, r *http.Request) {
+	program, ok := readSwitch(w, r, "program")
+	if !ok {
+		return
+	}
 	status, err := s.node.Status(r.Context())
-	fit, reasons := finding.Fit(status, r.URL.Query()["map"], s.board.Current()...)
+	demand := finding.Demand{Maps: r.URL.Query()["map"], Program: program}
+	fit, reasons := demand.MetBy(status, s.board.Current())
 	if err != nil {
 		fit, reasons = false, []string{err.Error()}
 	}

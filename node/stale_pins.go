@@ -21,8 +21,8 @@ const (
 )
 
 // stalePins is the feature that notices when a program was reloaded with a new map, while the pin
-// keeps the old one. The check runs in the background, so a health check waits for nothing and
-// needs no privilege.
+// keeps the old one, and when a map has lost its program. The check runs in the background, so a
+// health check waits for nothing and needs no privilege.
 type stalePins struct {
 	loop    *loop.Loop
 	log     *slog.Logger
@@ -33,7 +33,12 @@ type stalePins struct {
 
 	due     int64 // The next check is due at this boot time.
 	running bool
+	// used has the maps that a program has used during this run. It outlives a map's binding, because
+	// a loader may pin a map of another layout and then fail.
+	used map[namedTarget]bool
 }
+
+type namedTarget struct{ name, target string }
 
 func (sp *stalePins) Subscribe(on *feature.Hooks) {
 	// An agent that captures by scan drops CAP_PERFMON after New. Only the first listing of
@@ -41,6 +46,7 @@ func (sp *stalePins) Subscribe(on *feature.Hooks) {
 	if sp.capture == mapwatch.ModeScan {
 		_, _ = sp.kernel.Programs() // The first check logs the error.
 	}
+	sp.used = make(map[namedTarget]bool)
 	on.Rebound.Add(func(m *feature.Map) { sp.maps.bindingOf(m).staleBy = 0 })
 	on.Tick.Add(sp.check)
 }
@@ -71,6 +77,7 @@ func (sp *stalePins) check(now int64) {
 		_ = sp.loop.Call(context.Background(), func() { // The call fails only after the Node has stopped.
 			sp.running, sp.due = false, now+int64(pause)
 			sp.mark(replaced)
+			sp.markUnused(programs, err == nil, shapes)
 		})
 	})
 }
@@ -89,6 +96,42 @@ func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 		}
 		b.staleBy = by.ID
 	}
+}
+
+// markUnused posts a finding for each map that had a program and has none now. listed says whether
+// the kernel has listed the programs, and checked has the maps that existed before it did.
+func (sp *stalePins) markUnused(programs []mapwatch.Program, listed bool, checked []mapwatch.Shape) {
+	inUse := make(map[uint32]bool)
+	for _, p := range programs {
+		for _, m := range p.Maps {
+			inUse[m.ID] = true
+		}
+	}
+	existed := make(map[uint32]bool)
+	for _, s := range checked {
+		existed[s.ID] = true
+	}
+	used := make(map[namedTarget]bool)
+	for _, c := range sp.maps.targets {
+		key := namedTarget{c.Name, c.Target}
+		used[key] = sp.used[key]
+		b := sp.maps.byName[c.Name]
+		lost := false
+		if listed && b != nil && b.Kernel != nil {
+			id := writtenShape(b).ID
+			if !existed[id] {
+				continue
+			}
+			used[key] = used[key] || inUse[id]
+			lost = used[key] && !inUse[id] && b.staleBy == 0 // A stale map has a finding of its own.
+		}
+		if lost {
+			sp.board.Set(finding.ProgramGone(c.Name))
+		} else {
+			sp.board.Clear(finding.CodeProgramGone, c.Name)
+		}
+	}
+	sp.used = used
 }
 
 // writtenShape returns the shape of the kernel map at the target, with that map's real ID. If the

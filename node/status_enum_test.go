@@ -2,8 +2,6 @@ package node_test
 
 import (
 	"encoding/json"
-	"log/slog"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -31,9 +29,7 @@ func ruleTypes(names ...string) (key, value layout.Layout) {
 // want is empty. The verdicts must be good either way.
 func wantEnumNotice(t *testing.T, n *nodetest.Member, want string) {
 	t.Helper()
-	answer := httptest.NewRecorder()
-	server := api.NewServer(n.Node, nil, func() {}, api.Config{}, time.Now, slog.New(slog.DiscardHandler))
-	server.Handler.ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1/v1/status", nil))
+	answer := get(n, "/v1/status")
 	var s api.Status
 	if err := json.Unmarshal(answer.Body.Bytes(), &s); err != nil || !s.InSync || !s.Ready || !s.Healthy {
 		t.Fatalf("%s: %v: %s", n.Name, err, answer.Body)

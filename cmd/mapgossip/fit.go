@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -16,25 +17,32 @@ type fitness struct {
 	WhyNot []string `json:"why_not"` // empty if it is fit
 }
 
-func fitnessOf(s api.Status, maps ...string) fitness {
-	fit, reasons := finding.Fit(s.Status, maps)
-	return fitness{s.Node, fit, reasons}
+func fitnessOf(a api.Answer[api.Status], demand finding.Demand) fitness {
+	fit, reasons := demand.MetBy(a.Value.Status, finding.Known(findingsOf(a)))
+	return fitness{a.Value.Node, fit, reasons}
 }
 
 // runSelf prints whether this host is fit to take over. It fails if not, with --wait only
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
-	maps := c.List("map")
-	a, err := c.status(ctx, c.agent.Status, func(s api.Status) []string {
-		if f := fitnessOf(s, maps...); !f.Fit {
-			return append(f.WhyNot, "this host is not fit")
+	demand := finding.Demand{Maps: c.List("map"), Program: c.Text("program") == "true"}
+	var f fitness // f is the verdict on the last answer. api.Status does not have the findings.
+	query := func(ctx context.Context) (api.Answer[api.Status], error) {
+		a, err := c.agent.Status(ctx)
+		if err == nil {
+			f = fitnessOf(a, demand)
 		}
-		return nil
+		return a, err
+	}
+	_, err := c.status(ctx, query, func(api.Status) []string {
+		if f.Fit {
+			return nil
+		}
+		return slices.Concat(f.WhyNot, []string{"this host is not fit"})
 	})
 	if err != nil {
 		return err
 	}
-	f := fitnessOf(a.Value, maps...)
 	text, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
 		return err

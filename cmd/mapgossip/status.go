@@ -29,6 +29,7 @@ func statusCommand() command {
 		clientFlags(flags)
 		flags.StringArray("map", nil, "")
 		flags.String("members", "", "")
+		flags.Bool("program", false, "")
 		flags.Bool("self", false, "")
 		flags.String("wait", "", "")
 		flags.Bool("wide", false, "")
@@ -47,6 +48,9 @@ func runStatus(ctx context.Context, c *call) error {
 	}
 	if c.flags.Changed("map") {
 		return config.Usage(errors.New("--map restricts the check of this host: add --self"))
+	}
+	if c.Text("program") == "true" {
+		return config.Usage(errors.New("--program extends the check of this host: add --self"))
 	}
 	a, err := c.statusOfEarlierWrites(ctx, func(s api.Status) []string {
 		if err := enoughMembers(s.Members, least); err != nil {

@@ -35,6 +35,10 @@ func (c *Source) readEnvironment() {
 		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
+		// A loader that inherited MAPGOSSIP_PROGRAM would wait for its own program.
+		if c.flags.Name() == "status" && f.Name == "program" {
+			return
+		}
 		// Scripts set MAPGOSSIP_WAIT for 'status --wait', and that must not make their writes wait too.
 		if f.Name == "wait" && slices.Contains([]string{"put", "delete", "load"}, c.flags.Name()) {
 			return

@@ -28,16 +28,23 @@ func Fit(s status.Status, names []string, known ...Finding) (fit bool, reasons [
 	return len(reasons) == 0 && s.Ready, append([]string{}, reasons...)
 }
 
-// WithoutProgram returns the evidence for each map that had a program and has lost it. If names is
-// not empty, only those maps count.
-func WithoutProgram(known List, names []string) (reasons []string) {
+// Demand is what a health check asks of a host.
+type Demand struct {
+	Maps    []string // Maps is the argument names of Fit.
+	Program bool     // Program also demands that none of these maps has lost its program.
+}
+
+// MetBy is Fit for this demand.
+func (d Demand) MetBy(s status.Status, known List) (fit bool, reasons []string) {
+	fit, reasons = Fit(s, d.Maps, known...)
 	for _, f := range known {
-		counts := len(names) == 0 || slices.Contains(names, f.Map)
-		if f.code == CodeProgramGone && counts {
+		counts := len(d.Maps) == 0 || slices.Contains(d.Maps, f.Map)
+		if d.Program && counts && f.code == CodeProgramGone {
+			fit = false
 			reasons = append(reasons, f.Evidence)
 		}
 	}
-	return reasons
+	return fit, reasons
 }
 
 // restrict returns a copy of s without the problems of maps that are not in names.

@@ -19,6 +19,8 @@ Later releases may add members to any answer. Each path that begins with /v1/ al
 const anyValue = `A key or a value of the map, by its type: /v1/maps/{name} has the types. A struct is an object. ` +
 	`An integer of more than 32 bits is a decimal string. Without a type, it is a string of 0x and the bytes in hex.`
 
+const unfilled = " The header " + inspect.WarningHeader + " says if the map is not filled yet."
+
 // These are the media types of bodies.
 const (
 	jsonType   = "application/json"
@@ -104,7 +106,8 @@ func operations() map[string]operation {
 		"/readyz": {id: "getReady", summary: "200, or 503 until the maps hold what the cluster knows.", answer: health, probe: true,
 			query: []parameter{{"rollout", text, "With any value: also 200 while entries wait for capacity, an interface or a clock."}}},
 		"/fitz": {id: "getFit", summary: "200 if this host could carry the traffic of another one, or 503 with the reasons.", answer: health, probe: true,
-			query: []parameter{{"map", repeated, "Judge only these maps, which must exist and be filled."}}},
+			query: []parameter{{"map", repeated, "Judge only these maps, which must exist and be filled."},
+				{"program", boolean, "Also answer 503 if a map has lost the program that used it."}}},
 
 		"/debug/pprof/": {id: "getProfile", summary: "A profile of the Go runtime, such as heap.", answer: content{"*/*": nil},
 			query: []parameter{seconds, {"debug", number, "Above 0: answer in text."}}},
@@ -128,17 +131,17 @@ func operations() map[string]operation {
 
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
-		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, one a line, in no order.",
+		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, one a line, in no order." + unfilled,
 			query: []parameter{typed, keys, tombstones}, answer: content{linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
 			query: []parameter{typed}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
-		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key.", answer: object(inspect.Page{}),
+		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(inspect.Page{}),
 			query: []parameter{{"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
-		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost).",
+		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + unfilled,
 			query:  []parameter{typed, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
 		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else, one a line.",

@@ -1,0 +1,121 @@
+package node_test
+
+import (
+	"encoding/json"
+	"log/slog"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/overview"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
+)
+
+func get(n *nodetest.Member, path string) *httptest.ResponseRecorder {
+	answer := httptest.NewRecorder()
+	server := api.NewServer(n.Node, nil, func() {}, api.Config{}, time.Now, slog.New(slog.DiscardHandler))
+	server.Handler.ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1"+path, nil))
+	return answer
+}
+
+// wantFinding checks that /v1/status has one finding with the code, whose evidence has the text and
+// is once in the advice. If text is empty, there must be no such finding.
+func wantFinding(t *testing.T, n *nodetest.Member, code finding.Code, text string) {
+	t.Helper()
+	var s overview.Status
+	if err := json.Unmarshal(get(n, "/v1/status").Body.Bytes(), &s); err != nil {
+		t.Fatal(err)
+	}
+	found := slices.DeleteFunc(s.Findings, func(f finding.Shown) bool { return f.Code != code })
+	if len(found) != min(len(text), 1) {
+		t.Fatalf("%s has %+v, want %s with %q", n.Name, found, code, text)
+	}
+	if text != "" && (!strings.Contains(found[0].Evidence, text) || strings.Count(strings.Join(s.Advice, "\n"), text) != 1) {
+		t.Errorf("%s has %+v and the advice %q, want %q", n.Name, found, s.Advice, text)
+	}
+}
+
+func TestReleasedKeysAreReported(t *testing.T) {
+	for _, by := range []string{"reload", "restart"} {
+		t.Run(by, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := nodetest.New(t, 1, nodetest.LAN)
+				a := r.StartHost(0)
+				b := r.PrepareHost(1)
+				b.Config.Maps[0].Direction = node.DirectionReceive
+				b.Up()
+				nodetest.Pass(5 * time.Second)
+				a.Write(t, 1, 1)
+				b.Write(t, 2, 2)
+				nodetest.Pass(15 * time.Second)
+				wantFinding(t, b.Member, finding.CodeKeysReleased, "")
+
+				b.Config.Maps = slices.Clone(b.Config.Maps)
+				b.Config.Maps[0].Direction = ""
+				if by == "restart" {
+					b.Down(false)
+					b.Up()
+				} else if err := b.Reload(t.Context(), b.Config); err != nil {
+					t.Fatal(err)
+				}
+				nodetest.Pass(15 * time.Second)
+				a.WantContent(t, map[int]int{1: 1, 2: 2})
+				wantFinding(t, b.Member, finding.CodeKeysReleased, "added 1 key to the cluster")
+
+				b.Down(false)
+				b.Write(t, 3, 3)
+				b.Up()
+				nodetest.Pass(15 * time.Second)
+				wantFinding(t, b.Member, finding.CodeKeysReleased, "")
+			})
+		})
+	}
+}
+
+func TestSurvivorReportsDuplicateName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a := r.StartHost(0)
+		nodetest.Pass(30 * time.Second)
+		c := r.PrepareHost(1).Config
+		c.Node = a.Config.Node
+		twin, err := node.New(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := twin.Run(t.Context()); err == nil {
+			t.Fatal("the second agent has not failed")
+		}
+		nodetest.Pass(time.Minute)
+		wantFinding(t, a.Member, finding.CodeDuplicateName, "has tried to join under this member's name n0")
+	})
+}
+
+func TestListingOfUnfilledMapWarns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		seed := r.PrepareHost(0)
+		b := r.StartHost(1)
+		wantWarning := func(want bool) {
+			t.Helper()
+			nodetest.Pass(time.Minute)
+			for _, path := range []string{"/v1/maps/flows/entries", "/v1/maps/flows/search"} {
+				answer := get(b.Member, path)
+				warning := answer.Header().Get(inspect.WarningHeader)
+				if answer.Code != 200 || strings.Contains(warning, "not filled yet") != want {
+					t.Errorf("%s answers %d with the warning %q", path, answer.Code, warning)
+				}
+			}
+		}
+		wantWarning(true)
+		seed.Up()
+		wantWarning(false)
+	})
+}
