@@ -150,6 +150,16 @@ func TestPageShowsFirstReadAsNotice(t *testing.T) {
 	}
 }
 
+// A fault that changes no verdict must be visible although all members are in sync.
+func TestPageShowsPostedFault(t *testing.T) {
+	a := wellFake()
+	a.known = finding.List{finding.ProgramGone("flows")}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.says("#todo li", "no program uses it any longer")
+	p.until(`!document.querySelector('#why').hidden`)
+}
+
 // TestPageShowsTextOnly: names and values come from other hosts. The page shows markup in
 // them as text.
 func TestPageShowsTextOnly(t *testing.T) {

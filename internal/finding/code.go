@@ -1,10 +1,6 @@
 package finding
 
-import (
-	"maps"
-	"slices"
-	"time"
-)
+import "time"
 
 // Code names the cause of a finding for programs and searches. A released code keeps its meaning.
 // docs/reference/findings.md must list each code.
@@ -186,9 +182,6 @@ var codeTraits = map[Code]trait{
 	codeUnsharedMap:  harmless,
 	codeUnusedMap:    harmless | quiet,
 }
-
-// Codes returns all codes, sorted.
-func Codes() []Code { return slices.Sorted(maps.Keys(codeTraits)) }
 
 func (c Code) is(t trait) bool { return codeTraits[c]&t != 0 }
 

@@ -16,6 +16,9 @@
 // severity other than Harmful or Suspect, so they fail no health probe. StaleMap is the exception,
 // because it is certain.
 //
-// The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in
-// facts.go.
+// Any part of a running agent can put a further finding on the Board, which logs it once. Each
+// finding has a Code, by which views group and programs select.
+//
+// The package queries nothing, and only the Board reads a clock. Start at Finding, then read Of in
+// facts.go, and board.go.
 package finding

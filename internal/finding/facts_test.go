@@ -24,7 +24,7 @@ func TestSeverities(t *testing.T) {
 		"a wrong clock":          {func(f *Facts) { f.ClockFault = "x" }, Unhealthy},
 		"another host's split":   {func(f *Facts) { f.Splits = []string{"x"} }, OutOfSync},
 		"this host's split":      {func(f *Facts) { f.Splits, f.OwnSplits = []string{"x"}, []string{"x"} }, OutOfSync | Unhealthy},
-		"not filled":             {func(f *Facts) { f.Waits = []string{"x"} }, unready},
+		"not filled":             {func(f *Facts) { f.Waits = List{{Evidence: "x"}} }, unready},
 		"no answer":              {func(f *Facts) { f.Err = errors.New("x") }, unready | Unhealthy},
 		"a map that is not read": {func(f *Facts) { f.Maps[0].Bound = false }, unready},
 		"a fault of a map":       {func(f *Facts) { f.Maps[0].Error = "x" }, unready | Unhealthy},
