@@ -34,7 +34,7 @@ func TestLossAtStart(t *testing.T) {
 		}
 		r.Start(c, kernel, m)
 		nodetest.Pass(time.Minute)
-		if n := strings.Count(log.String(), "started without --state-dir"); n != 1 || !strings.Contains(log.String(), "elements=1 ") {
+		if n := strings.Count(log.String(), "level=WARN"); n != 1 || !strings.Contains(log.String(), "replaced=1 ") {
 			t.Errorf("%d lines:\n%s", n, log.String())
 		}
 	})

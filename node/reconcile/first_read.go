@@ -35,6 +35,8 @@ type FirstRead struct {
 	read    []fingerprint // read has the content of each slot's element, or 0, until Conclude.
 	outcome Outcome
 
+	reported int // See TakeReported.
+
 	// released has the keys that only this host had, if Release was called. A set is needed because
 	// a scan can read a key in several kernel maps.
 	released map[string]bool
@@ -77,8 +79,7 @@ func (f *FirstRead) TakeReleased() (keys int, example []byte) {
 	return keys, example
 }
 
-// Applies reports whether the map is of a kind whose first read has an Outcome.
-func (f *FirstRead) Applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
+func (f *FirstRead) applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
 
 // Begin notes that the agent has opened a kernel map at the given wall time.
 func (f *FirstRead) Begin(wall int64) { f.began, f.read, f.outcome = wall, nil, Outcome{} }
@@ -96,7 +97,7 @@ func (f *FirstRead) Resume(pending []crdt.Timestamp) {
 func (f *FirstRead) Exchanged() { f.isolated = false }
 
 // Isolated reports whether a filled store may still lack what the cluster wrote during this member's absence.
-func (f *FirstRead) Isolated() bool { return f.isolated && f.Applies() }
+func (f *FirstRead) Isolated() bool { return f.isolated && f.applies() }
 
 // Pending returns what the next run must know about the new keys that are not stamped yet.
 func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
@@ -106,7 +107,7 @@ func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 // meanwhile. Programs and operators were free to change the kernel map, so no other entry is taken
 // over, unless replaced is set: a loader has then written the elements, and the old entries win.
 func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
-	if f.Applies() {
+	if f.applies() {
 		f.complete, f.isolated, f.earlier, f.replaced = true, true, earlier, replaced
 	}
 }
@@ -140,7 +141,7 @@ func (f *FirstRead) isBlank(value []byte) bool {
 
 // saw notes an element of unknown age whose key has the given slot.
 func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
-	if !f.Applies() || f.isBlank(kernel.Value) {
+	if !f.applies() || f.isBlank(kernel.Value) {
 		return
 	}
 	if missing := int(slot) + 1 - len(f.read); missing > 0 {
@@ -151,7 +152,7 @@ func (f *FirstRead) saw(slot crdt.Slot, kernel Content) {
 
 // imported is saw for an element that has just become the entry e.
 func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
-	if !f.Applies() || f.isBlank(e.Value) {
+	if !f.applies() || f.isBlank(e.Value) {
 		return
 	}
 	f.saw(slot, contentOf(e))
@@ -192,8 +193,17 @@ func (f *FirstRead) Conclude() Outcome {
 		f.judge(slot)
 	}
 	outcome := f.outcome
+	f.reported = outcome.Replaced + outcome.Deleted
 	f.read, f.outcome = nil, Outcome{}
 	return outcome
+}
+
+// TakeReported returns how many replaced and deleted elements Conclude has last counted, once. A
+// member that was filled alone loses further elements later, when it meets the others.
+func (f *FirstRead) TakeReported() int {
+	reported := f.reported
+	f.reported = 0
+	return reported
 }
 
 // judge counts what has become of the element that the first read has found in a slot, if any. It

@@ -130,8 +130,9 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 	}
 	over := now-state.latest >= overrideQuiet && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
 	if o != (reconcile.Overrides{}) && (over || now-state.began >= overrideEvery) {
-		f.logPreexisting(m, o)
-		f.logReplaced(m, o.Replaced)
+		reported := m.State.FirstRead.TakeReported()
+		f.logPreexisting(m, o, reported)
+		f.logReplaced(m, o.Replaced, reported)
 		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
@@ -144,7 +145,9 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 	}
 }
 
-func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
+// logPreexisting logs the changes to pre-existing elements, unless the report of the first read has
+// counted them all. reported is that report's count.
+func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides, reported int) {
 	changed := o.Preexisting.Overwritten + o.Preexisting.Deleted
 	if changed == 0 {
 		if o.Preexisting.Added > 0 {
@@ -154,7 +157,7 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 		}
 		return
 	}
-	if m.State.FirstRead.Applies() { // The report of the first read covers these elements.
+	if changed <= reported {
 		return
 	}
 	text := "entries of other members have overwritten or deleted elements that were in the map before the agent started; " +
@@ -168,8 +171,8 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides) {
 
 // logReplaced warns that the agent has changed the contents of a map that a loader has replaced.
 // Filling a map after a reboot causes no warning.
-func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override) {
-	unreported := o.Overwritten+o.Deleted > 0 && !m.State.FirstRead.Applies()
+func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override, reported int) {
+	unreported := o.Overwritten+o.Deleted > reported
 	restored := o.Added > 0 && !f.refills(m)
 	if (unreported || restored) && !f.wasStandby(m) {
 		f.host.Log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
