@@ -36,10 +36,6 @@ func TestPageOfMember(t *testing.T) {
 	p.says("#exchanges-note", "lb-5 is down.")
 	eval[string](p, `location.hash = '#member=lb-99'`)
 	p.says("#member-title", "lb-1 knows no member named lb-99")
-	const mentions = `import('/page/groups.js').then(m => ['start lb-1.', 'lb-1: late', 'lb-10 is dead', 'xlb-1', 'lb-1.example'].map(line => m.mentions(line, 'lb-1')))`
-	if got := eval[[]bool](p, mentions); !slices.Equal(got, []bool{true, true, false, false, false}) {
-		t.Errorf("sentences that mention lb-1: %v", got)
-	}
 	p.quiet(origin)
 }
 

@@ -92,6 +92,7 @@ func advises(p *tab, a *agentFake) {
 	p.t.Helper()
 	notices := finding.Notices(a.status)
 	advice := slices.DeleteFunc(finding.Advice(a.status, fake.Now()), func(line string) bool { return slices.Contains(notices, line) })
+	advice = finding.GroupAdvice(advice, a.status, overview.Judge(a.status, fake.Now(), nil).Findings)
 	for _, m := range a.status.Members {
 		for i := range advice {
 			if rest, is := strings.CutPrefix(advice[i], m.Node+" does not answer:"); is && m.State == "dead" {
@@ -99,7 +100,7 @@ func advises(p *tab, a *agentFake) {
 			}
 		}
 	}
-	got, want := p.text("#todo li"), finding.GroupAdvice(advice, a.status, overview.Judge(a.status, fake.Now(), nil).Findings)
+	got, want := p.text("#todo li"), advice
 	if !slices.Equal(got, want) {
 		p.t.Errorf("what to do:\n%s\nthe command says:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}

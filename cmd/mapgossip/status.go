@@ -193,7 +193,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 
 	advice := s.Advice
 	if !with.reasons {
-		advice = finding.GroupAdvice(without(advice, untimely(s.Maps)), s.Status, with.findings)
+		advice = finding.GroupAdvice(without(advice, onlyWide(s.Maps, with.findings)), s.Status, with.findings)
 	}
 	if len(advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))
@@ -213,8 +213,14 @@ func findingsOf(a api.Answer[api.Status]) []finding.Shown {
 	return whole.Findings
 }
 
-// untimely returns the notices about renewals in maps where no entry has expired yet.
-func untimely(maps []node.MapStatus) (lines []string) {
+// onlyWide returns the notices about writes that most programs never make: ambiguous writes, and
+// renewals in maps where no entry has expired yet.
+func onlyWide(maps []node.MapStatus, findings []finding.Shown) (lines []string) {
+	for _, f := range findings {
+		if f.Code == finding.CodeAmbiguousWrites {
+			lines = append(lines, f.Evidence)
+		}
+	}
 	for _, m := range maps {
 		if m.MissesRenewals && m.Counters.Expired == 0 {
 			lines = append(lines, finding.MissedRenewals(m.Name).String())

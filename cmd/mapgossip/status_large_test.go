@@ -14,6 +14,8 @@ func TestStatusGroupsLargeCluster(t *testing.T) {
 	s := fake.Large(150)
 	s.Members[147].InSync, s.Members[147].WhyNot = false, []string{"differs in ct4"}
 	s.Members[148].InSync, s.Members[148].WhyNot = false, []string{"differs in ct6"}
+	s.Members[147].Differ = []string{"ct4"}
+	s.Members[148].Differ = []string{"ct6"}
 	screen := invoke(t, nil, "status", "--wide=false", "--http", agentAt(t, newMux(fake.Node{State: s}))).stdout
 	t.Log(screen)
 	for _, want := range []string{
@@ -48,7 +50,7 @@ func TestStatusStaysComplete(t *testing.T) {
 	}
 	out := invoke(t, nil, "status", "-o", "json", "--http", agentAt(t, newMux(fake.Node{State: fake.Large(150)}))).stdout
 	var s api.Status
-	if err := json.Unmarshal([]byte(out), &s); err != nil || len(s.Members) != 150 || strings.Count(out, "does not answer") != 50 {
+	if err := json.Unmarshal([]byte(out), &s); err != nil || len(s.Members) != 150 || strings.Count(strings.Join(s.Advice, "\n"), "does not answer") != 50 {
 		t.Errorf("JSON has %d members, and the advice %q: %v", len(s.Members), s.Advice, err)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -110,10 +109,9 @@ func (f *keyringFile) isNew(board *finding.Board, content keys, err error) bool 
 	case err.Error() != f.fault:
 		f.fault = err.Error()
 	default:
-		cause, _, _ := strings.Cut(f.fault, "\n") // A file can have a fault in each line.
-		board.Set(finding.CodeKeyringUnusable.With(finding.Finding{
-			Evidence: "the keyring file is unusable: the keys in force stay, but the agent could not start again (" + cause + ")",
-			Remedy:   "restore the file, for example from another member"}))
+		unusable := finding.Finding{Evidence: "the keyring file is unusable, so the agent keeps its keys but could not start again",
+			Remedy: "restore " + f.path + ", for example from another member; the agent's log has the cause"}
+		board.Set(finding.CodeKeyringUnusable.With(unusable), "error", err)
 	}
 	return err == nil && content.equal(previous) && !content.equal(f.known)
 }

@@ -84,8 +84,8 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 		if got := board.List(); len(got) > 0 {
 			t.Errorf("the restored file has the findings %q", got.Lines())
 		}
-		if n := strings.Count(logged.String(), "is unusable"); n != 2 {
-			t.Errorf("%d warnings, want one for each unusable file:\n%s", n, &logged)
+		if n := strings.Count(logged.String(), "is unusable"); n != 1 {
+			t.Errorf("%d warnings, want one:\n%s", n, &logged)
 		}
 	})
 }

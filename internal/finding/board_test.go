@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/node/status"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // loggedBoard returns a Board, and a check of how many findings it has, and how many it has logged.

@@ -180,7 +180,7 @@ var codeTraits = map[Code]trait{
 	codeMissingField: quiet,
 	codeQuestion:     harmless | quiet,
 	codeUnsharedMap:  harmless,
-	codeUnusedMap:    harmless | quiet,
+	codeUnusedMap:    harmless,
 }
 
 func (c Code) is(t trait) bool { return codeTraits[c]&t != 0 }

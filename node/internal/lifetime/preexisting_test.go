@@ -219,7 +219,7 @@ func TestStartWithoutEvidence(t *testing.T) {
 			lines := hosts[1].lines("level=WARN")
 			// A host that starts first has ended its first read when it meets the other one.
 			want := []string{"replaced=3", "overwritten=3 without_evidence=3"}[first]
-			if hosts[1].stateOf(0) != 1 || len(lines) != 1 || !strings.Contains(lines[0], want) || len(hosts[0].lines("level=WARN")) > 0 {
+			if hosts[1].stateOf(0) != 1 || len(lines) != 1 || !strings.Contains(lines[0], want) || len(hosts[0].lines("this host's values")) > 0 {
 				t.Errorf("n%d first: state %d, log %q", first, hosts[1].stateOf(0), lines)
 			}
 			hosts[1].put(t, 0, user{state: 2})

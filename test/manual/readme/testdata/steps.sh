@@ -27,8 +27,7 @@ for host in "${hosts[@]}"; do
 done
 
 on lb-3 "mapgossip status --members 3 --wait 10m" | tee /run/answer
-# The guide announces one notice, which an agent gives about a second after its start.
-if sed '1,/^what to do/d' /run/answer | grep -v 'cannot see a program write the same value again'; then
+if grep -q '^what to do' /run/answer; then
 	echo "status has a complaint" >&2
 	exit 1
 fi
