@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -103,7 +104,12 @@ func (au *auditor) auditPrograms(ctx context.Context) {
 	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {
 		for b := range au.maps.withKernel() {
-			if fields := missing.OfMap(b.Name).Settings(); fields != "" {
+			var fields []schema.Field
+			for _, f := range missing.OfMap(b.Name) {
+				line, _ := schema.ParseFields(f.Setting) // The setting of a missing field is a field.
+				fields = append(fields, line...)
+			}
+			if len(fields) > 0 {
 				au.sampling.decide(&b.Map, fields)
 			}
 		}

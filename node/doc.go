@@ -58,7 +58,7 @@
 //   - Roles and handovers (takeover.go, handover*.go) are methods of the Node, and change the table's roles.
 //   - Followers (follow.go) serve Node.Follow, and make the capturer record the names of writers.
 //   - Ports (ports.go) connect package ports. A takeover waits for the ports of each binding.
-//   - The advisor's glue (sampling.go, undeclared_counters.go, audit.go, stale_pins.go)
+//   - The advisor's glue (sampling.go, audit.go, stale_pins.go)
 //     compares the table with the loaded programs.
 //   - Warnings about lists (lists.go) take the results of Node.Load.
 //

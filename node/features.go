@@ -13,7 +13,6 @@ import (
 func (n *Node) features() []feature.Feature {
 	host := n.featureHost()
 	n.sampling = newSampling(n.kernel, n.log, n.config)
-	n.undeclared = &undeclaredCounters{log: n.log, self: n.config.Node, newSampler: n.sampling.newSampler}
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	n.lists = &listWarnings{board: n.board, self: n.config.Node, modeOf: n.capture.Mode}
 	reads := &firstReads{host: host, maps: n.maps, shared: func(name string) bool {
@@ -43,7 +42,6 @@ func (n *Node) features() []feature.Feature {
 	all := []feature.Feature{
 		feature.Func(n.subscribeBoard),
 		n.sampling,
-		n.undeclared,
 		n.auditor,
 		&stalePins{loop: n.loop, log: n.log, board: n.board, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
 	}

@@ -81,14 +81,13 @@ type Node struct {
 	replicator *replicator
 
 	// The features that the API asks, see features.
-	on         *feature.Hooks
-	lifetime   *lifetime.Lifetime
-	sampling   *sampling
-	undeclared *undeclaredCounters
-	auditor    *auditor
-	lists      *listWarnings
-	followers  *followers
-	handover   *handover
+	on        *feature.Hooks
+	lifetime  *lifetime.Lifetime
+	sampling  *sampling
+	auditor   *auditor
+	lists     *listWarnings
+	followers *followers
+	handover  *handover
 
 	begun   atomic.Bool   // Run or Close was called
 	retired atomic.Bool   // Retire was called

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -9,18 +8,23 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// sampling is the feature that notices host-specific fields, such as uptimes, that the
-// configuration does not declare. It passes the first chunk of each of a map's first scans to
-// package advisor, and warns once.
+// sampling is the feature that notices what the configuration does not declare: host-specific
+// fields, such as uptimes, and the counters and rate limits that a map is for. It passes the first
+// chunk of each of a map's first scans, and this host's changes, to the map's advisor.Monitor. It
+// warns once of each result.
 type sampling struct {
 	kernel   mapwatch.Kernel
 	log      *slog.Logger
+	self     string
 	newView  func() *host.View
 	monitors map[*feature.Map]*monitor
 }
@@ -32,7 +36,7 @@ type monitor struct {
 }
 
 func newSampling(kernel mapwatch.Kernel, log *slog.Logger, config Config) *sampling {
-	return &sampling{kernel, log, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*monitor)}
+	return &sampling{kernel, log, config.Node, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*monitor)}
 }
 
 func (s *sampling) Subscribe(on *feature.Hooks) {
@@ -41,12 +45,44 @@ func (s *sampling) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(b *feature.Map) { delete(s.monitors, b) })
 	on.NeedsFullScan.Add(s.needsFullScan)
 	on.Scanning.Add(s.scanning)
+	on.Rebound.Add(func(b *feature.Map) { s.monitor(b).ForgetPurpose() })
+	on.Executed.Add(s.follow)
+	on.Maintain.Add(s.judge)
+}
+
+// follow shows the advisor which entries have changed.
+func (s *sampling) follow(b *feature.Map, r reconcile.Ready) {
+	if len(r.Save) > 0 && !b.HasBuiltInProfile() && b.Shape.ValueBytes <= sample.MostJudged {
+		s.monitor(b).Follow(b.State.Store, r.Save, s.self)
+	}
+}
+
+// judge lets the advisor sample the changes of this tick, and warns of new advice.
+func (s *sampling) judge(_ context.Context, b *feature.Map, _ int64) {
+	if b.Kernel == nil {
+		return
+	}
+	advice, isNew := s.monitor(b).Tick(b.MapConfig, b.Shape, func() *advisor.Sampler { return s.newSampler(b) })
+	if isNew {
+		s.log.Warn(advice.String(), "map", b.Name)
+	}
+}
+
+// revise returns the findings of an audit together with the advice for the purposes of the maps.
+func (s *sampling) revise(list finding.List, maps []*feature.Map) finding.List {
+	for _, b := range maps {
+		list = s.monitor(b).Revise(list, b.MapConfig, b.Shape)
+	}
+	return list
 }
 
 // monitor returns the advisor's state for b. A scan can outlive its map, and then gets a temporary
 // state.
 func (s *sampling) monitor(b *feature.Map) *monitor {
-	return cmp.Or(s.monitors[b], &monitor{})
+	if m := s.monitors[b]; m != nil {
+		return m
+	}
+	return &monitor{}
 }
 
 // pending reports whether the advisor has yet to decide which fields b needs.
@@ -95,7 +131,7 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 		},
 		Done: func() {
 			if s.pending(b) && s.monitor(b).Return(sampler) {
-				s.warn(b, s.missing(b))
+				s.warn(b)
 			}
 		},
 	}
@@ -103,12 +139,12 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 
 // decide records the undeclared fields that an analysis of the programs has found, and warns of
 // them. It does nothing if sampling the elements has already given a result.
-func (s *sampling) decide(b *feature.Map, missing string) {
+func (s *sampling) decide(b *feature.Map, missing []schema.Field) {
 	if s.pending(b) && s.monitor(b).Decide(missing) {
-		s.warn(b, missing)
+		s.warn(b)
 	}
 }
 
-func (s *sampling) warn(b *feature.Map, missing string) {
-	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", missing, "todo", "mapgossip suggest "+b.Target)
+func (s *sampling) warn(b *feature.Map) {
+	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", s.missing(b), "todo", "mapgossip suggest "+b.Target)
 }

@@ -84,7 +84,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.HostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, OtherID: b.staleBy, Type: shape.Type,
-		Fields: b.fields, NeedsFields: n.undeclared.without(&b.Map, n.sampling.missing(&b.Map)), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
+		Fields: b.fields, NeedsFields: n.sampling.monitor(&b.Map).MissingBeside(), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
 		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.Translation().TimerIdle().Seconds(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
@@ -262,7 +262,7 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
 	if err := n.loop.Call(ctx, func() {
-		facts.Audited = n.undeclared.addFindings(n.auditor.findings(), n.maps.views)
+		facts.Audited = n.sampling.revise(n.auditor.findings(), n.maps.views)
 		s.Unshared = append([]string{}, facts.Audited.Lines()...)
 		s.Capture, s.CaptureReason = n.capture.describe()
 		s.HandoverTo, s.HandoverFrom = n.maps.roles.To, n.maps.roles.From

@@ -234,9 +234,7 @@ func mapSection(p advisor.Proposal) string {
 	}
 	text := wrapped("  ", fmt.Sprintf("%s %s (%s).", p.Name, verdict, p.Why))
 	for _, q := range p.Questions {
-		// Counters and tokens do mean the same on all hosts, and yet the kind same loses their changes.
-		counts := strings.Contains(q, "count up") || sample.IsAboutBucket(q)
-		if name := strings.TrimSpace(bytesName.FindString(q)); name != "" && !counts && !strings.Contains(q, ": same") {
+		if name := strings.TrimSpace(bytesName.FindString(q)); name != "" && !strings.Contains(q, ": same") {
 			q += fmt.Sprintf(". If these bytes mean the same on all hosts, add the field '%s: same'", name)
 		}
 		text += comment("  ", "Question: "+q)

@@ -246,7 +246,7 @@ func (k namedMaps) Describe(target string) (mapwatch.Description, error) {
 // offers the kind same, which would lose their changes.
 func TestSectionOfCounters(t *testing.T) {
 	p := advisor.Proposal{Shared: true, Because: map[string]string{"fields": "value.bytes seems to be a counter"},
-		Questions: []string{"value.hits seems to be a counter: write 'value.hits: count up'", "value.level goes up and down. Hosts cannot share a token bucket"}}
+		Questions: []string{"in this map, value.hits seems to be a counter: write 'value.hits: count up'", "in this map, value.level goes up and down. Hosts cannot share a token bucket"}}
 	p.Name, p.Target, p.Advice.Fields = "m", "/sys/fs/bpf/m", []sample.Advised{{Field: schema.Field{Name: "value.bytes", Kind: schema.Local}, Sure: true}}
 	if text := mapSection(p); strings.Contains(text, "same") || !strings.Contains(text, "# value.bytes seems to be a counter.\n    fields:\n") {
 		t.Errorf("the section is\n%s", text)

@@ -56,9 +56,14 @@ func classify(o *observation) *candidate {
 }
 
 func (c *candidate) classifyBySamples() {
-	c.Advice = c.samples.Advise()
+	c.judgement = sample.Judge(c.samples, subjectOf(c.Name, c.shape, c.codeRead, nil))
+	c.Advice = c.judgement.Advice
+	if c.judgement.Purpose == sample.Quota && c.judgement.Sure {
+		c.proposeQuota()
+	}
 	life := c.samples.Life(c.Advice)
-	if c.Why, c.Shared = c.purpose(life); c.chosen {
+	c.Why, c.Shared = c.whyShared(life)
+	if c.chosen {
 		c.Shared, c.Questions = true, nil // The questions so far ask whether to share the map, which the user has decided.
 	}
 	if c.Shared {
@@ -76,9 +81,9 @@ func (c *candidate) share(life sample.Life) {
 	c.withholdHarmful(life)
 }
 
-// purpose describes what a map is for, and reports whether it holds state that hosts should share.
-// It adds a question for the user if the evidence is weak.
-func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
+// whyShared reports whether a map holds state that hosts should share, and why. It adds a question
+// for the user if the evidence is weak.
+func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 	elements, changes := c.samples.Len()
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
@@ -88,6 +93,14 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		return "its keys contain timestamps of this host", false
 	case member != "":
 		return "its keys are valid on this host only: " + member, false
+	case c.judgement.Purpose == sample.TimedBans:
+		return "timed bans: each element has its end", true
+	case c.judgement.Purpose == sample.Quota && c.judgement.Sure:
+		return "a quota: programs decide by a counter of each client", true
+	case c.judgement.Purpose == sample.TokenBuckets && c.judgement.Sure:
+		return "token buckets: each host keeps its own tokens", true
+	case c.judgement.Purpose == sample.List && life.Counts:
+		return "a list of bans: programs only count hits in it", true
 	case elements == 0 && !times && !written && c.shape.IsArray() && c.shape.MaxEntries > longArray:
 		c.ask("only the first %d elements of this array were read, and they were empty: share the map if your program keeps state in later elements", sample.MostWatched)
 		return fmt.Sprintf("its first %d elements were empty", sample.MostWatched), false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -79,8 +80,8 @@ func TestMonitorDecidesOnce(t *testing.T) {
 	if m.Return(s) || !m.Pending() || m.Lend() != s || m.Lend() != nil {
 		t.Fatalf("before the last scan: %+v", m)
 	}
-	const missing = "value[0:8]: time"
-	if !m.Decide(missing) || m.Decide("other") || m.Return(s) || m.Pending() || m.Lend() != nil || m.Missing() != missing {
+	missing := []schema.Field{{Name: "value[0:8]", Kind: schema.Time}}
+	if !m.Decide(missing) || m.Decide([]schema.Field{{Name: "key", Kind: schema.Interface}}) || m.Return(s) || m.Pending() || m.Lend() != nil || m.Missing() != "value[0:8]: time" {
 		t.Errorf("after the decision: %+v", m)
 	}
 	m = Monitor{}

@@ -4,7 +4,8 @@
 // [Suggest] works in three steps:
 //
 //  1. A watcher samples the maps within a budget of CPU time (suggest.go, watcher.go).
-//  2. Each map is classified on its own as state, settings or statistics (classify.go).
+//  2. Each map is judged on its own: what it is for (sample.Judge), and whether hosts should share
+//     it (classify.go). purpose.go has the advice that follows from the purpose.
 //  3. The maps are compared with each other, which yields the options keeps and free, and the order
 //     of the maps (propose.go).
 //
@@ -14,8 +15,10 @@
 // The agent accepts every proposed configuration. Whatever the advisor cannot decide becomes a question
 // for the user, which names the observation that would answer it. [Findings] lists the questions.
 //
-// In a running agent, a [Monitor] samples the first scans of each map (monitor.go). Packages audit
-// and rehearsal use its [Sampler] to compare the configuration with the programs.
+// In a running agent, a [Monitor] samples the first scans of each map (monitor.go), and this host's
+// later changes (changes.go). Packages audit and rehearsal use its [Sampler] to compare the
+// configuration with the programs. All of them get a map's purpose from sample.Judge, and their
+// advice from [PurposeFinding].
 //
 // HAZARD: a proposal reflects only the traffic that passed while the maps were sampled. A map that
 // stayed empty gets its options from the programs' code or from a similar map (twin.go), so those

@@ -116,7 +116,7 @@ func askUnkept(all []*candidate) {
 	}
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
-		if c.Shared && !c.used && option.HasPlainKeys(c.shape) && !kept && c.samples.Life(c.Advice).Born >= sample.FewElements {
+		if c.Shared && !c.used && !c.acceptsAllDeletes() && option.HasPlainKeys(c.shape) && !kept && c.samples.Life(c.Advice).Born >= sample.FewElements {
 			c.ask("no element that packets use was seen to refer to this map. If its elements belong to connections, they do not move or expire with the connections: add a line of keeps to the map of the connections (docs/maps.md)")
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -33,6 +32,11 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		}
 		return
 	}
+	if c.acceptsAllDeletes() {
+		// The map gets no refresh either. With that option, a host that still counts a banned
+		// client's packets would write the ban again.
+		return
+	}
 	timer := sample.HasTimer(c.samples.Value.Layout)
 	c.used = changing || timer
 	timeout, known := life.IdleTimeout()
@@ -41,7 +45,6 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	case c.endsIdle(life, timesOut):
 		c.IdleTimeout = timeout
 		c.explainTimeout(known)
-	case c.isWrittenByPeople(): // Operators must be able to delete a rule on any host.
 	case changing || life.Born > 0 && life.Gone > 0:
 		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
 		c.explain("idle-timeout", "only if your program deletes idle elements: write its timeout. The elements of a dead host then expire")
@@ -75,11 +78,13 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
 	switch {
+	case c.judgement.Ban != "", c.judgement.Purpose == sample.TokenBuckets && c.judgement.Sure:
+		return false
 	case known:
 		return byPackets || life.Gone > 0
 	case c.timerDeletes():
 		return true
-	case !c.used || !byPackets || hintsAtBans(c.Name):
+	case !c.used || !byPackets || sample.HintsAtBans(c.Name):
 		return false
 	}
 	// A plain packet counter (a field of the kind local) does not show that idle elements are
@@ -87,23 +92,28 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
 }
 
-// isWrittenByPeople reports whether the map looks like a list of rules that never expire: the code
-// shows that programs only read it, its name or type suggests rules, and its values cannot hide an
-// unrecognized timestamp.
-func (c *candidate) isWrittenByPeople() bool {
-	return c.codeRead && !c.programsInsert() && !c.samples.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.samples.Value.Layout) &&
-		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
+// acceptsAllDeletes reports whether the purpose of a map lets an operator delete on any host. Every
+// host has what a cleanup could decide by, so no host takes a used element for an idle one.
+func (c *candidate) acceptsAllDeletes() bool {
+	switch c.judgement.Purpose {
+	case sample.List, sample.TimedBans:
+		return true
+	case sample.Quota, sample.Windows:
+		return c.Advice.HasKind(schema.Count)
+	}
+	return false
 }
 
-// askLists adds a question for each map that may be either a list that operators edit, such as
-// bans, or a table of logins. The proposal stays at "deletes: newest", under which only the host
-// that last wrote or used an element may delete it. That protects logins from another host's
-// cleanup, but also undoes an operator's delete of a ban on another host.
-func askLists(all []*candidate) {
+const undoesDeletes = "agent undoes a delete on a host that did not write or use the element last, but 'mapgossip delete' works on any host"
+
+// askDeletes adds a question for each map with "deletes: newest". That option protects sessions from
+// another host's cleanup, but also undoes an operator's delete of a ban. The question about a map
+// of parents stands for its dependents.
+func askDeletes(all []*candidate) {
 	for _, c := range all {
-		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&
-			!slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {
-			c.ask("it may be a list that people edit, or a table of logins. The agent undoes a delete on a host that did not write the element, but 'mapgossip delete' works on any host. If nothing deletes elements by age, write 'deletes: all'")
+		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o != c && o.keeps(c) && !c.keeps(o) })
+		if c.Shared && c.Deletes == option.DeletesNewest && !kept {
+			c.ask("the %s. If people delete with other tools, as to lift a ban, and no cleanup deletes idle elements, write 'deletes: all'", undoesDeletes)
 		}
 	}
 }
@@ -115,12 +125,14 @@ func (c *candidate) looksLikeBans() bool {
 }
 
 func (c *candidate) explainTimeout(known bool) {
+	const notForBans = "Remove idle-timeout if the map holds bans, which must outlive their host. With that option, the " + undoesDeletes
 	if known {
 		c.explain("idle-timeout", "the longest time after which the bpf_timer in an element deletes that element")
+		c.ask("its elements look like connections. %s", notForBans)
 		return
 	}
 	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")
-	c.ask("idle-timeout is a guess: write your program's longest timeout, also in any line of timer. If the value is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long")
+	c.ask("idle-timeout is a guess: write your program's longest timeout, also in any line of timer. If the value is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long. %s", notForBans)
 }
 
 // proposeRefresh sets the option refresh for a map in which packets change fields, unless
@@ -181,11 +193,6 @@ func shareTimeouts(all []*candidate) {
 			}
 		}
 	}
-}
-
-// hintsAtBans reports whether a word in a name suggests a list of clients to block or to allow.
-func hintsAtBans(name string) bool {
-	return sample.HasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
 }
 
 // withdrawTimer removes the option timer from a map that other maps refer to. The timer would

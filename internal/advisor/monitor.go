@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
@@ -48,7 +49,7 @@ type Sampler struct {
 	view    *host.View
 	fields  []schema.Field // fields are the configured fields.
 	scans   int            // scans counts the scans that found enough elements.
-	missing string         // missing lists the fields that these scans suggest and the configuration lacks.
+	missing []schema.Field // missing are the fields that these scans suggest and the configuration lacks.
 }
 
 // NewSampler returns a Sampler without samples. The Sampler owns view.
@@ -82,16 +83,6 @@ func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []st
 	return s.samples.Compare(s.fields)
 }
 
-// SurelyMissing returns the fields that Compare is sure the configuration lacks, in the format of
-// FieldsText.
-func (s *Sampler) SurelyMissing(uses []code.Use) string {
-	missing, _ := s.Compare(uses)
-	return FieldsText(slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure }))
-}
-
-// FieldsText returns fields in one line, such as "value.last_seen: time, key.ifindex: interface".
-func FieldsText(fields []sample.Advised) string { return fieldsText(fields, ", ") }
-
 const (
 	sampledElements = 64 // sampledElements is how many elements are sampled from each scan.
 	// SampledScans is the number of scans that an agent samples before it concludes that a map
@@ -109,33 +100,87 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	// Ending the read lets the next scan recognize new elements, and test whether their numbers are
 	// timestamps of the insert.
 	s.samples.EndRead(c.Len <= sampledElements)
-	s.scans, s.missing = s.scans+1, ""
+	s.scans++
+	var missing []sample.Advised
 	if len(s.fields) == 0 {
-		s.missing = FieldsText(s.samples.Advise().Fields)
+		missing = s.samples.Advise().Fields
 	}
-	if s.scans == SampledScans && s.missing == "" {
+	if s.scans == SampledScans && len(missing) == 0 {
 		uses, err := kernel.Uses(ctx, []uint32{s.ID})
 		if err != nil { // Reading programs needs privileges that most agents lack.
 			uses = nil
 		}
-		s.missing = s.SurelyMissing(uses)
+		missing, _ = s.Compare(uses)
+		missing = slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure })
+	}
+	s.missing = nil
+	for _, f := range missing {
+		s.missing = append(s.missing, f.Field)
 	}
 }
 
-// Monitor decides once whether a replicated map needs more fields, from its first scans or from its
-// programs. The zero Monitor is pending. It belongs to the event loop, and lends its Sampler to one
-// scan at a time.
+// Monitor holds what a running agent has concluded about one map. It decides once whether the map
+// needs more fields, from its first scans or from its programs, and it judges the map's purpose from
+// this host's changes (changes.go). The zero Monitor is pending. It belongs to the event loop, and
+// lends its Sampler to one scan at a time.
 type Monitor struct {
 	idle    *Sampler // idle is nil before the first scan, during a scan, and after the decision.
 	decided bool
-	missing string
+	missing []schema.Field
+
+	changes   changes
+	judgement sample.Judgement // judgement is the zero value until it has advice.
+	types     *sample.Watched  // types locates the names in the judgement. It has no samples.
 }
 
 // Pending reports whether the decision is still open.
 func (m *Monitor) Pending() bool { return !m.decided }
 
-// Missing returns the fields that the map seems to lack, in the format of FieldsText.
-func (m *Monitor) Missing() string { return m.missing }
+// Missing returns the fields that the map seems to lack in one line, such as
+// "value.last_seen: time, key.ifindex: interface".
+func (m *Monitor) Missing() string { return m.missingText(func(schema.Field) bool { return false }) }
+
+// MissingBeside is Missing without the fields for which Revise gives other advice.
+func (m *Monitor) MissingBeside() string { return m.missingText(m.overrules) }
+
+func (m *Monitor) missingText(skip func(schema.Field) bool) string {
+	var fields []sample.Advised
+	for _, f := range m.missing {
+		if !skip(f) {
+			fields = append(fields, sample.Advised{Field: f})
+		}
+	}
+	return fieldsText(fields, ", ")
+}
+
+// overrules reports whether the judgement has its own advice for the bytes of a field.
+func (m *Monitor) overrules(f schema.Field) bool {
+	j := m.judgement
+	names := slices.Concat(j.Counters, j.Limit.Numbers)
+	if j.Limit.Sure {
+		names = append(names, j.Limit.Times...)
+	}
+	return slices.ContainsFunc(names, func(name string) bool { return sample.Overlap(m.types, schema.Field{Name: name, Kind: schema.Same}, f) })
+}
+
+// Revise returns the findings of an audit with the advice that follows from the map's purpose. It
+// drops the findings about this map that the advice overrules. An audit that has read the programs
+// knows more than the changes show, so its question stands.
+func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.Shape) finding.List {
+	advice, has := PurposeFinding(m.judgement, c, shape)
+	if !has {
+		return list
+	}
+	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
+		fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
+		isOverruled := f.Kind == finding.MissingField && slices.ContainsFunc(fields, m.overrules)
+		return f.Map == c.Name && (isOverruled || (f.Kind == finding.Question && m.judgement.Limit.Sure))
+	})
+	if len(list.OfMap(c.Name).OfKind(finding.Question)) > 0 {
+		return list
+	}
+	return append(list, advice)
+}
 
 // Lend returns the Sampler of the earlier scans, or nil if the scan needs a new one.
 func (m *Monitor) Lend() *Sampler {
@@ -147,7 +192,7 @@ func (m *Monitor) Lend() *Sampler {
 // Return takes the Sampler back after a complete scan. It reports whether this call has found that
 // fields are missing.
 func (m *Monitor) Return(s *Sampler) (found bool) {
-	if s.missing != "" || s.scans == SampledScans {
+	if len(s.missing) > 0 || s.scans == SampledScans {
 		return m.Decide(s.missing)
 	}
 	if !m.decided {
@@ -156,12 +201,12 @@ func (m *Monitor) Return(s *Sampler) (found bool) {
 	return false
 }
 
-// Decide ends the sampling with the given result, and reports whether fields are missing. After the
-// first decision it does nothing and returns false.
-func (m *Monitor) Decide(missing string) (found bool) {
+// Decide ends the sampling of scans with the given result, and reports whether fields are missing.
+// After the first decision it does nothing and returns false.
+func (m *Monitor) Decide(missing []schema.Field) (found bool) {
 	if m.decided {
 		return false
 	}
-	*m = Monitor{decided: true, missing: missing}
-	return missing != ""
+	m.idle, m.decided, m.missing = nil, true, missing
+	return len(missing) > 0
 }

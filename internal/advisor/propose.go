@@ -72,11 +72,12 @@ func fieldsText(fields []sample.Advised, separator string) string {
 type candidate struct {
 	Proposal
 	*observation
-	used       bool     // used is true if packets are known to change the elements or to start their timers.
-	links      []link   // links are the lines of the option keeps.
-	allocates  bool     // allocates is true if the option free of another map names this map.
-	numbered   bool     // numbered is true if fields of the kind number select rows of this map.
-	allocators []string // allocators are the lines of the option free.
+	judgement  sample.Judgement // judgement says what the map is for.
+	used       bool             // used is true if packets are known to change the elements or to start their timers.
+	links      []link           // links are the lines of the option keeps.
+	allocates  bool             // allocates is true if the option free of another map names this map.
+	numbered   bool             // numbered is true if fields of the kind number select rows of this map.
+	allocators []string         // allocators are the lines of the option free.
 }
 
 // propose decides which maps of a program to share, and how. It does no I/O except through
@@ -101,9 +102,9 @@ func propose(observed []observation) []Proposal {
 	proposeNumbers(all)
 	askUnshared(all)
 	askSuspects(all)
-	askCounters(all)
+	askPurposes(all)
 	askUnkept(all)
-	askLists(all)
+	askDeletes(all)
 	var proposals []Proposal
 	for _, c := range inOrder(all) {
 		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) {
@@ -227,7 +228,7 @@ func askSuspects(all []*candidate) {
 		var causes []string
 		lines := make(map[string][]string)
 		for _, f := range suspects {
-			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") && !sample.IsAboutBucket(q) })
+			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") })
 			if lines[f.Reason] == nil {
 				causes = append(causes, f.Reason)
 			}

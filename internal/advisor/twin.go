@@ -76,7 +76,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	// A map with the same value struct can have another timeout, so c keeps the options that were
 	// derived from the code.
 	keepsOptions := c.Shared && !byVersion && len(c.Advice.Fields) > 0 && !busy.Advice.HasKind(schema.Count)
-	c.Advice = sample.Advice{Fields: fields}
+	c.Advice, c.judgement = sample.Advice{Fields: fields}, busy.judgement
 	defer c.takeFields()
 	if keepsOptions {
 		return
@@ -84,7 +84,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
 	c.used, c.Unconfirmed = busy.used, false
 	c.Shared, c.Why = true, "state, as in "+busy.Name
-	c.Questions = slices.DeleteFunc(slices.Clone(busy.Questions), func(q string) bool { return !sample.IsAboutBucket(q) })
+	c.Questions = nil
 	if len(lost) > 0 {
 		c.ask("it has no member like %s of %s: run this again with such traffic", strings.Join(lost, ", "), busy.Name)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -353,19 +354,20 @@ func TestOwnMapOfTheOtherHost(t *testing.T) {
 	}
 }
 
-// TestGuessedInterface covers an agent that may not read programs, and so suspects an interface
-// that the code would refute. Its remedy must be a rehearsal with more privileges.
+// TestGuessedInterface covers an agent that may not read programs. A small number is no reason for a
+// finding, unless its name suggests an interface. The remedy is then a rehearsal with more privileges.
 func TestGuessedInterface(t *testing.T) {
-	for err, want := range map[error]int{nil: 0, mapwatch.ErrPermission: 1} {
+	number := layout.Layout{Kind: layout.Int, Bytes: 4}
+	for member, want := range map[string]int{"tenant": 0, "ifindex": 1} {
 		a := newAgent("")
-		a.usesErr = err
-		a.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads})
+		a.usesErr = mapwatch.ErrPermission
+		a.flows.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 8}, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: member, Layout: number}}})
 		if err := a.flows.Write(words(0, 0), words(7, 0), 0); err != nil {
 			t.Fatal(err)
 		}
 		r, _ := Run(t.Context(), a.onHost(7))
 		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, Setup{}.rerun()) {
-			t.Errorf("%v: %q", err, list.Lines())
+			t.Errorf("%s: %q", member, list.Lines())
 		}
 	}
 }

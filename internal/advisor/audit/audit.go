@@ -202,7 +202,10 @@ type Result struct {
 	Findings finding.List
 	ReadCode bool // ReadCode is true if the code of the programs was read.
 
-	setup      Setup
+	setup Setup
+	// guesses are the missing fields that are too unlikely to show. Another member that may read the
+	// programs weighs them in its rehearsal.
+	guesses    finding.List
 	others     []unshared // others are the unreplicated maps that are local or may be equal on another host.
 	ofDaemons  []string   // ofDaemons names the replicated maps that no program uses, but that a daemon may use.
 	hidesInner bool       // hidesInner is true if programs may use the maps of ofDaemons through an unreadable outer map.
@@ -249,7 +252,9 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 			m.sampler.Read(ctx, open)
 			open.Close()
 		}
-		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil, s.rerun())...)
+		found, guesses := m.compare(uses, s.Configs.IsKept(m.Name), err == nil, s.rerun())
+		r.Findings = append(r.Findings, found...)
+		r.guesses = append(r.guesses, guesses...)
 		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.HasLocalFields() && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.MissingField, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: "map " + m.Name + " has the global variables of a program, and one host's writes replace them on all hosts",
@@ -287,16 +292,35 @@ func (s Setup) rerun() string {
 // compare returns the findings from comparing the options of a map with what programs do with its
 // elements. The parameter "kept" is true if the elements are dependents, to which the option keeps
 // of some map links. rerun is the advice to repeat the audit with more privileges.
-func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list finding.List) {
+func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list, guesses finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
 	}
 	missing, wrong := m.sampler.Compare(uses)
+	// The purpose needs the programs' code, because an audit reads the map only once. A built-in
+	// profile was written from the source.
+	var purpose sample.Judgement
+	if readCode && !m.HasBuiltInProfile() {
+		purpose = m.sampler.Judge(m.Name, m.shape, true)
+	}
 	for _, f := range missing {
-		found := m.missingField(f, sample.Answers(f))
+		answers := sample.Answers(f)
+		ofLimit := purpose.Purpose != sample.Connections && purpose.Limit.Covers(m.sampler.Samples(), f.Name)
+		if ofLimit && purpose.Purpose == sample.TokenBuckets && purpose.Sure {
+			f.Field = schema.Field{Name: f.Name, Kind: schema.Local, Confirmed: true}
+			answers = sample.Answers(f)[:1]
+		}
+		found := m.missingField(f, answers)
+		if ofLimit && !purpose.Sure {
+			found.Remedy = "unless it belongs to a rate limit, " + found.Remedy
+		}
+		if !readCode && sample.OnlySmall(f) {
+			guesses = append(guesses, found)
+			continue
+		}
 		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface {
-			// Without the programs' code, this finding is only a guess, because any small number
-			// looks like an interface index.
+			// Without the programs' code, this finding is only a guess, because the name or the
+			// values may be those of another machine's interfaces.
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
 				rerun, f.Name, schema.Same, found.Setting)
 		}
@@ -317,10 +341,10 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	// The remaining checks need the programs' code. A built-in profile skips them, because it was
 	// written from the source.
 	if m.HasBuiltInProfile() || !readCode {
-		return list
+		return list, guesses
 	}
-	if names := m.sampler.Counters(); len(names) > 0 {
-		list = append(list, advisor.UndeclaredCounters(m.MapConfig, m.shape, names))
+	if advice, has := advisor.PurposeFinding(purpose, m.MapConfig, m.shape); has {
+		list = append(list, advice)
 	}
 	// The option timer makes the agent delete an element when its bpf_timer fires. That is right
 	// only if the program's own timer deletes the element too, and no parent element links to it.
@@ -339,5 +363,5 @@ func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list f
 	for _, field := range wrong {
 		add(finding.WrongField, finding.Harmful, fmt.Sprintf("programs use %s as a duration, which is no time", field), "remove that field", "")
 	}
-	return list
+	return list, guesses
 }

@@ -65,7 +65,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
 		}
 	}
-	for _, f := range r.Findings.OfKind(finding.MissingField) {
+	for _, f := range append(r.Findings.OfKind(finding.MissingField), r.guesses...) {
 		answer.Suspects = append(answer.Suspects, Suspect{f.Map, strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), f.Answers})
 	}
 	return answer, ctx.Err()

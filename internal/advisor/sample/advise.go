@@ -36,7 +36,7 @@ type Advised struct {
 	// instead is the second answer that the user is offered for these bytes, such as "local confirmed".
 	// If it is empty, the second answer is "same", which declares the bytes equal on all hosts.
 	instead string
-	window  bool // window is true if the number may be the start of a rate-limit window instead of a plain time.
+	small   bool // See OnlySmall.
 
 	// The following fields tell Weigh how to test suspect bytes, which may be host-specific,
 	// against their sampled values.
@@ -55,7 +55,24 @@ const FewElements = 3
 // Advise infers the kind of every number in the key and the value. Numbers that are the same on all
 // hosts get no advice. A wrong time or interface field does harm, so several elements must support
 // a field and none may contradict it.
-func (w *Watched) Advise() (a Advice) {
+func (w *Watched) Advise() Advice {
+	a := w.adviseNumbers()
+	if w.host == nil {
+		return a
+	}
+	limit := w.findLimit(w.timesOf(a), w.covered(a.Fields), w.declared(nil))
+	// Only Judge knows enough about the map to make the timestamps of a token bucket local.
+	limit.Sure = limit.Sure && limit.Purpose == Windows
+	limit.revise(w, &a)
+	if limit.Purpose != Connections && !limit.Sure {
+		evidence, remedy := limit.Explain()
+		a.Doubts = append(a.Doubts, evidence+": "+remedy)
+	}
+	return a
+}
+
+// adviseNumbers is Advise for each number on its own.
+func (w *Watched) adviseNumbers() (a Advice) {
 	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {
 		return a
 	}
@@ -117,7 +134,6 @@ func (w *Watched) Advise() (a Advice) {
 			}
 		}
 	}
-	w.inferWindows(&a)
 	// Numbers that were always 0 get a question only if the programs' code is unknown. Otherwise
 	// Suspects judges them by the code.
 	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 {

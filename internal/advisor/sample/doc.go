@@ -4,7 +4,8 @@
 // A [Watched] has the samples of one map: for each key, each value that a read found, and the time
 // interval in which the value was written. The package is pure: the caller reads the map and the clock.
 //
-//   - Which fields a map needs: [Watched.Advise]. Start reading there.
+//   - What a map is for: [Judge]. Start reading there.
+//   - Which fields a map needs: [Watched.Advise].
 //   - Whether sampled values refute what the code suggests: [Examine], [Weigh].
 //   - Which numbers are counters of packets or bytes: [Counters].
 //   - How elements are used and when they expire: [Watched.Life].

@@ -11,89 +11,192 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// inferWindows finds the counters of fixed-window rate limits. Such a counter grows while a
-// timestamp in the same value stays constant, and is reset when the timestamp changes. In the
-// advice, the timestamp's Time field is replaced by a Count field that names the timestamp as the
-// start of its window (Since). A number that may be the tokens of a token bucket gets a question
-// instead.
-func (w *Watched) inferWindows(a *Advice) {
-	all := words("value", w.Value)
-	typed := w.Value.Layout.Known()
-	counters := slices.DeleteFunc(slices.Clone(all), func(of word) bool {
-		return of.number.Kind != layout.Int || of.shared || of.bytes < 4 || of.at%of.bytes != 0 || of.bytes == 8 && !typed
-	})
-	var times []word
-	for _, of := range all {
-		for _, f := range a.Fields {
-			if f.Name != of.name {
-				continue
-			}
-			counters = slices.DeleteFunc(counters, func(c word) bool { return schema.Overlap(c.at, c.bytes, of.at, of.bytes) })
-			if f.Kind == schema.Time && f.When == nil {
-				times = append(times, of)
-			}
-		}
-	}
-	if elements, changes := w.Len(); (changes == 0 || elements < FewElements) && len(times) > 0 {
-		for _, of := range counters {
-			if w.isReset(of) {
-				a.questionWindow(of, times)
-				return
-			}
-		}
-	}
-	for _, start := range times {
-		var found []Advised
-		for _, of := range counters {
-			enough := significant
-			if w.isReset(of) {
-				enough = FewElements
-			}
-			if same, next := w.movesBeside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < enough {
-				continue
-			}
-			f := Advised{Field: schema.Field{Name: of.name, Kind: schema.Count, Since: strings.TrimPrefix(start.name, "value.")},
-				Reason: fmt.Sprintf("it is reset with each new %s, like the counter of a rate limit's window", start.name)}
-			if typed {
-				f.Bytes = byteRange("value", of.at, of.bytes)
-			}
-			found = append(found, f)
-			a.Doubts = slices.DeleteFunc(a.Doubts, func(question string) bool { return strings.HasPrefix(question, of.name+" ") })
-		}
-		// All counters of a map must name the same start of their window, so the first timestamp
-		// that fits is taken.
-		if len(found) > 0 {
-			at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
-			a.Fields = slices.Replace(a.Fields, at, at+1, found...)
-			return
-		}
-	}
-	// The tokens of a client below its limit are the same in each sample, so the code comes first.
-	for _, of := range all {
-		if of.number.Kind == layout.Int && !slices.ContainsFunc(times, func(t word) bool { return t.name == of.name }) && w.mayBeTokens(of, times) {
-			a.questionBucket(of, "may be the tokens of a rate limit", times)
-			return
-		}
-	}
-	if len(times) == 0 {
-		return
-	}
-	for _, of := range counters {
-		if _, next := w.movesBeside(of, times[0]); min(next.grew, next.fell) >= significant {
-			a.questionBucket(of, "goes up and down", times)
-		}
-	}
+// Limit is a rate limit that a value may hold.
+type Limit struct {
+	Purpose Purpose // Purpose is Windows or TokenBuckets. It is Connections if there is no limit.
+	Sure    bool
+	Numbers []string // Numbers names the counters of the window, or the tokens.
+	Times   []string // Times names the start of the window, or the times of the refills.
+
+	swings bool // swings is true if the only evidence is that the numbers go up and down.
 }
 
-// mayBeTokens reports whether the name of a number or the programs' code suggests a token bucket.
+// findLimit finds the counters of a fixed window, or else the tokens of a token bucket. A window's
+// counter grows while one of the times stays constant, and is reset when that time changes. taken
+// marks the bytes of the value that are known to be something else, and declared those that the user
+// has given a field.
+func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
+	isTime := func(of word) bool {
+		return slices.ContainsFunc(times, func(t word) bool { return schema.Overlap(t.at, t.bytes, of.at, of.bytes) })
+	}
+	numbers := slices.DeleteFunc(words("value", w.Value), func(of word) bool {
+		return of.number.Kind != layout.Int || isTime(of) || slices.Contains(declared[of.at:][:of.bytes], true)
+	})
+	counters := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
+		isUntypedPair := of.bytes == 8 && !w.Value.Layout.Known()
+		return of.shared || of.bytes < 4 || of.at%of.bytes != 0 || isUntypedPair || slices.Contains(taken[of.at:][:of.bytes], true)
+	})
+	namesTokens := func(of word) bool { return HasWord(memberName(of.name), "tokens") }
+
+	// All counters of a map must name the same start of their window, so the first time that fits is
+	// taken.
+	for _, start := range times {
+		reset := namesOf(counters, func(of word) bool { return w.countsSince(of, start) })
+		if len(reset) > 0 {
+			return Limit{Purpose: Windows, Sure: true, Numbers: reset, Times: []string{start.name}}
+		}
+	}
+	starts := namesOf(times, func(word) bool { return true })
+	if named := namesOf(numbers, namesTokens); len(named) > 0 {
+		return Limit{Purpose: TokenBuckets, Sure: true, Numbers: named, Times: starts}
+	}
+	elements, changes := w.Len()
+	littleTraffic := changes == 0 || elements < FewElements
+	if reset := namesOf(counters, w.isReset); len(reset) > 0 && len(times) > 0 && littleTraffic {
+		return Limit{Purpose: Windows, Numbers: reset[:1], Times: starts[:1]}
+	}
+	// The tokens of a client below its limit are the same in each sample, so the code comes first.
+	if tokens := namesOf(numbers, func(of word) bool { return w.mayBeTokens(of, times) }); len(tokens) > 0 {
+		return Limit{Purpose: TokenBuckets, Numbers: tokens, Times: starts}
+	}
+	swinging := namesOf(counters, func(of word) bool {
+		if len(times) == 0 {
+			return false
+		}
+		_, next := w.movesBeside(of, times[0])
+		return min(next.grew, next.fell) >= significant
+	})
+	if len(swinging) > 0 {
+		return Limit{Purpose: TokenBuckets, Numbers: swinging, Times: starts[:1], swings: true}
+	}
+	return Limit{}
+}
+
+// namesOf returns the names of the words that pass a test. It skips a word that overlaps an earlier
+// result, as the halves of an untyped number do.
+func namesOf(all []word, pass func(word) bool) (names []string) {
+	var found []word
+	for _, of := range all {
+		overlaps := slices.ContainsFunc(found, func(o word) bool { return schema.Overlap(o.at, o.bytes, of.at, of.bytes) })
+		if !overlaps && pass(of) {
+			found = append(found, of)
+			names = append(names, of.name)
+		}
+	}
+	return names
+}
+
+// timesOf returns the words of the value that some advice takes for timestamps in all elements.
+func (w *Watched) timesOf(a Advice) []word {
+	return slices.DeleteFunc(words("value", w.Value), func(of word) bool {
+		return !slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time && f.When == nil })
+	})
+}
+
+// countsSince reports whether the samples show that a number counts in the window that start begins.
+func (w *Watched) countsSince(of, start word) bool {
+	enough := significant
+	if w.isReset(of) {
+		enough = FewElements
+	}
+	same, next := w.movesBeside(of, start)
+	return !w.NoCounts && same.fell == 0 && min(same.grew, next.fell) >= enough
+}
+
+// Fields returns the fields that the limit needs. They take the place of Time fields for l.Times.
+func (l Limit) Fields() []schema.Field {
+	if l.Purpose == Windows {
+		return l.windowFields()
+	}
+	var fields []schema.Field
+	for _, name := range slices.Concat(l.Numbers, l.Times) {
+		fields = append(fields, schema.Field{Name: name, Kind: schema.Local, Confirmed: true})
+	}
+	return fields
+}
+
+func (l Limit) windowFields() (fields []schema.Field) {
+	for _, name := range l.Numbers {
+		fields = append(fields, schema.Field{Name: name, Kind: schema.Count, Since: strings.TrimPrefix(l.Times[0], "value.")})
+	}
+	return fields
+}
+
+// Covers reports whether the named bytes of a map belong to the limit.
+func (l Limit) Covers(w *Watched, name string) bool {
+	return slices.ContainsFunc(slices.Concat(l.Numbers, l.Times), func(own string) bool {
+		return Overlap(w, schema.Field{Name: own, Kind: schema.Same}, schema.Field{Name: name, Kind: schema.Same})
+	})
+}
+
+// Explain returns what was seen of the limit, and what the user should do. l must have a Purpose.
+func (l Limit) Explain() (evidence, remedy string) {
+	numbers := strings.Join(l.Numbers, " and ")
+	if l.Purpose == Windows {
+		lines := Quote(l.Fields()...)
+		if l.Sure {
+			return fmt.Sprintf("%s is reset with each new %s, like the counter of a rate limit's window", numbers, l.Times[0]),
+				fmt.Sprintf("write %s for one limit on all hosts, and no field for %s", lines, l.Times[0])
+		}
+		return numbers + " may be the counter of a rate limit, because programs increment and reset it",
+			fmt.Sprintf("if %[1]s starts that limit's window, write %[2]s, and no field for %[1]s", l.Times[0], lines)
+	}
+	const unshareable = ". Hosts cannot share a token bucket, because they overwrite each other's tokens"
+	remedy = "write " + Quote(l.Fields()...) + ", and divide the rate among the hosts. " +
+		"If an empty bucket leads to a ban, keep the bans in a map of their own, and share that map"
+	switch {
+	case l.Sure:
+		return numbers + " seems to be the tokens of a rate limit" + unshareable, remedy
+	case l.swings: // A window that is shorter than the time between two samples looks the same.
+		return numbers + " goes up and down" + unshareable,
+			fmt.Sprintf("if it counts in a window that %s starts, write %s. If it holds tokens, %s", l.Times[0], Quote(l.windowFields()...), remedy)
+	}
+	return numbers + " may be the tokens of a rate limit" + unshareable, "if a limit decides by it, " + remedy
+}
+
+// Quote returns fields as lines of the configuration, each in quotes, for use in a sentence.
+func Quote(fields ...schema.Field) string {
+	var lines []string
+	for _, f := range fields {
+		lines = append(lines, "'"+f.Name+": "+f.String()+"'")
+	}
+	return strings.Join(lines, " and ")
+}
+
+// revise puts the fields of a sure limit in the place of the advised fields for the same bytes. The
+// times of a possible window stay Time fields, because copying another host's clock does more harm,
+// but are no longer sure.
+func (l Limit) revise(w *Watched, a *Advice) {
+	covered := func(f Advised) bool { return l.Covers(w, f.Name) }
+	if !l.Sure {
+		for i, f := range a.Fields {
+			a.Fields[i].Sure = f.Sure && !(l.Purpose == Windows && covered(f))
+		}
+		return
+	}
+	var fields []Advised
+	for _, f := range l.Fields() {
+		own := Advised{Field: f, Reason: "it belongs to a token bucket, which each host must keep for itself", Sure: true}
+		if l.Purpose == Windows {
+			own.Reason, own.Sure = fmt.Sprintf("it is reset with each new %s, like the counter of a rate limit's window", l.Times[0]), false
+		}
+		if w.Value.Layout.Known() {
+			own.Bytes = w.wordAt(f.Name).name
+		}
+		fields = append(fields, own)
+		a.Doubts = slices.DeleteFunc(a.Doubts, func(doubt string) bool { return strings.HasPrefix(doubt, f.Name+" ") })
+	}
+	at := max(0, slices.IndexFunc(a.Fields, covered))
+	a.Fields = slices.Insert(slices.DeleteFunc(a.Fields, covered), at, fields...)
+}
+
+// mayBeTokens reports whether the programs' code suggests that a number is the tokens of a bucket.
 // The code seldom shows the subtraction, because compilers merge it with the refill into one store.
 // So it suffices that programs rewrite the number beside a time and decide by it, in a map of which
 // nothing goes into packets.
 func (w *Watched) mayBeTokens(of word, times []word) bool {
 	t, name := w.evidence(of), memberName(of.name)
 	switch {
-	case HasWord(name, "tokens"):
-		return true
 	case !t.reads || t.sent || !w.Value.Layout.Known() && !slices.ContainsFunc(w.Uses, func(u code.Use) bool { return !u.Key && u.At == of.at && u.Bytes == of.bytes }):
 		return false
 	case t.subtracts:
@@ -103,22 +206,6 @@ func (w *Watched) mayBeTokens(of word, times []word) bool {
 	}
 	return t.resets || w.changes > 0 && !w.ChangesInPlace() // Some programs replace the whole element.
 }
-
-const noBuckets = "Hosts cannot share a token bucket"
-
-// questionBucket asks about a number that may be the tokens of a token bucket. times are the Time
-// fields, of which the first is taken for the time of the latest refill.
-func (a *Advice) questionBucket(of word, evidence string, times []word) {
-	local := "it"
-	if len(times) > 0 {
-		local += " and " + times[0].name
-	}
-	a.Doubts = append(a.Doubts, fmt.Sprintf("%s %s. %s, because they overwrite each other's tokens: if a limit decides by it, make %s local, and divide the rate among the hosts",
-		of.name, evidence, noBuckets, local))
-}
-
-// IsAboutBucket reports whether one of Advice.Doubts is about a token bucket.
-func IsAboutBucket(doubt string) bool { return strings.Contains(doubt, noBuckets) }
 
 // isReset reports whether programs both increment and reset a number. Without BTF, the word may be
 // half of an 8-byte counter.
@@ -142,8 +229,8 @@ type moves struct{ grew, fell int }
 func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	for _, e := range w.elements {
 		var grew, fell [2]int // Index 0 is for an unchanged start, and index 1 for a changed start.
-		for i := 1; i < len(e.values); i++ {
-			before, now := e.values[i-1].value, e.values[i].value
+		for i := range e.values {
+			before, now := e.before(i), e.values[i].value
 			from, to := of.load(before), of.load(now)
 			at := 1
 			if bytes.Equal(before[start.at:][:start.bytes], now[start.at:][:start.bytes]) {
@@ -162,16 +249,4 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 		next.grew, next.fell = next.grew+grew[1], next.fell+fell[1]
 	}
 	return same, next
-}
-
-// questionWindow marks the Time fields of a map without traffic as unsure. Programs reset a counter
-// next to them, so one may be the start of a rate-limit window. They remain Time fields, because
-// copying another host's clock does more harm.
-func (a *Advice) questionWindow(of word, times []word) {
-	for i, f := range a.Fields {
-		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {
-			a.Fields[i].Sure, a.Fields[i].window = false, true
-		}
-	}
-	a.Doubts = append(a.Doubts, fmt.Sprintf("%s may be the counter of a rate limit, because programs increment and reset it. If %s starts that limit's window, make both fields local. To find out, run suggest again with traffic from several clients", of.name, times[0].name))
 }

@@ -34,17 +34,10 @@ func AddShared(w *Watched, key, value []byte, now time.Duration, h *schema.Host)
 // counters of packets, and that none of the fields covers. The samples of one element suffice,
 // because the result is only shown to the user, and never becomes a field.
 func Counters(w *Watched, fields []schema.Field) (names []string) {
-	has, err := schema.Compile(fields, w.Key, w.Value)
-	if err != nil || w.host == nil {
+	if w.host == nil {
 		return nil
 	}
-	taken, typed := make([]bool, w.Value.Bytes), w.Value.Layout.Known()
-	mark(taken, has.Value.Since().At, has.Value.Since().Bytes)
-	for _, f := range fields {
-		if m := w.locate(f); !m.Key {
-			mark(taken, m.At, m.Bytes)
-		}
-	}
+	taken, typed := w.declared(fields), w.Value.Layout.Known()
 	for _, of := range words("value", w.Value) {
 		if of.number.Kind != layout.Int || of.shared || of.bytes < 4 || of.at%of.bytes != 0 ||
 			slices.Contains(taken[of.at:][:of.bytes], true) || !typed && w.inParts(of) {
@@ -71,13 +64,55 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 	return names
 }
 
+// declared returns for each byte of the value whether one of the fields names it. If the fields do
+// not fit the map, nothing can be said about any byte, so all count as declared.
+func (w *Watched) declared(fields []schema.Field) []bool {
+	has, err := schema.Compile(fields, w.Key, w.Value)
+	if err != nil {
+		return slices.Repeat([]bool{true}, w.Value.Bytes)
+	}
+	declared := make([]bool, w.Value.Bytes)
+	mark(declared, has.Value.Since().At, has.Value.Since().Bytes)
+	for _, f := range fields {
+		if m := w.locate(f); !m.Key {
+			mark(declared, m.At, m.Bytes)
+		}
+	}
+	return declared
+}
+
+// hasOnlyChanges reports whether the samples come from AddChange and AddShared. Such samples do not
+// say when a value was written, which Advise needs to know.
+func (w *Watched) hasOnlyChanges() bool { return w.shared != nil }
+
+// clockWords returns the numbers in the value that are timestamps by their field, their name or
+// their latest values.
+func (w *Watched) clockWords(fields []schema.Field) (times []word) {
+	taken := w.declared(fields)
+	for _, of := range words("value", w.Value) {
+		isDeclared := slices.ContainsFunc(fields, func(f schema.Field) bool {
+			return f.Kind == schema.Time && w.locate(f) == code.Member{At: of.at, Bytes: of.bytes}
+		})
+		isFree := of.number.Kind == layout.Int && of.bytes >= 4 && !slices.Contains(taken[of.at:][:of.bytes], true)
+		if isDeclared || isFree && (namesTime(of.name) || (column{w, of}).asTime("").Support == Agreed) {
+			mark(taken, of.at, of.bytes)
+			times = append(times, of)
+		}
+	}
+	return times
+}
+
 // refutesCounter reports whether the name of a number or the programs' code shows another purpose: a
 // time, a reference count, a sequence number, a port counter, or the window of a rate limit.
 func (w *Watched) refutesCounter(of word, t evidence) bool {
 	other := func(u code.Use) bool {
 		return !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (isClock(u) || u.Does == code.GoesRound || u.Does == code.GoesBetween || u.Does == code.MakesKeys)
 	}
-	return t.subtracts || t.sent || t.resets && (!t.counts || slices.ContainsFunc(w.Uses, isClock)) || slices.ContainsFunc(w.Uses, other) ||
+	// An addition through a pointer that may lead to several numbers looks like any other store. So
+	// in a map that affects no packet, such stores leave the decision to the samples.
+	overwritten := t.resets && !t.counts && !Does(w.Uses, code.Inert)
+	inWindow := t.resets && t.counts && slices.ContainsFunc(w.Uses, isClock)
+	return t.subtracts || t.sent || overwritten || inWindow || slices.ContainsFunc(w.Uses, other) ||
 		namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
 }
 
@@ -92,11 +127,7 @@ func (w *Watched) isRaised(of word) bool {
 	for _, e := range w.elements {
 		own := 0
 		for i, r := range e.values {
-			before := r.replaced
-			if before == nil {
-				before = e.values[max(i-1, 0)].value
-			}
-			if from, to := of.load(before), of.load(r.value); to > from {
+			if from, to := of.load(e.before(i)), of.load(r.value); to > from {
 				own++
 			} else if to < from {
 				falls++

@@ -98,6 +98,7 @@ func TestCountersByCode(t *testing.T) {
 		"a sequence number": {[]code.Doing{code.Adds, code.Sends}, false, false},
 		"a port counter":    {[]code.Doing{code.Adds, code.GoesRound}, false, false},
 		"a packet's number": {[]code.Doing{code.StoresOther}, false, false},
+		"one of two sums":   {[]code.Doing{code.StoresOther, code.Inert}, false, true},
 		"the next slot":     {[]code.Doing{code.Adds, code.ComparesClock}, false, false},
 	} {
 		for elements, want := range []bool{c.empty, c.busy} {

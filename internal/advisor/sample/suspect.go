@@ -399,7 +399,9 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
 	}
 	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && (column{w, of}).asInterface().Support == Agreed {
-		return as(schema.Interface, "", "it looks like the index of an interface")
+		found := as(schema.Interface, "", "it looks like the index of an interface")
+		found[0].small = !namesInterface(of.name)
+		return found
 	}
 	if of.bytes < 4 {
 		return nil
@@ -418,6 +420,10 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	}
 	return nil
 }
+
+// OnlySmall reports whether the only evidence for an Interface field is that its values are indexes
+// of this host. Most hosts have the indexes 1 to 3, and most lists have such numbers.
+func OnlySmall(f Advised) bool { return f.small }
 
 // ownAddresses returns a field for each place where elements contain a hardware address of this host.
 func (w *Watched) ownAddresses(p part) (all []Advised) {

@@ -55,6 +55,14 @@ type element struct {
 // last returns the latest value.
 func (e *element) last() []byte { return e.values[len(e.values)-1].value }
 
+// before returns the value that the i-th reading has replaced, or that reading if none is known.
+func (e *element) before(i int) []byte {
+	if replaced := e.values[i].replaced; replaced != nil {
+		return replaced
+	}
+	return e.values[max(i-1, 0)].value
+}
+
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte

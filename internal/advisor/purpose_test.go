@@ -28,7 +28,8 @@ func TestUndeclaredCounters(t *testing.T) {
 		"LPM trie": {mapType: mapwatch.TypeLPMTrie},
 		"into":     {mapType: mapwatch.TypeHash, options: option.MapOptions{Into: "id:2"}},
 	} {
-		f := UndeclaredCounters(option.MapConfig{Name: "m", MapOptions: c.options}, mapwatch.Shape{Type: c.mapType}, []string{"value.a", "value.b"})
+		j := sample.Judgement{Purpose: sample.Counting, Counters: []string{"value.a", "value.b"}}
+		f, _ := PurposeFinding(j, option.MapConfig{Name: "m", MapOptions: c.options}, mapwatch.Shape{Type: c.mapType})
 		if text := f.String(); f.Severity != 0 || !strings.HasPrefix(text, "map m: value.a and value.b seem") ||
 			!strings.Contains(text, own) || !strings.Contains(text, c.says) || strings.Contains(text, sum) != (c.says != "") {
 			t.Errorf("%s: %+v", name, f)
@@ -96,9 +97,66 @@ func TestProposeBuckets(t *testing.T) {
 		twin := sampledMap("limits6", busy.shape, func(time.Duration) (_, _ []byte, _ int) { return nil, nil, 0 })
 		busy.samples.Value.Layout, twin.samples.Value.Layout = c.layout, c.layout
 		for _, p := range proposeAfter(t, time.Hour, 12, busy, twin) {
-			if !p.Shared || slices.ContainsFunc(p.Questions, sample.IsAboutBucket) != c.want {
+			if !p.Shared || strings.Contains(strings.Join(p.Questions, "\n"), "cannot share a token bucket") != c.want {
 				t.Errorf("%s: %s is shared: %v, questions %q", name, p.Name, p.Shared, p.Questions)
 			}
+		}
+	}
+}
+
+// TestProposeBanBesideAttempts covers a counter of attempts that the code shows to go round, so that
+// it is no plain counter.
+func TestProposeBanBesideAttempts(t *testing.T) {
+	clock := func(at int, does code.Doing) code.Use {
+		return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
+	}
+	m := clientsOf("logins", func(time.Duration) []uint64 { return []uint64{3, uint64(time.Hour - 1234), 0} }, inserts,
+		clock(0, code.Adds), clock(0, code.Reads), clock(0, code.GoesRound),
+		clock(8, code.StoresClock), clock(8, code.ComparesClock), clock(16, code.StoresEnd), clock(16, code.ComparesClock))
+	p := proposeAfter(t, time.Hour, 12, m)["logins"]
+	if p.IdleTimeout != 0 || !strings.Contains(strings.Join(p.Questions, "\n"), "value[16:24] seems to be the end of a ban") {
+		t.Errorf("%s, with the questions %q", p.Text(), p.Questions)
+	}
+}
+
+// TestProposePurposes checks the options that follow from each purpose, and that a look-alike among
+// connections keeps the options for connections. Every proposal that undoes deletes must say so.
+func TestProposePurposes(t *testing.T) {
+	inPlace := func(at int, does code.Doing) code.Use {
+		return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}, InPlace: true}
+	}
+	atInsert := func(at int, does code.Doing) code.Use {
+		return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
+	}
+	fixedEnd := func(time.Duration) []uint64 { return []uint64{uint64(70*time.Minute + 1234), 0} }
+	movingEnd := func(now time.Duration) []uint64 { return []uint64{uint64(now + 10*time.Minute), 0} }
+	quota := func(time.Duration) []uint64 { return []uint64{9, 5000} }
+	bucket := func(now time.Duration) []uint64 { return []uint64{uint64(now), 99} }
+	bans := []code.Use{inserts, atInsert(0, code.StoresEnd), atInsert(0, code.ComparesClock)}
+	decides := []code.Use{inserts, inPlace(0, code.Adds), atInsert(0, code.Reads), atInsert(8, code.Reads)}
+	spends := []code.Use{inserts, refreshes, inPlace(8, code.Subtracts), atInsert(8, code.Reads)}
+	sends := atInsert(8, code.Sends)
+	lru := clientsOf("m", quota, decides...)
+	lru.shape.Type = mapwatch.TypeLRUHash
+	for name, c := range map[string]struct {
+		m      *natMap
+		fields string
+		undoes bool
+	}{
+		"timed bans":              {clientsOf("m", fixedEnd, bans...), "value[0:8]: time", false},
+		"bans that are put off":   {clientsOf("banned", movingEnd, bans...), "value[0:8]: time", false},
+		"leases":                  {clientsOf("m", movingEnd, bans...), "value[0:8]: time", true},
+		"sessions with a backend": {clientsOf("m", fixedEnd, append(slices.Clip(bans), sends)...), "value[0:8]: time", true},
+		"a quota":                 {clientsOf("m", quota, decides...), "value[0:8]: count up", false},
+		"a quota in an LRU map":   {lru, "value[0:8]: local", true},
+		"a counter of a session":  {clientsOf("m", quota, append(slices.Clip(decides), sends)...), "", true},
+		"token buckets":           {clientsOf("rate_limit", bucket, spends...), "value[8:16]: local confirmed\nvalue[0:8]: local confirmed", true},
+		"what may be tokens":      {clientsOf("m", bucket, spends...), "value[0:8]: time", true},
+	} {
+		p := proposeAfter(t, time.Hour, 12, c.m)[c.m.shape.Name]
+		undoes := p.Deletes != "" || p.IdleTimeout > 0
+		if p.Fields != c.fields || undoes != c.undoes || strings.Contains(strings.Join(p.Questions, "\n"), "'mapgossip delete'") != undoes {
+			t.Errorf("%s: %s, with the questions %q", name, p.Text(), p.Questions)
 		}
 	}
 }

@@ -154,3 +154,61 @@ func TestCounterByCode(t *testing.T) {
 		}
 	})
 }
+
+// TestUndeclaredWindow checks that an agent that may not read programs advises the field for a rate
+// limit, and nothing that contradicts it. A long window looks like a plain counter until it ends.
+func TestUndeclaredWindow(t *testing.T) {
+	const clients, line = 8, "'value[8:12]: count since value[0:8]'"
+	for name, c := range map[string]struct {
+		hosts  int
+		window time.Duration
+	}{
+		"a short window":   {1, 3 * time.Second},
+		"a long window":    {1, 50 * time.Second},
+		"on several hosts": {2, 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				hosts := startRules(t, c.hosts, 0, mode)
+				nodetest.Pass(1234) // No clock shows whole milliseconds.
+				for round := range 400 {
+					for _, h := range hosts {
+						for client := range clients {
+							countInWindow(t, h, nodetest.Number(client), c.window, uint64(1+round%5))
+						}
+					}
+					nodetest.Pass(400*time.Millisecond + 1234)
+					for _, advice := range adviceOn(t, hosts[0]) {
+						if strings.Contains(advice, "count up") && !strings.Contains(advice, "count since") {
+							t.Fatalf("round %d: %s", round, advice)
+						}
+					}
+				}
+				got := adviceOn(t, hosts[0])
+				if len(got) != 1 || !strings.Contains(got[0], line) || strings.Contains(got[0], "count up") {
+					t.Errorf("the advice is %q", got)
+				}
+				if needs := hosts[0].MapStatus(t).NeedsFields; needs != "" && c.hosts == 1 {
+					t.Errorf("the map also seems to need %q", needs)
+				}
+			})
+		})
+	}
+}
+
+// countInWindow counts packets as a rate limit does, in a value of a start and a counter.
+func countInWindow(t *testing.T, h *nodetest.FieldHost, key []byte, window time.Duration, packets uint64) {
+	write := func(value []byte) error { return h.Map.Poke(key, value) }
+	value, exists := h.Map.Get(key)
+	if !exists {
+		value, write = make([]byte, 16), func(value []byte) error { return h.Map.Write(key, value, 0) }
+	}
+	now := uint64(h.Uptime())
+	start, count := binary.NativeEndian.Uint64(value), binary.NativeEndian.Uint64(value[8:])
+	if now-start > uint64(window) {
+		start, count = now, 0
+	}
+	if err := write(binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, start), count+packets)); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,169 @@
+package advisor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+func subjectOf(name string, shape mapwatch.Shape, codeRead bool, fields []schema.Field) sample.Subject {
+	return sample.Subject{Name: name, Array: shape.IsArray(), Trie: shape.Type == mapwatch.TypeLPMTrie, CodeRead: codeRead, Fields: fields}
+}
+
+// Judge says what the sampled map is for. If codeRead is true, it uses the code that the latest call
+// of Compare got.
+func (s *Sampler) Judge(name string, shape mapwatch.Shape, codeRead bool) sample.Judgement {
+	return sample.Judge(s.samples, subjectOf(name, shape, codeRead, s.fields))
+}
+
+// PurposeFinding returns the advice for a replicated map whose counters or tokens have no field. The
+// finding has no severity, because it is a guess.
+func PurposeFinding(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f finding.Finding, has bool) {
+	f, has = adviceFor(shown(j), c, shape)
+	f.Evidence = "map " + c.Name + ": " + f.Evidence
+	return f, has
+}
+
+// shown returns a judgement without a rate limit that is only suspected in a map of connections.
+// Many numbers in a connection look like tokens, and a finding stays until it is answered.
+func shown(j sample.Judgement) sample.Judgement {
+	if !j.Limit.Sure && j.Purpose == sample.Connections {
+		j.Limit = sample.Limit{}
+	}
+	return j
+}
+
+// adviceFor returns the advice that follows from a judgement, for a reader who knows which map is
+// meant. A rate limit comes before plain counters, which are named once the limit has its fields.
+func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f finding.Finding, has bool) {
+	f = finding.Finding{Map: c.Name, Kind: finding.Question}
+	switch {
+	case j.Limit.Purpose == sample.Windows && option.HasCopies(c):
+		f.Evidence, _ = j.Limit.Explain()
+		f.Remedy = "'count since', for one limit on all hosts, needs a single hash map or array. Make the counter and " + j.Limit.Times[0] + " local"
+	case j.Limit.Purpose != sample.Connections:
+		f.Evidence, f.Remedy = j.Limit.Explain()
+		if j.Limit.Purpose == sample.Windows && c.PerCPU != "" {
+			f.Remedy += ". A per-CPU map also needs 'percpu: sum'"
+		}
+	case len(j.Counters) > 0:
+		f.Evidence, f.Remedy = counterChoice(j, c, shape)
+	}
+	const liftable = " seems to be the end of a ban, beside the counter that leads to it. A packet on another host can rewrite the value, and so lift the ban"
+	const ownMap = "no option prevents that, so let the program keep its bans in a map of their own"
+	switch {
+	case j.Ban != "" && f.Evidence == "":
+		f.Evidence, f.Remedy = j.Ban+liftable, ownMap
+	case j.Ban != "":
+		f.Remedy += ". " + j.Ban + liftable + ": " + ownMap
+	}
+	return f, f.Evidence != ""
+}
+
+// counterChoice returns the evidence and the remedy for the counters of a judgement.
+func counterChoice(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (evidence, remedy string) {
+	names := j.Counters
+	evidence = names[0] + " seems to be a counter"
+	if last := len(names) - 1; last > 0 {
+		evidence = strings.Join(names[:last], ", ") + " and " + names[last] + " seem to be counters"
+	}
+	evidence += ". Without a field, hosts overwrite each other's counts, and counting can undo a delete"
+	sum := sample.Quote(schema.Field{Name: names[0], Kind: schema.Count, Up: true})
+	own := sample.Quote(schema.Field{Name: names[0], Kind: schema.Local})
+	if c.PerCPU != "" {
+		sum += " and 'percpu: sum'"
+	}
+	remedy = fmt.Sprintf("write %s for the cluster's sum, as a quota needs, or %s for each host's own count", sum, own)
+	switch {
+	case shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c):
+		remedy = fmt.Sprintf("write %s for each host's own count; 'count up', for the cluster's sum, needs a single hash map or array", own)
+	case j.Start != "":
+		window := sample.Limit{Purpose: sample.Windows, Numbers: names[:1], Times: []string{j.Start}}
+		remedy = fmt.Sprintf("if a rate limit resets it with each new %s, write %s. Otherwise %s", j.Start, sample.Quote(window.Fields()...), remedy)
+	}
+	if len(names) > 1 {
+		remedy += ", and choose likewise for each counter"
+	}
+	return evidence, remedy
+}
+
+// proposeQuota declares the counters of a quota as sums. In an LRU map they stay with each host until
+// the user decides, because a daemon's reset looks like an eviction there, and would be undone.
+func (c *candidate) proposeQuota() {
+	isLRU := c.shape.Type == mapwatch.TypeLRUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
+	for _, name := range c.judgement.Counters {
+		f := sample.Advised{Field: schema.Field{Name: name, Kind: schema.Count, Up: true}, Reason: "programs count there and decide by the number, as by a quota"}
+		if isLRU || c.samples.NoCounts || !sample.Fits(c.samples, f) {
+			f.Field = schema.Field{Name: name, Kind: schema.Local}
+		}
+		c.setField(f)
+	}
+}
+
+// askPurposes tells the user what follows from the purpose of each shared map.
+func askPurposes(all []*candidate) {
+	for _, c := range all {
+		if !c.Shared || c.samples == nil {
+			continue
+		}
+		c.askBans()
+		if c.judgement.Limit.Purpose != sample.Connections {
+			c.askLimit()
+		}
+		c.askCounters()
+	}
+}
+
+// askBans says why a map of timed bans has neither deletes nor idle-timeout.
+func (c *candidate) askBans() {
+	if c.judgement.Purpose != sample.TimedBans || c.Deletes != "" || c.IdleTimeout > 0 {
+		return
+	}
+	const bans = "it looks like timed bans, so a delete on any host lifts a ban on all hosts, and a ban outlives the host that wrote it"
+	if c.judgement.Sure {
+		c.explain("fields", bans)
+	} else {
+		c.ask("%s. If it holds sessions that each host's cleanup deletes before their end, write 'deletes: newest'", bans)
+	}
+}
+
+// askLimit adds the question about a rate limit, unless its fields settle everything.
+func (c *candidate) askLimit() {
+	j := c.judgement
+	if j.Limit.Purpose == sample.Windows && j.Limit.Sure && j.Ban == "" {
+		return
+	}
+	advice, _ := adviceFor(j, c.MapConfig, c.shape)
+	c.ask("in this map, %s", advice)
+}
+
+// askCounters tells the user of each counter that is not summed over all hosts. That is a question if
+// the counter has no field, or if the map is for counting. Beside other state, a counter is usually
+// a statistic, so there a comment suffices.
+func (c *candidate) askCounters() {
+	fields, _ := schema.ParseFields(c.Fields)
+	open := func(fields []schema.Field) []string {
+		return slices.DeleteFunc(sample.Counters(c.samples, fields), func(name string) bool { return c.judgement.Limit.Covers(c.samples, name) })
+	}
+	undeclared := open(fields)
+	isPlainLocal := func(f schema.Field) bool { return f.Kind == schema.Local && !f.References && !f.Initial }
+	j := c.judgement
+	j.Counters = open(slices.DeleteFunc(fields, isPlainLocal))
+	if j.Limit.Purpose != sample.Connections { // askLimit has named the ban.
+		j.Limit, j.Ban = sample.Limit{}, ""
+	}
+	advice, has := adviceFor(j, c.MapConfig, c.shape)
+	switch {
+	case !has:
+	case len(undeclared) > 0 || j.Purpose == sample.Counting || j.Purpose == sample.Quota || j.Ban != "":
+		c.ask("in this map, %s", advice)
+	default:
+		c.explain("fields", strings.TrimPrefix(c.Because["fields"]+". "+advice.String(), ". "))
+	}
+}
