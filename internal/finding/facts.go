@@ -216,6 +216,10 @@ func LimitedCapacity(mapName, reason string) Finding {
 
 // undoneRemedy returns the remedy for a map in which the agent keeps undoing this host's deletes.
 func (c *collector) undoneRemedy(m status.MapStatus) string {
+	if m.IdleTimeout == 0 {
+		return fmt.Sprintf("'mapgossip delete %s KEY' works on any host; if people edit the map, as a list of bans, remove 'deletes: newest'; "+
+			"if a cleanup takes connections for idle, name the time of the last packet in fields; if %s is gone for good, 'mapgossip remove %[2]s'", m.Name, m.UndoingFor)
+	}
 	if slices.ContainsFunc(c.Members, func(o status.Member) bool { return o.Node == m.UndoingFor && o.State == gossip.StateAlive }) {
 		return fmt.Sprintf("if a cleanup takes them for idle, name the time of the last packet in fields ('mapgossip suggest %s'); to delete them, do so on %s", m.Target, m.UndoingFor)
 	}

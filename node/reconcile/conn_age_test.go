@@ -244,6 +244,31 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
+// TestFirstUndoneDelete checks that one undone delete is reported, unless the map holds connections.
+// The report ends when the owner deletes the element.
+func TestFirstUndoneDelete(t *testing.T) {
+	for idleTimeout, reported := range map[time.Duration]bool{0: true, time.Hour: false} {
+		m := newMapOf(mapwatch.TypeHash, Options{Deletes: FateOwn, IdleTimeout: idleTimeout})
+		m.Receive(remoteEntry(1, agingStart), "other", false, agingStart)
+		m.apply(agingStart)
+		now := agingStart + int64(time.Second)
+		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
+		now += int64(time.Second)
+		m.settleAll(Content{}, now)
+		m.apply(now)
+		if owner := m.Conns.Undone.Owner(now); m.Counters.Undeleted != 1 || (owner != "") != reported {
+			t.Errorf("idle-timeout %v: %d undone, reported for %q", idleTimeout, m.Counters.Undeleted, owner)
+		}
+		tombstone := remoteEntry(1, now)
+		tombstone.Deleted, tombstone.Value = true, nil
+		m.Receive(tombstone, "other", false, now)
+		m.apply(now)
+		if owner := m.Conns.Undone.Owner(now); owner != "" {
+			t.Errorf("idle-timeout %v: still reported for %q", idleTimeout, owner)
+		}
+	}
+}
+
 // TestDeletesOfPreexisting checks that the delete of an element from before the agent ran is replicated. With FateOwn, the
 // tombstone's version is marked as pre-existing, too, so that another host that started with the same key can refuse it.
 func TestDeletesOfPreexisting(t *testing.T) {

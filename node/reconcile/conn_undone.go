@@ -6,7 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// undoneDeletes is how often the agent must have restored the same element after a local delete
+// undoneDeletes is how often the agent must have restored the same connection after a local delete
 // before it reports that. One or two such deletes are normal: this host's cleanup is often just
 // ahead of the owner's.
 const undoneDeletes = 3
@@ -20,8 +20,9 @@ const (
 	undoingLasts = 10 * time.Minute
 )
 
-// Undone detects that the agent keeps restoring the same elements, which a cleanup on this host
-// keeps deleting.
+// Undone detects that the agent keeps restoring the same connections, which a cleanup on this host
+// keeps deleting. In a map without Options.IdleTimeout it reports the first undone delete, because
+// an operator lifts a ban only once.
 type Undone struct {
 	options *Options
 	owners  *Owners
@@ -37,6 +38,10 @@ type Undone struct {
 // note counts an undone delete of the entry in a slot.
 func (u *Undone) note(slot crdt.Slot, now int64) {
 	if u.options.Deletes != FateOwn {
+		return
+	}
+	if u.options.IdleTimeout == 0 {
+		u.latest.slot, u.latest.at = slot, now
 		return
 	}
 	c, counted := u.deletes[slot]
@@ -62,10 +67,8 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 
 // ended forgets the undone deletes of the entry in a slot, because the entry has been deleted.
 func (u *Undone) ended(slot crdt.Slot) {
-	if len(u.deletes) == 0 {
-		return
-	}
-	if delete(u.deletes, slot); u.latest.slot == slot {
+	delete(u.deletes, slot)
+	if u.latest.slot == slot {
 		u.latest.at = 0
 	}
 }
