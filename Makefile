@@ -169,8 +169,8 @@ test-proxy: cluster-tools example-tools # the nginx configurations of docs/http.
 	@$(INSTALL) $(PROXY_TOOLS)
 	$(ROOTTEST) -tags e2e ./test/manual/proxy
 
-test-guides: cluster-tools example-tools # examples/quota, and the commands of docs/your-program.md and docs/quotas.md
-	$(ROOTTEST) -tags e2e ./test/manual/quota
+test-guides: cluster-tools example-tools # examples/quota, and the commands of docs/your-program.md and docs/quotas.md, and the advice for each purpose
+	$(ROOTTEST) -tags e2e ./test/manual/quota ./test/e2e/purposes
 
 example-quota: cluster-tools build ## a bpf2go program shares rules and counters on three hosts: with the agent, then embedded
 	$(GO) build -o bin/quota ./examples/quota

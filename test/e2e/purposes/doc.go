@@ -1,0 +1,6 @@
+// Package purposes checks that an owner who follows the advisor gets what the map is for. A small
+// program for each purpose runs on two real agents, once with the advice of suggest and once with
+// that of status:
+//
+//	make test-guides
+package purposes
