@@ -103,7 +103,7 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	s.scans++
 	var missing []sample.Advised
 	if len(s.fields) == 0 {
-		missing = s.samples.Advise().Fields
+		missing = sample.AdviseReplicated(s.samples)
 	}
 	if s.scans == SampledScans && len(missing) == 0 {
 		uses, err := kernel.Uses(ctx, []uint32{s.ID})

@@ -71,6 +71,27 @@ func (w *Watched) Advise() Advice {
 	return a
 }
 
+// AdviseReplicated returns the fields of Advise for a map that other hosts write, too. Their
+// timestamps arrive late, and so rise like a counter instead of following the clock.
+func AdviseReplicated(w *Watched) []Advised {
+	fields := w.Advise().Fields
+	for i, f := range fields {
+		if f.Kind != schema.Local {
+			continue
+		}
+		name, of := f.Name, w.wordAt(f.Name)
+		if at := of.at &^ 7; !w.Value.Layout.Known() && at+8 <= w.Value.Bytes { // Only one half may rise steadily.
+			of = rawWord("value", at, 8)
+			name = of.name
+		}
+		o := column{w, of}.asTime("")
+		if of.bytes == 8 && o.Support == Agreed && o.Unit == "" {
+			fields[i] = Advised{Field: schema.Field{Name: name, Kind: schema.Time}, Reason: "it rises, and is " + nearClock}
+		}
+	}
+	return slices.CompactFunc(fields, func(a, b Advised) bool { return a.Name == b.Name })
+}
+
 // adviseNumbers is Advise for each number on its own.
 func (w *Watched) adviseNumbers() (a Advice) {
 	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {

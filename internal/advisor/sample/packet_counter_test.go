@@ -112,3 +112,14 @@ func TestCountersByCode(t *testing.T) {
 		}
 	}
 }
+
+// TestLateTimestampIsNoCounter covers timestamps that another host has written some seconds before
+// this host reads them. As a local field, they would be zero after a failover.
+func TestLateTimestampIsNoCounter(t *testing.T) {
+	w := watched(schema.Type{Bytes: 8}, busyHost(), 10*time.Hour, 8, 40, func(b []byte, element, step int, now time.Duration) {
+		put(b, uint64(now-5*time.Second)-uint64(element*1237+step%3*100_000_001))
+	})
+	if got := AdviseReplicated(w); len(got) != 1 || got[0].Kind != schema.Time {
+		t.Errorf("the advice is %q", Advice{Fields: got}.text())
+	}
+}
