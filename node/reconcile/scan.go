@@ -31,8 +31,9 @@ type Scan struct {
 	partial  *partial  // nil in a full scan
 	findings *Findings
 	drained  bool
-	elements int // how many elements the scan has read
-	had      int // an upper bound of the kernel map's number of elements, before and during the scan
+	first    bool // no scan has read this kernel map before
+	elements int  // how many elements the scan has read
+	had      int  // an upper bound of the kernel map's number of elements, before and during the scan
 	pace     pace
 	later    []laterChunk // new elements that wait for the deletes, see DeletesFirst
 	freed    int          // missing keys found so far, minus the postponed elements that takeLater has handled
@@ -69,6 +70,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	}
 	s.findings.read(n)
 	s.elements += n
+	s.first = importing
 	if importing {
 		m.Conns.importing(at)
 	}
@@ -152,7 +154,9 @@ func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
 	if s.pace.differed++; m.confirmsAtOnce(key, kernel, at, s.findings) {
 		return
 	}
-	s.findings.add(m.unsettleScanned(key, kernel, at, now))
+	u := m.unsettleScanned(key, kernel, at, now)
+	u.firstRead = u.firstRead || s.first
+	s.findings.add(u)
 	m.trustScan(key, kernel, at)
 }
 
@@ -301,7 +305,6 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
-	u.firstRead = u.firstRead || m.restored != nil
 	m.noteUndated(key, u, kernel)
 	if !m.Standby.TrustsRemovals() {
 		slot, known := m.Store.Find(key)

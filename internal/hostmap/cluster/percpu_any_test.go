@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -169,6 +170,23 @@ func TestAnyCPUNewElement(t *testing.T) {
 		p.insert(p.lastCPU(), connection)
 		p.want("an insert into a new map", connection)
 	})
+}
+
+// No agent has levelled an element that is older than the agent's first start.
+func TestAnyCPUPreexistingElement(t *testing.T) {
+	for _, fields := range []string{"", timeField} {
+		withAnyCPUs(t, node.MapOptions{Fields: fields}, perCPUTypes, func(p anyCPUs) {
+			connection := flow{uptime - 10, 1}
+			for _, cpu := range []int{0, p.lastCPU()} {
+				p.writer.Down(false)
+				p.writer.Disk = fakefs.New()
+				p.key = nodetest.PerCPUKey(p.writer.Map, uint32(8+cpu))
+				p.insert(cpu, connection)
+				p.writer.Up()
+				p.want("the first start", connection)
+			}
+		})
+	}
 }
 
 // Release 0.7.0 left an old time on the CPUs that had no packets.
