@@ -558,3 +558,17 @@ func TestConvertRefusedConfigurations(t *testing.T) {
 		}
 	})
 }
+
+// TestConvertWarnsOfWrites checks that a write during a roll-out need not be made on both sides.
+func TestConvertWarnsOfWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startConverting(t, 1, 2)
+		hosts[0].upgrade(grownStruct)
+		for _, h := range hosts {
+			r, err := h.Put(t.Context(), "flows", "1", "tenant=7")
+			if err != nil || !strings.Contains(r.Warnings, "only when a host changes sides") {
+				t.Errorf("%s: got %+v, %v", h.Config.Node, r, err)
+			}
+		}
+	})
+}

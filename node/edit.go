@@ -65,7 +65,8 @@ func (n *Node) put(ctx context.Context, mapName, key, value string, o edit.Optio
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return n.noteWrite(m.Put(ctx, key, value, o))
+	report, err := m.Put(ctx, key, value, o)
+	return n.noteWrite(ctx, report, err)
 }
 
 // Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A
@@ -75,7 +76,8 @@ func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, er
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return n.noteWrite(m.Delete(ctx, key))
+	report, err := m.Delete(ctx, key)
+	return n.noteWrite(ctx, report, err)
 }
 
 // Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries.
@@ -103,20 +105,25 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 			return nil
 		})
 	}
-	return n.noteWrite(report, err)
+	return n.noteWrite(ctx, report, err)
 }
 
 // noteWrite logs the warnings about the input of a write, and returns its arguments. It adds a
 // warning if members with another layout do not get the write. The log has named these members
 // already, and LoadOptions.Strict has been checked, so that warning refuses nothing.
-func (n *Node) noteWrite(r WriteReport, err error) (WriteReport, error) {
+func (n *Node) noteWrite(ctx context.Context, r WriteReport, err error) (WriteReport, error) {
 	if r.Warnings != "" && !r.DryRun {
 		for warning := range strings.SplitSeq(r.Warnings, "\n") {
 			n.log.Warn("doubtful input was written", "map", r.Map, "doubt", warning)
 		}
 	}
 	if others := n.cluster.OtherSide(r.Map); len(others) > 0 {
-		r.Warnings = strings.TrimPrefix(r.Warnings+"\n"+finding.LayoutWarning(r.Map, others), "\n")
+		converts := false
+		_ = n.maps.withMap(ctx, r.Map, func(b *binding) error { // After an error, the stricter advice is given.
+			converts = b.converts()
+			return nil
+		})
+		r.Warnings = strings.TrimPrefix(r.Warnings+"\n"+finding.LayoutWarning(r.Map, others, converts), "\n")
 	}
 	return r, err
 }

@@ -60,7 +60,7 @@ func wantLayoutWarning(t *testing.T, n *nodetest.Member, others string) {
 	t.Helper()
 	want := ""
 	if others != "" {
-		want = finding.LayoutWarning("flows", []string{others})
+		want = finding.LayoutWarning("flows", []string{others}, false)
 	}
 	check := func(r node.WriteReport, err error) {
 		t.Helper()

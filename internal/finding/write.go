@@ -56,8 +56,11 @@ func StoppedWarning(s *status.Status) string {
 }
 
 // LayoutWarning returns the warning for a write that the named members do not get, because their
-// map has another layout.
-func LayoutWarning(mapName string, members []string) string {
-	return "map " + mapName + " has another layout on " + phrase.Some(members) +
-		": the write stays on the hosts with this host's layout, so make each write on both sides"
+// map has another layout. converts says whether the map has the option convert.
+func LayoutWarning(mapName string, members []string, converts bool) string {
+	effect := "the write stays on the hosts with this host's layout, so make each write on both sides"
+	if converts {
+		effect = "the write reaches the other side only when a host changes sides, so repeat it there if it is urgent"
+	}
+	return "map " + mapName + " has another layout on " + phrase.Some(members) + ": " + effect
 }
