@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/convert"
 	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -91,9 +89,11 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 
 // beginInPlace is begin for a kernel map that has only got other fields, such as a further counter.
 // The values stay, and what differs in the kernel map is a change of programs, as after a restart.
+// If the agent had not filled the kernel map yet, the entries win instead, as after a reboot.
 // formerMaps.inheritCounts takes care of the counts.
 func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
-	if !f.matchesKernel || f.Conversion.Types == "" || f.fits(b) {
+	hasNewest := f.matchesKernel || f.Unfilled // Otherwise programs may have changed the map unseen.
+	if !hasNewest || f.Conversion.Types == "" {
 		return false
 	}
 	if !slices.Equal(schema.Describe(*f.Fields).Translated, schema.Describe(b.fields).Translated) {
@@ -102,7 +102,9 @@ func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
 	}
 	unchanged := func(dst, old []byte) []byte { return append(dst, old...) }
 	b.conversion = &conversion{former: f, inPlace: true, transfers: []transfer{{from: f.formerStore, to: b, convert: unchanged}}}
-	b.State.BeginRestore(true, f.Progress.Floor, b.Translation().WrittenEarlier()...)
+	b.State.BeginRestore(f.matchesKernel, f.Progress.Floor, b.Translation().WrittenEarlier()...)
+	b.State.FirstRead.TakeAdded(f.Conversion.Added)
+	b.refills = !f.matchesKernel
 	if !f.Conversion.EvictedNone {
 		b.State.Capacity.MayHaveEvicted()
 	}
@@ -241,7 +243,6 @@ func (cv *converter) end(b *binding) {
 // convertLate does the steps of a conversion between the iterations of other maps. The kernel map of
 // b is put aside meanwhile, so that nothing reads or changes the partial store by it.
 func (bd *binder) convertLate(ctx context.Context, b *binding) {
-	options := b.Parsed
 	b.next, b.Kernel, b.Stage = b.Kernel, nil, feature.Waiting
 	b.State.Unbind()
 	ctx = context.WithoutCancel(ctx) // The end of the event loop ends the work.
@@ -255,7 +256,7 @@ func (bd *binder) convertLate(ctx context.Context, b *binding) {
 			if bd.capture.Reopening() {
 				return false
 			}
-			bd.endConversion(ctx, b, options)
+			bd.endConversion(ctx, b)
 			return true
 		})
 		bd.hurryImport(ctx, b)
@@ -274,8 +275,8 @@ func (bd *binder) hurryImport(ctx context.Context, b *binding) {
 	})
 }
 
-// endConversion binds the kernel map that was opened with the given options.
-func (bd *binder) endConversion(ctx context.Context, b *binding, options option.Parsed) {
+// endConversion binds the kernel map that was put aside.
+func (bd *binder) endConversion(ctx context.Context, b *binding) {
 	if b.Stage == feature.Leaving { // forget takes the kernel map, and the former map stays.
 		return
 	}
@@ -283,10 +284,6 @@ func (bd *binder) endConversion(ctx context.Context, b *binding, options option.
 	bd.disk.writeMeta()
 	m := b.next
 	b.next = nil
-	if !b.SameMap(options) { // bindDue opens the target with the options of a later reload.
-		b.gone = errors.Join(errWaiting, m.Close())
-		return
-	}
 	bd.bindTo(ctx, b, m, nil)
 	bd.capture.renewIfDue(ctx)
 }

@@ -36,6 +36,7 @@ type convertingHost struct {
 	shape   mapwatch.Shape
 	members []string               // members are those of the struct in the pinned map.
 	fatal   atomic.Pointer[string] // The agent dies when it logs this message.
+	holding atomic.Pointer[hold]
 }
 
 // Write takes the agent's log.
@@ -45,6 +46,11 @@ func (h *convertingHost) Write(line []byte) (int, error) {
 		h.Disk.Kill()
 		h.Rig.Net.Kill(h.Config.Bind.String())
 		h.fatal.Store(nil)
+	}
+	if at := h.holding.Load(); at != nil && bytes.Contains(line, []byte(at.message)) {
+		*h.Rewatching() = true // The event loop writes these messages.
+		h.holding.Store(nil)
+		close(at.reached)
 	}
 	return len(line), nil
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -70,6 +71,13 @@ func (n *Node) Rewatching() *bool { return &n.capture.rewatching }
 
 // EndRewatch ends the state that Rewatching holds, and asks for another Watch.
 func (n *Node) EndRewatch() { n.capture.rewatching, n.capture.outdated = false, true }
+
+// ReloadNow is Reload for a valid configuration, also in the state that Rewatching holds.
+func (n *Node) ReloadNow(ctx context.Context, c Config) error {
+	here, _ := option.InForce(c.Maps, c.Node)
+	n.recordReload(c)
+	return n.binder.reload(ctx, c, here)
+}
 
 func (n *Node) BindDue(ctx context.Context)   { n.binder.bindDue(ctx) }
 func (n *Node) ImportDue(ctx context.Context) { n.binder.importDue(ctx) }

@@ -55,6 +55,9 @@ type formerMap struct {
 	Owners     bool                   `json:"owners,omitempty"`
 
 	Conversion savedConversion `json:"conversion,omitzero"`
+	// Unfilled means that the agent had not finished its first read of the kernel map, so that only
+	// the store has the entries.
+	Unfilled bool `json:"unfilled,omitempty"`
 	// matchesKernel means that the kernel map had the entries when they were last replicated, apart from
 	// those in standings, and that the map has stayed in the configuration.
 	matchesKernel bool
@@ -87,6 +90,7 @@ func (p *formerMaps) add(b *binding) {
 	}
 	f := p.record(b.Name, was)
 	f.store = b.State.Store
+	f.Unfilled = b.converts() && b.State.Refilling()
 	staysInPlace := b.next != nil && b.saved != nil && b.saved.kernelMap() == kernelMapID{p.boot(), b.next.Shape().ID}
 	if staysInPlace && b.converts() {
 		f.matchesKernel, f.standings = true, b.unwritten()
@@ -152,6 +156,7 @@ func (p *formerMaps) resume(kept stateMeta, saved *state.Saved, outdated bool) {
 		f := p.record(name, was)
 		f.kernelMapID = kept.lastKernelMap(was)
 		f.matchesKernel = b != nil && was.Boot != "" && !outdated
+		f.Unfilled = was.Conversion.Types != "" && was.Boot == ""
 		f.parked = map[string]mapMeta{name: was}
 		// Outdated totals would set the kernel's counters back.
 		counts, has := kept.Maps[name+option.CountsSuffix]
@@ -361,6 +366,7 @@ func (p *formerMaps) expire() {
 	for name, f := range p.byName {
 		b := p.maps.byName[name]
 		_, wanted := p.maps.target(name)
+		f.matchesKernel = f.matchesKernel && wanted
 		if b != nil || !p.held() {
 			f.parked = nil
 		}

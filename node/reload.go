@@ -247,6 +247,10 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 
 // reconfigure gives a map another target or other options.
 func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) {
+	if b.conversion != nil && !b.SameMap(c) { // The former map stays, so the conversion begins again.
+		bd.drop(ctx, b, errors.New("the map has got another configuration during its conversion"))
+		return
+	}
 	b.State.SetOptions(bd.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
 		return

@@ -169,6 +169,9 @@ func (m *Map) Imported() {
 	m.restateImported()
 }
 
+// Refilling reports whether the kernel map is another one than that of the entries, and its first scan is not over.
+func (m *Map) Refilling() bool { return m.restored.replaced() }
+
 // Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.
 func (m *Map) Unbind() { m.unbound = true }
 
