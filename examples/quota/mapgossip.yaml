@@ -6,12 +6,17 @@ http: 127.0.0.1:7947
 operator: root
 # On a real network, encrypt. 'mapgossip keygen' prints the content of this file.
 #keyring: /etc/mapgossip/keyring
+# With convert, the entries and the sums outlive a change of a struct.
 maps:
   - target: /sys/fs/bpf/quota/settings
+    convert: on
   - target: /sys/fs/bpf/quota/rules
     key: ipv4
+    convert: on
   - target: /sys/fs/bpf/quota/clients
     key: ipv4
+    convert: on
+    loader: fresh # The loader never copies counters into a new map.
     fields:
       value.packets: count up
       value.dropped: count up

@@ -51,8 +51,9 @@ func blocks(t *testing.T, page, language string, want int) (texts []string) {
 }
 
 // buildCopy builds the example in a module of its own, where no internal package is in reach. A
-// workspace stands in for the download of mapgossip.
-func buildCopy(t *testing.T) string {
+// workspace stands in for the download of mapgossip. The second loader is the example's next version,
+// whose rules have another member, and whose clients have a further counter.
+func buildCopy(t *testing.T) (loader, next string) {
 	t.Helper()
 	source, err := filepath.Abs(root)
 	check(t, err)
@@ -61,7 +62,27 @@ func buildCopy(t *testing.T) string {
 	run(t, dir, "go", "mod", "init", "example.com/quota")
 	run(t, dir, "go", "work", "init", ".", source)
 	check(t, lab.BuildIn(t.Context(), dir, dir+"/quota", "."))
-	return dir + "/quota"
+
+	program, err := os.ReadFile(dir + "/quota.bpf.c")
+	check(t, err)
+	grown := strings.NewReplacer(
+		"struct rule {", "struct rule { __u64 tenant;",
+		"struct client {", "struct client { __u64 seen;",
+		"__sync_fetch_and_add(&client->packets, 1);", "__sync_fetch_and_add(&client->packets, 1); __sync_fetch_and_add(&client->seen, 1);",
+	).Replace(string(program))
+	clang(t, grown, dir+"/bpf_bpfel.o")
+	check(t, lab.BuildIn(t.Context(), dir, dir+"/next", "."))
+	return dir + "/quota", dir + "/next"
+}
+
+// clang compiles a BPF program into an object file.
+func clang(t *testing.T, program, object string) {
+	t.Helper()
+	source := t.TempDir() + "/program.c"
+	check(t, os.WriteFile(source, []byte(program), 0o600))
+	compiler := strings.TrimSpace(run(t, root, "test/tools/install.sh", "--clang"))
+	machine := strings.TrimSpace(run(t, root, "uname", "-m"))
+	run(t, root, compiler, "-O2", "-g", "-target", "bpf", "-I/usr/include/"+machine+"-linux-gnu", "-c", source, "-o", object)
 }
 
 // compile returns an object file with these maps, and a program for tc that uses them.
@@ -82,12 +103,9 @@ SEC("tc") int count(struct __sk_buff *skb)
 	return rule ? rule->action : 0;
 }
 `
-	dir := t.TempDir()
-	check(t, os.WriteFile(dir+"/guide.c", fmt.Appendf(nil, program, maps), 0o600))
-	clang := strings.TrimSpace(run(t, root, "test/tools/install.sh", "--clang"))
-	machine := strings.TrimSpace(run(t, root, "uname", "-m"))
-	run(t, dir, clang, "-O2", "-g", "-target", "bpf", "-I/usr/include/"+machine+"-linux-gnu", "-c", "guide.c")
-	return dir + "/guide.o"
+	object := t.TempDir() + "/guide.o"
+	clang(t, fmt.Sprintf(program, maps), object)
+	return object
 }
 
 // TestGuides runs scripts that check each step in the kernel maps of their hosts. The scripts mostly
@@ -95,18 +113,22 @@ SEC("tc") int count(struct __sk_buff *skb)
 func TestGuides(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
-	agent, loader := agenttest.Program(t), buildCopy(t)
+	agent := agenttest.Program(t)
+	loader, next := buildCopy(t)
 
 	const guide, quotas = "docs/your-program.md", "docs/quotas.md"
 	maps := blocks(t, guide, "c", 1)[0]
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
+	refused := strings.Replace(grown, "__u32 priority;", "__u32 zone; __u32 port;", 1)
 
 	for name, line := range map[string][]string{
 		"agent":          {"examples/quota/run.sh", agent, loader, "agent"},
 		"embedded":       {"examples/quota/run.sh", agent, loader, "embedded"},
 		"alone-agent":    {"test/manual/quota/testdata/alone.sh", agent, loader, "agent"},
 		"alone-embedded": {"test/manual/quota/testdata/alone.sh", agent, loader, "embedded"},
-		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown)}, blocks(t, guide, "sh", 7)...),
+		"grow-agent":     {"test/manual/quota/testdata/grow.sh", agent, loader, next, "agent"},
+		"grow-embedded":  {"test/manual/quota/testdata/grow.sh", agent, loader, next, "embedded"},
+		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown), compile(t, refused)}, blocks(t, guide, "sh", 7)...),
 		"quotas":         {"test/manual/quota/testdata/quotas.sh", agent, loader, blocks(t, quotas, "yaml", 2)[0], blocks(t, quotas, "sh", 1)[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
