@@ -140,7 +140,8 @@ func (cs *Conns) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 // refresh gives an entry a new version because a program of this host uses the element.
 func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
 	m := cs.m
-	version := m.Stamps.ofUse(e, kernel, wall)
+	seenAt := wall - (at - m.keys.last(usedHere, slot))
+	version := m.Stamps.ofUse(e, kernel, seenAt, wall)
 	m.Numbers.keepNames(slot, kernel)
 	e.Value = kernel.Value
 	if !m.renew(slot, e, version, now) {

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"bytes"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -25,19 +26,22 @@ func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
 }
 
 // ofUse returns the version with which this host publishes that it has used an element. If the
-// value stores the time of the last packet, the version gets that time, not the time of the scan.
-// So the host that used the element last becomes its owner, whichever host scans first.
-func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
+// value stores the time of the last packet, the version gets that time, and otherwise seenAt, the
+// wall time at which a scan saw the use. So the host that used the element last becomes its owner,
+// whichever host refreshes first.
+func (s *Stamps) ofUse(e crdt.Entry, kernel Content, seenAt, wall int64) crdt.Version {
+	at := seenAt
 	if s.options.OneHost && !s.values.untimed() {
-		at, by := s.values.later(kernel.Value, e.Value)
+		var by time.Duration
+		at, by = s.values.later(kernel.Value, e.Value)
 		// A time in the future is a deadline, which each packet moves on. The version advances as
 		// far as the deadline has.
 		if at >= wall {
 			at = madeAt(e.Version) + int64(by)
 		}
-		if at > e.Version.Time.Wall && at < wall {
-			return crdt.Version{Time: crdt.Timestamp{Wall: at}, Member: s.member}
-		}
+	}
+	if s.options.OneHost && at > e.Version.Time.Wall && at < wall {
+		return crdt.Version{Time: crdt.Timestamp{Wall: at}, Member: s.member}
 	}
 	return s.version(wall, e.Version.Time)
 }
