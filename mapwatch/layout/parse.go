@@ -189,6 +189,8 @@ type parser struct {
 	left   string
 	json   bool  // json selects the syntax of ParseJSON.
 	unsafe error // unsafe is the first JSON token that the text form allows and ParseJSON refuses.
+
+	quotedTerms int // quotedTerms counts against maxQuotedTerms.
 }
 
 // peek skips blanks and returns the next byte, or 0 at the end.
@@ -228,7 +230,7 @@ func (p *parser) fields(l *Layout, s span) error {
 			return nil
 		case next == 0:
 			return errors.New("} is missing")
-		case !first && !p.eat(',') && p.nextField() != 0:
+		case !first && !p.eat(',') && !p.beginsField(0):
 			return fmt.Errorf("unexpected %s, want a comma", cut(p.left))
 		}
 		if err := p.field(l, s); err != nil {
@@ -237,21 +239,46 @@ func (p *parser) fields(l *Layout, s span) error {
 	}
 }
 
-// nextField returns where the next name= begins that has only blanks before it,
-// or the length of what is left.
-func (p *parser) nextField() int {
-	for i := range len(p.left) {
-		if i > 0 && !isBlank(p.left[i-1]) || isBlank(p.left[i]) || '0' <= p.left[i] && p.left[i] <= '9' {
-			continue
-		}
-		name := strings.TrimLeftFunc(p.left[i:], func(r rune) bool {
-			return r == '_' || r == '.' || unicode.IsLetter(r) || unicode.IsDigit(r)
-		})
-		if len(name) < len(p.left)-i && strings.HasPrefix(strings.TrimLeft(name, blanks), "=") {
-			return i
-		}
+// beginsField reports whether a name= begins at p.left[i], after a blank or at the start.
+func (p *parser) beginsField(i int) bool {
+	beginsWord := !isBlank(p.left[i]) && (i == 0 || isBlank(p.left[i-1]))
+	isDigit := '0' <= p.left[i] && p.left[i] <= '9'
+	if !beginsWord || isDigit {
+		return false
 	}
-	return len(p.left)
+	afterName := strings.TrimLeftFunc(p.left[i:], func(r rune) bool {
+		return r == '_' || r == '.' || unicode.IsLetter(r) || unicode.IsDigit(r)
+	})
+	return len(afterName) < len(p.left)-i && strings.HasPrefix(strings.TrimLeft(afterName, blanks), "=")
+}
+
+// endsName has the bytes that no name of a field contains.
+const endsName = `=:,{}[]"`
+
+// maxQuotedTerms limits the terms like "a=1" in one input, because each one copies the rest of it.
+const maxQuotedTerms = 1024
+
+// unquoteName consumes a name in quotes, and returns it. Quotes around whole terms, as a
+// spreadsheet adds them, are only removed.
+func (p *parser) unquoteName() (string, error) {
+	if p.peek() != '"' {
+		return "", nil
+	}
+	quoted, err := strconv.QuotedPrefix(p.left)
+	if err != nil {
+		return "", nil // The caller refuses the quote.
+	}
+	name := strings.Trim(quoted, `"`)
+	p.left = p.left[len(quoted):]
+	if !strings.ContainsAny(name, endsName) {
+		return name, nil
+	}
+	p.quotedTerms++
+	if p.quotedTerms > maxQuotedTerms {
+		return "", fmt.Errorf("more than %d terms are in quotes: leave the quotes out", maxQuotedTerms)
+	}
+	p.left = name + p.left
+	return "", nil
 }
 
 // field parses name=value, name: value, or "name": value as in JSON.
@@ -259,16 +286,15 @@ func (p *parser) field(l *Layout, s span) error {
 	if p.json {
 		return p.jsonField(l, s)
 	}
-	if p.peek() == '"' {
-		if quoted, err := strconv.QuotedPrefix(p.left); err == nil {
-			p.left = strings.Trim(quoted, `"`) + p.left[len(quoted):]
-		}
+	name, err := p.unquoteName()
+	if err != nil {
+		return err
 	}
-	end := strings.IndexAny(p.left, "=:,{}[]\"")
-	if end < 0 || p.left[end] != '=' && p.left[end] != ':' {
-		return fmt.Errorf("%s is no field=value", cut(p.left))
+	end := strings.IndexAny(p.left, endsName)
+	if end < 0 || (p.left[end] != '=' && p.left[end] != ':') {
+		return fmt.Errorf("%s is no field=value", cut(name+p.left))
 	}
-	path := strings.TrimSpace(p.left[:end])
+	path := strings.TrimSpace(name + p.left[:end])
 	p.left = p.left[end+1:]
 	if err := p.member(l, s, path); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -442,11 +468,10 @@ func (p *parser) token() string {
 			return quoted
 		}
 	}
-	end := strings.IndexAny(p.left, ",}]")
-	if end < 0 {
-		end = len(p.left)
+	end := 0
+	for end < len(p.left) && strings.IndexByte(",}]", p.left[end]) < 0 && !p.beginsField(end) {
+		end++
 	}
-	end = min(end, p.nextField())
 	token := strings.TrimSpace(p.left[:end])
 	p.left = p.left[end:]
 	return token
