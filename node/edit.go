@@ -28,7 +28,8 @@ type LoadOptions struct {
 	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.
-	Typed    bool              // Typed means that the file has JSON objects whose key and value are JSON values, as docs/http.md describes.
+	Typed    bool              // Typed means that the file has JSON objects whose key and value are JSON values, as docs/http.md describes. Without Typed, such a file is recognized unless it is also a dump in hex.
+	Delete   bool              // Delete deletes the keys of a typed file. It excludes all other options but DryRun, Progress, Strict and Typed.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
@@ -42,7 +43,7 @@ var ErrInput = edit.ErrInput
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKeys.
 // The key must be complete and unambiguous; fields that the value omits are zero. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
-// alone, and names a nonzero one in WriteReport.Warnings.
+// alone, and warns in WriteReport.Warnings of one that is not zero, or that the value names.
 //
 // Put returns when the entry is in this host's kernel map, unless the host is on standby or
 // WriteReport.Pending is set. It does not wait for other members. Members whose map has another
@@ -80,7 +81,7 @@ func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, er
 	return n.noteWrite(ctx, report, err)
 }
 
-// Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries.
+// Load is Put for each entry of a file: a list with one key a line, the JSON of Entries, or typed JSON.
 // 'mapgossip load --help' describes the formats and their limits. Load checks the whole file before
 // the first write. Replication continues during a load, and an interrupted load can be repeated. In
 // a map with Expire and without owners, a list that gets ErrInput still renews the entries that it

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -43,39 +42,28 @@ func (b *bpftoolBytes) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// readBpftool reads the output of 'bpftool -j map dump', which may be one long line.
+// readBpftool reads the output of 'bpftool -j map dump'.
 func (l *list) readBpftool(in *lines) error {
 	if l.format.Fields.Translates() {
 		return errors.New("the map has translated fields, and bpftool's dump has only one host's times and numbers for them: use 'mapgossip dump -o json'")
 	}
-	limited := &io.LimitedReader{R: unbroken{in}, N: maxLineBytes}
 	malformed := func(err error) error {
-		switch {
-		case limited.N == 0:
-			return errors.New("an element of the dump has more than 1 MiB of text: use 'mapgossip dump -o json'")
-		case strings.HasPrefix(err.Error(), "invalid character '('"):
+		if strings.HasPrefix(err.Error(), "invalid character '('") {
 			return errors.New("bpftool writes invalid JSON for types that it cannot print, such as float: pipe the dump through sed 's/(unsupported-kind/null/g'")
 		}
 		return fmt.Errorf("the dump is damaged or incomplete (%w): want the output of 'bpftool -j map dump'", err)
 	}
-	decoder := json.NewDecoder(limited)
-	_, _ = decoder.Token() // The caller has seen the bracket.
-	for ; decoder.More(); limited.N = maxLineBytes {
+	in.keepPrintable() // The member "formatted" may have any bytes.
+	return l.eachObject(in, malformed, func(text []byte, _ int) error {
 		var e bpftoolElement
-		if err := decoder.Decode(&e); err != nil {
+		if err := json.Unmarshal(text, &e); err != nil {
 			return malformed(err)
 		}
 		if err := l.addElement(&e); err != nil {
 			return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key.hex), err)
 		}
-	}
-	if _, err := decoder.Token(); err != nil {
-		return malformed(err)
-	}
-	if _, err := decoder.Token(); err != io.EOF {
-		return malformed(errors.New("text follows its last entry"))
-	}
-	return nil
+		return nil
+	})
 }
 
 // addElement adds an element of bpftool's dump, unless the element was deleted during the dump.
@@ -140,24 +128,4 @@ func (f *Format) withoutOwnFields(value []byte) []byte {
 		masked[i] = value[i] &^ mask
 	}
 	return masked
-}
-
-// unbroken reads a file as one stream, so that the limit on a line does not apply.
-// It turns the invisible characters that editors add into blanks.
-type unbroken struct{ in *lines }
-
-func (u unbroken) Read(p []byte) (int, error) {
-	if u.in.text == "" {
-		if u.in.fill(); u.in.text == "" {
-			return 0, u.in.err
-		}
-	}
-	n := copy(p, u.in.text)
-	u.in.text = u.in.text[n:]
-	for i, b := range p[:n] {
-		if b < ' ' || b > '~' {
-			p[i] = ' '
-		}
-	}
-	return n, nil
 }

@@ -28,12 +28,13 @@ func TestBpftoolElements(t *testing.T) {
 	gone := failedLookup("No such file or directory")
 	for _, c := range []struct{ file, want string }{
 		{bpftoolOf(gone, perCPU(7), gone), "01000000=07 0 skipped"},
+		{strings.Replace(bpftoolOf(perCPU(7)), "]}]}", "]}],\xa0\"formatted\":\"\x01\n\"}", 1), "01000000=07 0 skipped"},
 		{bpftoolOf(gone), "0 skipped"},
-		{bpftoolOf(perCPU(7), failedLookup("Unknown error 524")), `key "02000000": bpftool could not read the value (Unknown error 524)`},
-		{bpftoolOf(perCPU(7), failedLookup("")), "the dump is damaged or incomplete (a key or a value is no array of bytes)"},
-		{strings.Replace(bpftoolOf(perCPU(7, 9)), `"0x09"`, `"0x09","0x00"`, 1), `key "01000000": want a key of 4`},
-		{`[{"key":["0x01","0x00","0x00","0x00"],"value":["0x22"],"formatted":{"key":1,"value":{"x":(unsupported-kind}}}]`, "bpftool writes invalid JSON"},
-		{bpftoolOf(perCPU(make([]byte, maxLineBytes/20)...)), "an element of the dump has more than 1 MiB"},
+		{bpftoolOf(perCPU(7), failedLookup("Unknown error 524")), `entry 2: key "02000000": bpftool could not read the value (Unknown error 524)`},
+		{bpftoolOf(perCPU(7), failedLookup("")), "entry 2: the dump is damaged or incomplete (a key or a value is no array of bytes)"},
+		{strings.Replace(bpftoolOf(perCPU(7, 9)), `"0x09"`, `"0x09","0x00"`, 1), `entry 1: key "01000000": want a key of 4`},
+		{`[{"key":["0x01","0x00","0x00","0x00"],"value":["0x22"],"formatted":{"key":1,"value":{"x":(unsupported-kind}}}]`, "entry 1: bpftool writes invalid JSON"},
+		{bpftoolOf(perCPU(make([]byte, maxLineBytes/20)...)), "entry 1: a file may have"},
 	} {
 		if got := parsed(t, hash4, c.file, ""); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%.200q: got %s, want %s", c.file, got, c.want)

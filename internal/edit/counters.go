@@ -6,9 +6,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -36,8 +38,8 @@ func (f *Format) hasWindows() bool {
 }
 
 // counterName returns a name that the option "fields" accepts for a counter.
-func (f *Format) counterName(c schema.Counter) string {
-	for _, member := range f.Value.Fields {
+func counterName(c schema.Counter, by *layout.Layout) string {
+	for _, member := range by.Fields {
 		if member.Offset == 8*c.At && member.Layout.Bytes == c.Bytes && member.Name != "" {
 			return "value." + member.Name
 		}
@@ -64,18 +66,73 @@ func (l *list) noteIgnored(value []byte, line int) {
 	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 {
 		return
 	}
-	i := slices.IndexFunc(l.counters, func(c schema.Counter) bool { return c.Load(value) != 0 })
-	if i < 0 && slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
+	if i := noticedCounter(l.counters, value); i >= 0 {
+		l.warnOfCounter(l.counters[i], value, line)
+	}
+}
+
+// noticedCounter returns the index of the counter that noteIgnored warns of, or -1.
+func noticedCounter(counters []schema.Counter, value []byte) int {
+	if !slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
+		return 0
+	}
+	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(value) != 0 })
+}
+
+// noteNamed records a warning if a text sets a counter to zero beside other members, which
+// noteIgnored cannot see. value is the parsed text.
+func (l *list) noteNamed(text string, value []byte) {
+	if l.setsCounters || len(l.counters) == 0 {
 		return
 	}
-	i = max(i, 0)
-	why, c := ignoredCounter, l.counters[i]
-	if l.format.hasWindows() {
-		why = ignoredWindow
+	if i := namedCounter(l.counters, text, value, &l.format.Value); i >= 0 {
+		l.warnOfCounter(l.counters[i], value, 0)
 	}
-	l.doubts.add(why, line, func() string {
-		return fmt.Sprintf("the number %d for the counter %s", c.Load(value), l.format.counterName(c))
-	})
+}
+
+// NamedCounter is noteNamed for a command that sends a value in hex, because the agent lacks its
+// type. fields is that of the map's status. The Doubt is empty if there is nothing to warn of.
+func NamedCounter(fields, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
+	var counters []schema.Counter
+	windows := false
+	for _, c := range schema.Describe(fields).Counters {
+		if c.At+c.Bytes <= len(value) {
+			counters = append(counters, c.Counter)
+			windows = windows || c.Since
+		}
+	}
+	i := namedCounter(counters, text, value, by)
+	if i < 0 {
+		return "", ""
+	}
+	return counterSubject(counters[i], value, by), whyIgnored(windows)
+}
+
+// namedCounter returns the index of the counter that noteNamed warns of, or -1. Hex names no member.
+func namedCounter(counters []schema.Counter, text string, value []byte, by *layout.Layout) int {
+	if noticedCounter(counters, value) >= 0 || !strings.ContainsAny(text, "={[") {
+		return -1
+	}
+	_, given, err := by.ParsePattern(text)
+	if err != nil || len(given) != len(value) {
+		return -1
+	}
+	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(given) != 0 })
+}
+
+func (l *list) warnOfCounter(c schema.Counter, value []byte, line int) {
+	l.doubts.add(whyIgnored(l.format.hasWindows()), line, func() string { return counterSubject(c, value, &l.format.Value) })
+}
+
+func whyIgnored(hasWindows bool) keytext.Doubt {
+	if hasWindows {
+		return ignoredWindow
+	}
+	return ignoredCounter
+}
+
+func counterSubject(c schema.Counter, value []byte, by *layout.Layout) string {
+	return fmt.Sprintf("the number %d for the counter %s", c.Load(value), counterName(c, by))
 }
 
 // addCounters adds the counters of another CPU's value to those of sum.

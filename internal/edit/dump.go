@@ -1,18 +1,18 @@
 package edit
 
 import (
+	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// dumpedEntry is the part of an inspect.Entry that a restore needs.
+// dumpedEntry is the part of an inspect.Entry that a load reads.
 type dumpedEntry struct {
 	Key          string `json:"key"`
 	Value        string `json:"value"`
@@ -23,49 +23,50 @@ type dumpedEntry struct {
 	SharedKey    string `json:"shared_key"`
 	SharedValue  string `json:"shared_value"`
 	SharedFields string `json:"shared_fields"`
+
+	Time    dumpedTime `json:"time"`
+	Expires dumpedTime `json:"expires"`
 }
 
-// isDump reports whether a file begins with an entry in JSON. A brace alone is not enough, because
-// a key in a list may be in braces too.
-func isDump(head string) bool {
-	return regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"`).MatchString(head)
+// dumpedTime is zero for anything but a time, because releases have loaded dumps without reading it.
+type dumpedTime time.Time
+
+func (t *dumpedTime) UnmarshalJSON(text []byte) error {
+	_ = (*time.Time)(t).UnmarshalJSON(text)
+	return nil
 }
 
-// readDump reads the output of 'dump -o json', even if jq has indented it or turned it into an array.
-func (l *list) readDump(in *lines, array bool) error {
+// checkTakesDump returns an error if a dump in hex cannot restore the map with these options.
+func (l *list) checkTakesDump() error {
 	switch {
 	case l.format.hasWindows():
 		return errors.New("the map has 'count since' fields, which a dump does not hold: load a list of its keys instead")
 	case len(l.counters) > 0 && !l.setsCounters:
 		return errors.New("the map has count fields: add --counters to set them to the dump's numbers, or load a list of its keys")
 	}
-	malformed := func(err error) error {
-		return fmt.Errorf("the dump is damaged or incomplete (%w): want the output of 'mapgossip dump -o json'", err)
+	return nil
+}
+
+func damagedDump(err error) error {
+	return fmt.Errorf("the dump is damaged or incomplete (%w): want the output of 'mapgossip dump -o json'", err)
+}
+
+// addDumpedJSON adds one object of a dump, unless it is a tombstone.
+func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
+	var e dumpedEntry
+	if err := json.Unmarshal(text, &e); err != nil {
+		return damagedDump(err)
 	}
-	decoder, fingerprint := json.NewDecoder(in), l.format.Fields.Fingerprint()
-	if array {
-		_, _ = decoder.Token() // The caller has seen the bracket.
+	if e.Deleted {
+		return nil
 	}
-	for decoder.More() {
-		var e dumpedEntry
-		if err := decoder.Decode(&e); err != nil {
-			return malformed(err)
+	if err := l.addDumped(&e, fingerprint, line); err != nil {
+		if !bytes.Contains(text, []byte(`"map"`)) {
+			err = fmt.Errorf("%w; if the file is typed JSON, add --typed (typed=1)", err)
 		}
-		if e.Deleted {
-			continue
-		}
-		if err := l.addDumped(&e, fingerprint, in.number); err != nil {
-			return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
-		}
+		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}
-	if array {
-		if _, err := decoder.Token(); err != nil {
-			return malformed(err)
-		}
-	}
-	if _, err := decoder.Token(); err != io.EOF {
-		return malformed(errors.New("text follows its last entry"))
-	}
+	l.noteLifetime(Lifetime{Written: time.Time(e.Time), Expires: time.Time(e.Expires)})
 	return nil
 }
 

@@ -29,6 +29,7 @@ type Options struct {
 	Strict                 bool
 	Except, Column         string
 	Counters, Typed        bool
+	Delete                 bool
 }
 
 // Report is the result of a write. It is defined in a public package, so that go doc shows its fields.
@@ -74,7 +75,7 @@ type Iteration struct {
 	CarryOut  func()            // CarryOut saves, sends and applies the writes so far.
 }
 
-// Put writes one entry. Of the options, it takes only Counters.
+// Put writes one entry. Of the options, it takes only Counters. ctx may come from WithLifetime.
 func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, error) {
 	l, err := m.listFor(o)
 	if err != nil {
@@ -110,12 +111,18 @@ func (m *Map) writeOne(ctx context.Context, l *list, key string, value []byte) (
 	if err := l.addText(key, value, 0); err != nil {
 		return Report{}, m.badInput(err)
 	}
+	given, _ := ctx.Value(lifetimeKey{}).(Lifetime)
+	l.noteLifetime(given)
 	return m.write(ctx, l, Options{})
 }
 
-// Load writes the entries of a list of keys or of a dump. If it is interrupted, the Report has the
-// counts so far.
+// Load writes the entries of a list of keys, of a dump or of typed JSON. If it is interrupted, the
+// Report has the counts so far.
 func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, error) {
+	writesValues := o.Replace || o.Force || o.Counters || o.Value+o.Except+o.Column != ""
+	if o.Delete && writesValues {
+		return Report{}, m.badInput(errors.New("a batch of deletes takes none of replace, force, counters, value, except and column: leave them out"))
+	}
 	if o.Replace && m.Unfilled != "" {
 		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
 	}
@@ -202,6 +209,9 @@ func (m *Map) badInput(err error) error {
 // write checks a list against the map's options and its free capacity, and then writes the list.
 func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 	if err := m.checkOptions(l.hasValues, l.hasDeletes || o.Replace); err != nil {
+		return Report{}, err
+	}
+	if err := m.checkExpires(ctx, l); err != nil {
 		return Report{}, err
 	}
 	w := writer{Map: m, list: l, progress: o.Progress,

@@ -15,10 +15,10 @@ import (
 // This file finds the keys in lists and tables, and recognizes formats that cannot be loaded.
 
 var (
-	bpftoolDump = regexp.MustCompile(`^\[\s*(\{\s*"key"\s*:\s*\[\s*"0x|\]$)`)
+	bpftoolDump = regexp.MustCompile(`^\[\s*\{\s*"key"\s*:\s*\[\s*"0x`)
 	// bpftoolTyped matches the indentation with which bpftool prints a map that has BTF without -j.
 	bpftoolTyped = regexp.MustCompile(`^\[\{\r?\n {8}"(key|value)": `)
-	bpftoolPlain = regexp.MustCompile(`^(\[\s*\{\s*"key"\s*:|key:\s+[0-9a-f]{2}\s|Found 0 elements)`)
+	bpftoolPlain = regexp.MustCompile(`^(key:\s+[0-9a-f]{2}\s|Found 0 elements)`)
 	bpftoolMaps  = regexp.MustCompile(`^(\[\s*\{\s*"id"\s*:\s*\d+,\s*"type"\s*:[^{]*"elements"|\d+: \w+  name )`)
 	ipsetSave    = regexp.MustCompile(`^(create \S+ (hash|bitmap|list):|add \S+ \S)`)
 	ipsetList    = regexp.MustCompile(`^(Name: .*\s+Type: |<ipsets>|\[\s*\{\s*"name"\s*:[^{]*"type"\s*:\s*")(hash:|bitmap:|list:|\s*<)`)
@@ -41,7 +41,7 @@ func explainFile(head string) error {
 	case strings.HasPrefix(head, "<"):
 		return errMarkup
 	case anyJSON.MatchString(head):
-		return errors.New("the file is JSON, and no dump: extract one key a line, such as with jq -r '.cidr // empty'")
+		return errors.New("the file is JSON, and has no entries with key and value: extract one key a line, such as with jq -r '.cidr // empty'")
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ const (
 )
 
 func TestForeignFiles(t *testing.T) {
+	severalMaps := `[{"id":156,"type":"hash","name":"twin","flags":0,"elements":[` + strings.Repeat(perCPU(1)+",", maxLineBytes/50) + perCPU(1) + `]}]`
 	for _, c := range []struct {
 		file string
 		o    Options
@@ -30,6 +31,9 @@ func TestForeignFiles(t *testing.T) {
 		{"[{\n        \"key\": \"B\",\n        \"value\": 7\n    }\n]\n", Options{}, "output for people"},
 		{"[{\n        \"value\": {\n            \".data\": [{\n", Options{}, "output for people"},
 		{`[{"id":156,"type":"hash","name":"twin","flags":0,"elements":[]},{"id":157,"type":"hash","name":"twin","flags":0,"elements":[]}]`, Options{}, "several maps"},
+		{severalMaps, Options{}, "several maps"},
+		{severalMaps, Options{Typed: true}, "several maps"},
+		{`["` + strings.Repeat(`192.0.2.1","`, maxLineBytes/10) + `"]`, Options{Value: "01"}, "jq"},
 		{"156: hash  name twin  flags 0x0\nkey: 01 00 00 00  value: 07 00 00 00\n", Options{}, "several maps"},
 		{`{"error":"bpf obj get (bans): No such file or directory"}`, Options{}, `error message "bpf obj get (bans): No such file or directory"`},
 		{"Name: bad\nType: hash:ip\nRevision: 6\nMembers:\n203.0.113.5\n", Options{Value: "01"}, "use 'ipset save SET'"},
@@ -50,7 +54,7 @@ func TestForeignFiles(t *testing.T) {
 		{cleanTable + "2026-01-03", Options{Value: "01", Column: "2"}, "line 4: the row has no column 2"},
 	} {
 		if got := parsedWith(t, trie, c.file, c.o); !strings.Contains(got, c.want) {
-			t.Errorf("%q: got %s, want %s", c.file, got, c.want)
+			t.Errorf("%.200q: got %s, want %s", c.file, got, c.want)
 		}
 	}
 }

@@ -53,10 +53,11 @@ func (l *list) value(text string) ([]byte, error) {
 		return nil, fmt.Errorf("value %q: %w", keytext.Shorten(text), err)
 	}
 	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, func() string { return keytext.NameValue(text, len(value), &l.format.Value) })
+	l.noteNamed(text, value)
 	return value, nil
 }
 
-// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read continues
+// read parses a whole file, which is JSON or a list of keys. If renew is not nil, read continues
 // after the first error in a list, so that the entries on the valid lines can still be kept from
 // expiring. It then calls renew whenever the list has filled up to the map's capacity.
 func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
@@ -71,8 +72,8 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	}
 	in := newLines(ctx, file)
 	head := in.head()
-	ofBpftool := bpftoolDump.MatchString(head)
-	l.isDump = o.Typed || ofBpftool || isDump(head)
+	ofBpftool := !o.Typed && !o.Delete && bpftoolDump.MatchString(head)
+	l.isDump = o.Typed || o.Delete || ofBpftool || l.isJSON(head, o)
 	switch {
 	case !l.isDump:
 		if value == nil && l.format.DefaultValue != "" {
@@ -81,20 +82,21 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 			}
 		}
 		err = l.readList(in, o.Column, value, renew)
-	case o.Typed && o.Column+o.Except == "":
-		err = l.readTyped(in, value)
-		err = atLine(in.number, err)
-	case value != nil && !o.Typed:
-		return errors.New("the file is a dump, which has its own values: leave out --value")
 	case o.Column+o.Except != "":
 		return errors.New("the file is a dump, and --column and --except are for lists: leave them out")
+	case ofBpftool && value != nil:
+		return errDumpHasValues
 	case ofBpftool:
 		err = l.readBpftool(in)
 	default:
-		err = l.readDump(in, strings.HasPrefix(head, "["))
-		if err = atLine(in.number, err); err != nil && bpftoolTyped.MatchString(head) {
-			err = errBpftoolPlain // Its keys are strings or enums, so it began like a dump.
+		err = l.readJSON(in, o, value)
+		if err != nil && l.len() == 0 {
+			err = cmp.Or(explainTool(head), err)
 		}
+	}
+	// A file of another format may be one long line, and splitting it would not help.
+	if !l.isDump && errors.Is(in.failure(), ErrTooLarge) && in.number == 1 {
+		return cmp.Or(explainFile(head), atLine(1, ErrTooLarge))
 	}
 	return cmp.Or(atLine(in.number, in.failure()), err)
 }

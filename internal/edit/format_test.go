@@ -31,9 +31,10 @@ var (
 )
 
 const (
-	cleanList = "192.0.2.0/24\n203.0.113.7\n"
-	cleanDump = `{"map":"m","key":"18000000c0000200","value":"01"}` + "\n" + `{"map":"m","key":"20000000cb007107","value":"01"}` + "\n"
-	cleanKeys = "18000000c0000200=01 20000000cb007107=01 0 skipped"
+	cleanList  = "192.0.2.0/24\n203.0.113.7\n"
+	cleanDump  = `{"map":"m","key":"18000000c0000200","value":"01"}` + "\n" + `{"map":"m","key":"20000000cb007107","value":"01"}` + "\n"
+	cleanTyped = `{"key":"192.0.2.0/24","value":1}` + "\n{\n" + `"value":"0x01",` + "\n" + `"key":"203.0.113.7"}` + "\n"
+	cleanKeys  = "18000000c0000200=01 20000000cb007107=01 0 skipped"
 )
 
 func readAll(t *testing.T, f *Format, file io.Reader, o Options) (*list, error) {
@@ -65,7 +66,7 @@ func inUTF16(text string, order binary.ByteOrder) string {
 }
 
 func TestFilesAsSaved(t *testing.T) {
-	for clean, o := range map[string]Options{cleanList: {Value: "01"}, cleanDump: {}, cleanBpftool: {}, cleanIpset: {Value: "01"}, cleanTable: {Value: "01", Column: "address"}} {
+	for clean, o := range map[string]Options{cleanList: {Value: "01"}, cleanDump: {}, cleanTyped: {}, cleanBpftool: {}, cleanIpset: {Value: "01"}, cleanTable: {Value: "01", Column: "address"}} {
 		files := []string{clean, strings.TrimSpace(clean), "\ufeff" + clean + "\ufeff" + clean, "\n\n" + clean + "\x1a",
 			inUTF16(clean, binary.LittleEndian), inUTF16(strings.Repeat(clean, 3000), binary.BigEndian)}
 		if clean == cleanBpftool || clean == cleanTable { // These formats cannot be concatenated.
@@ -150,17 +151,12 @@ func TestLimits(t *testing.T) {
 	} {
 		in := newLines(t.Context(), strings.NewReader(strings.Repeat("#\n", blockBytes)))
 		approach(in)
-		if _, err := io.Copy(io.Discard, in); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("%s: %v", name, err)
+		for more := true; more; {
+			_, more = in.next()
 		}
-	}
-}
-
-// TestBlankLinesReachNoDecoder guards against the quadratic time that json.Decoder takes for them.
-func TestBlankLinesReachNoDecoder(t *testing.T) {
-	in := newLines(t.Context(), strings.NewReader("{\n\n \t\n\n}\n\n"))
-	if text, err := io.ReadAll(in); string(text) != "{\n}\n" || err != nil || in.number != 6 {
-		t.Errorf("got %q and %d lines, %v", text, in.number, err)
+		if !errors.Is(in.failure(), ErrTooLarge) {
+			t.Errorf("%s: %v", name, in.failure())
+		}
 	}
 }
 
@@ -172,6 +168,8 @@ func FuzzRead(f *testing.F) {
 		f.Add(uint8(i), file, "01")
 	}
 	f.Add(uint8(0), cleanDump, "")
+	f.Add(uint8(0), cleanTyped, "")
+	f.Add(uint8(5), `[{"key": {"a": 1, "b": 2}, "value": 1, "expires": "2027-01-01T00:00:00Z"}, {"key": 1, "deleted": true}]`, "")
 	f.Add(uint8(0), cleanBpftool, "")
 	f.Add(uint8(0), cleanIpset, "01")
 	f.Add(uint8(0), ipsetWithOptions, "01")

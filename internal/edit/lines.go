@@ -24,7 +24,7 @@ const (
 )
 
 // ErrTooLarge means that a file exceeds a limit.
-var ErrTooLarge = errors.New("a file may have at most 4 GiB, 20 million lines, and 1 MiB in a line: check that it is the right file, or split it")
+var ErrTooLarge = errors.New("a file may have at most 4 GiB, 20 million entries, and 1 MiB in an entry or in a line of a list: check that it is the right file, or split it")
 
 // lines reads a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark, and
 // with any kind of line break.
@@ -33,9 +33,10 @@ type lines struct {
 	file  *bufio.Reader
 	utf16 binary.ByteOrder // utf16 is nil for UTF-8.
 	block []byte
+	// onlyPrintable is set by keepPrintable.
+	onlyPrintable bool
 
 	text   string // text is the decoded input that next has not returned yet.
-	unread string // unread is the part of the current line that Read has not returned yet.
 	number int    // number is the number of the current line.
 	bytes  int64
 	err    error // err is io.EOF once text holds the end of the file.
@@ -70,7 +71,28 @@ func (in *lines) failure() error {
 }
 
 // fill appends one block of the file to text.
-func (in *lines) fill() { in.text += in.readBlock() }
+func (in *lines) fill() {
+	block := in.readBlock()
+	if in.onlyPrintable {
+		block = printable(block)
+	}
+	in.text += block
+}
+
+// keepPrintable turns all further bytes but printable ASCII into blanks, even the line breaks.
+func (in *lines) keepPrintable() {
+	in.onlyPrintable = true
+	in.text = printable(in.text)
+}
+
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' {
+			return ' '
+		}
+		return r
+	}, text)
+}
 
 // readAhead reads up to aheadBytes of the file before they are needed. An HTTP server notices that
 // a client has gone only once it has read all that the client has sent.
@@ -160,24 +182,6 @@ func (in *lines) next() (line string, more bool) {
 	return trimInvisible(line), true
 }
 
-// Read implements io.Reader. It returns at most one line at a time, so that number tells where a
-// decoder has failed. It skips blank lines, because json.Decoder scans a run of white space again
-// after each read.
-func (in *lines) Read(p []byte) (int, error) {
-	for in.unread == "" {
-		line, more := in.next()
-		if !more {
-			return 0, in.err
-		}
-		if line != "" {
-			in.unread = line + "\n"
-		}
-	}
-	n := copy(p, in.unread)
-	in.unread = in.unread[n:]
-	return n, nil
-}
-
 // trimInvisible trims white space, byte order marks, zero-width characters and the end-of-file mark
 // of DOS.
 func trimInvisible(text string) string {
@@ -185,5 +189,7 @@ func trimInvisible(text string) string {
 	if text == "" || visible(text[0]) && visible(text[len(text)-1]) {
 		return text
 	}
-	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == 0x1a })
+	return strings.TrimFunc(text, isInvisible)
 }
+
+func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == 0x1a }

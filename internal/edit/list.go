@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -29,6 +30,7 @@ type list struct {
 	lines   []uint32 // lines holds the line in which each key first occurs.
 	index   []cell   // index is a hash table with linear probing. Its size is a power of two.
 	seed    maphash.Seed
+	last    int // last is the index of the key that was added last.
 
 	hasValues, hasDeletes bool
 	isDump                bool
@@ -44,6 +46,7 @@ type list struct {
 	members, except prefixSet
 	wide            widePrefixes
 	doubts          doubts
+	unexplained     map[int]time.Time // unexplained has the input of checkExpires, by the key's index.
 
 	counters     []schema.Counter
 	setsCounters bool // setsCounters is Options.Counters.
@@ -162,12 +165,14 @@ func (l *list) add(key, value []byte, line int) error {
 	l.noteIgnored(value, line)
 	c, hash := l.find(key)
 	if c.number != 0 {
-		l.valueOf[c.number-1] = l.addValue(value)
+		l.last = int(c.number - 1)
+		l.valueOf[l.last] = l.addValue(value)
 		return nil
 	}
 	if len(value) > 0 && l.len() >= l.format.Capacity {
 		return fmt.Errorf("%w, because the map's capacity is %d: shorten the list, or raise max_entries", errFull, l.format.Capacity)
 	}
+	l.last = l.len()
 	l.keys, l.valueOf, l.lines = append(l.keys, key...), append(l.valueOf, l.addValue(value)), append(l.lines, uint32(line))
 	*c = cell{hash, uint32(l.len())}
 	if 2*l.len() >= len(l.index) {

@@ -1,17 +1,18 @@
 package edit
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
-// MaxEntryBytes is the size of the largest input of DecodeEntry that a server should accept.
+// MaxEntryBytes is the size of the largest input of DecodeEntry that a server should accept. An entry
+// of a load may have as much, and more if the map's elements are large.
 const MaxEntryBytes = maxLineBytes
 
 // newTypedDecoder returns a decoder of inspect.TypedChange, so that a write takes whatever a typed read
@@ -24,14 +25,19 @@ func newTypedDecoder(from io.Reader) *json.Decoder {
 }
 
 func notTyped(err error) error {
-	return fmt.Errorf(`the body is no typed entry (%w): want {"key": …, "value": …}, as a read with typed=1 returns it`, err)
+	return fmt.Errorf(`the input is no typed entry (%w): want {"key": …, "value": …}, as a read with typed=1 returns it`, err)
 }
 
 // DecodeEntry reads the one entry that is the body of a put or a delete.
 func DecodeEntry(body io.Reader) (inspect.TypedEntry, error) {
 	var c inspect.TypedChange
 	decoder := newTypedDecoder(body)
-	if err := decoder.Decode(&c); err != nil {
+	err := decoder.Decode(&c)
+	var mismatch *json.UnmarshalTypeError
+	if errors.As(err, &mismatch) && mismatch.Value == "array" && mismatch.Field == "" {
+		return c.TypedEntry, errors.New("the body is an array: send several entries to load, and several deletes to load?delete=1")
+	}
+	if err != nil {
 		return c.TypedEntry, notTyped(err)
 	}
 	if _, err := decoder.Token(); err != io.EOF {
@@ -40,66 +46,97 @@ func DecodeEntry(body io.Reader) (inspect.TypedEntry, error) {
 	return c.TypedEntry, nil
 }
 
-// readTyped reads typed entries, one after the other or in an array. Like a dump, they may include
-// tombstones, which are skipped. fallback is the value of entries without one, or nil.
-func (l *list) readTyped(in *lines, fallback []byte) error {
+const ignoredDeleted keytext.Doubt = `a load skips an entry with "deleted", and does not delete its key: use delete, or load?delete=1 for several keys`
+
+func (l *list) noteDeleted(key json.RawMessage, line int) {
+	l.doubts.add(ignoredDeleted, line, func() string { return "key " + keytext.Shorten(string(key)) })
+}
+
+// typedReader adds typed entries to a list.
+type typedReader struct {
+	*list
+	types    *keytext.Types
+	fallback []byte // fallback is the value of entries without one, or nil.
+	deletes  bool   // deletes is Options.Delete.
+
+	object  bytes.Reader
+	decoder *json.Decoder // decoder reads from object.
+}
+
+func (l *list) newTypedReader(fallback []byte, deletes bool) *typedReader {
 	f := l.format
-	types := &keytext.Types{Shape: f.Shape, Key: f.Key, Value: f.Value, Declared: f.Declared}
-	decoder, array := newTypedDecoder(in), strings.HasPrefix(in.head(), "[")
-	if array {
-		_, _ = decoder.Token() // It is the bracket.
+	r := &typedReader{list: l, fallback: fallback, deletes: deletes}
+	r.types = &keytext.Types{Shape: f.Shape, Key: f.Key, Value: f.Value, Declared: f.Declared}
+	r.decoder = newTypedDecoder(&r.object)
+	return r
+}
+
+// add adds one object. It skips a tombstone, and warns unless that is as a listing has it.
+func (r *typedReader) add(text []byte, line int) error {
+	var c inspect.TypedChange
+	r.object.Reset(text)
+	if err := r.decoder.Decode(&c); err != nil {
+		return notTyped(err)
 	}
-	for number := 1; decoder.More(); number++ {
-		var c inspect.TypedChange
-		err := decoder.Decode(&c)
-		if err != nil {
-			err = notTyped(err)
-		} else if !c.Deleted {
-			err = l.addTyped(types, &c.TypedEntry, fallback, in.number)
+	if c.Deleted && !r.deletes {
+		listed := c.Node != "" && !c.Time.IsZero() && keytext.IsNull(c.Value)
+		if !listed {
+			r.noteDeleted(c.Key, line)
 		}
-		if err != nil && array { // An array may have all its entries in one line.
-			err = fmt.Errorf("entry %d: %w", number, err)
-		}
-		if err != nil {
-			return err
-		}
+		return nil
 	}
-	if array {
-		if _, err := decoder.Token(); err != nil {
-			return notTyped(err)
-		}
+	key, err := r.types.ParseKey(c.Key)
+	if err != nil {
+		return err
 	}
-	if _, err := decoder.Token(); err != io.EOF {
-		return notTyped(errors.New("text follows the last entry"))
+	if r.deletes {
+		return r.addDelete(key, &c.TypedEntry, line)
+	}
+	value, err := r.valueIn(&c.TypedEntry)
+	if err != nil {
+		return err
+	}
+	if err := r.addKey(key, &c.TypedEntry, value, line); err != nil {
+		return err
+	}
+	r.noteLifetime(Lifetime{Written: c.Time, Expires: c.Expires})
+	return nil
+}
+
+// addDelete limits the keys, because each one gets a tombstone on all hosts, even if it is absent.
+func (r *typedReader) addDelete(key keytext.Input, e *inspect.TypedEntry, line int) error {
+	if err := r.addKey(key, e, nil, line); err != nil {
+		return err
+	}
+	most := r.format.Shape.MaxEntries
+	if r.len() > most {
+		return fmt.Errorf("the batch has more keys than the map's max_entries of %d: split it", most)
 	}
 	return nil
 }
 
-func (l *list) addTyped(types *keytext.Types, e *inspect.TypedEntry, fallback []byte, line int) error {
-	key, err := types.ParseKey(e.Key)
-	if err != nil {
-		return err
-	}
-	given, err := types.ParseValue(e.Value)
-	value := given.Bytes
+// valueIn returns the value of an entry in host form.
+func (r *typedReader) valueIn(e *inspect.TypedEntry) ([]byte, error) {
+	given, err := r.types.ParseValue(e.Value)
 	switch {
-	case err != nil || value != nil:
+	case err != nil || given.Bytes != nil:
+		return given.Bytes, err
 	case given.Text != "":
-		value, err = l.value(given.Text)
-	case fallback != nil:
-		value = fallback
-	case l.format.DefaultValue != "":
-		value, err = l.value(l.format.DefaultValue)
-	default:
-		err = fmt.Errorf("key %s has no value: give each entry one", keytext.Shorten(string(e.Key)))
+		return r.value(given.Text)
+	case r.fallback != nil:
+		return r.fallback, nil
+	case r.format.DefaultValue != "":
+		return r.value(r.format.DefaultValue)
 	}
-	if err != nil {
-		return err
-	}
+	return nil, fmt.Errorf("key %s has no value: give each entry one", keytext.Shorten(string(e.Key)))
+}
+
+// addKey adds the key of e. value is in host form, or nil for a delete.
+func (r *typedReader) addKey(key keytext.Input, e *inspect.TypedEntry, value []byte, line int) error {
 	if key.Bytes == nil {
-		return l.addText(key.Text, value, line)
+		return r.addText(key.Text, value, line)
 	}
-	if err := l.addHost(key.Bytes, value, line); err != nil {
+	if err := r.addHost(key.Bytes, value, line); err != nil {
 		return fmt.Errorf("key %s: %w", keytext.Shorten(string(e.Key)), err)
 	}
 	return nil

@@ -46,6 +46,12 @@ func TestTypedRoundTrip(t *testing.T) {
 			if err != nil || !bytes.Equal(loaded.key(0), b) || !bytes.Equal(loaded.valueAt(0), b) {
 				rt.Fatalf("map %d: %x as %s is loaded as %x=%x, %v", i, b, body, loaded.keys, loaded.values, err)
 			}
+			// Without the option, only an entry that is also a dump in hex has another result, with a warning.
+			guessed, err := readAll(t, &f, strings.NewReader(body), Options{})
+			same := err == nil && bytes.Equal(guessed.keys, loaded.keys) && bytes.Equal(guessed.values, loaded.values)
+			if !same && !strings.Contains(guessed.doubts.String(), string(doubtHexOrTyped)) {
+				rt.Fatalf("map %d: %x as %s is recognized as %x=%x, %v", i, b, body, guessed.keys, guessed.values, err)
+			}
 			key, _ := types.ParseKey(types.KeyJSON(b))
 			value, _ := types.ParseValue(types.ValueJSON(b))
 			put := newList(&f)
@@ -90,6 +96,9 @@ func FuzzTyped(f *testing.F) {
 	f.Add("[{\"key\": \"10.0.0.0/8\", \"value\": \"0x01\"},\n{\"key\": 443, \"deleted\": true}]")
 	f.Fuzz(func(t *testing.T, file string) {
 		_, _ = DecodeEntry(strings.NewReader(file))
+		if l, err := readAll(t, hash4, strings.NewReader(file), Options{Delete: true}); err == nil && l.hasValues {
+			t.Fatalf("the deletes %q write a value", file)
+		}
 		for _, format := range typedFormats() {
 			l, err := readAll(t, format, strings.NewReader(file), Options{Typed: true})
 			for i := 0; err == nil && i < l.len(); i++ {

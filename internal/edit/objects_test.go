@@ -1,0 +1,86 @@
+package edit
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+func TestLimitIsOnAnEntry(t *testing.T) {
+	const typed, dumped = `{"key":"192.0.2.1","value":1}`, `{"map":"m","key":"c0000201","value":"01"}`
+	many := maxLineBytes / 20
+	for name, c := range map[string]struct{ file, want string }{
+		"a typed array in one line": {"[" + strings.Repeat(typed+",", many) + typed + "]", "c0000201=01"},
+		"a dump in one line":        {strings.Repeat(dumped, many), "c0000201=01"},
+		"wide indentation":          {strings.Replace(typed, ",", ","+strings.Repeat("\n  ", maxLineBytes), 1), "c0000201=01"},
+		"an entry in many lines":    {typed + "\n" + `{"key":[` + strings.Repeat("0,\n", maxLineBytes) + "0]}", "line 2: a file may have"},
+		"a missing brace":           {typed + "\r\n" + typed[:len(typed)-1] + strings.Repeat("\r\n"+typed, many), "line 2: the input is no typed entry (invalid character '{'"},
+		"a missing comma":           {"[" + typed + "\r" + typed + "]", "line 2: entry 2: the input is no typed entry (found '{', want a comma"},
+		"a blank within a number":   {`{"key":"192.0.2.1","value":1 0}`, "invalid character '0'"},
+	} {
+		if got := parsed(t, hash4, c.file, ""); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %.300s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestLargeElementFitsTheLimit(t *testing.T) {
+	f := formatOf(mapwatch.TypeHash, 4, layout.Layout{})
+	f.Shape.ValueBytes = maxLineBytes
+	file := `{"map":"m","key":"c0000201","value":"` + strings.Repeat("01", maxLineBytes) + `"}`
+	if l, err := readAll(t, f, strings.NewReader(file), Options{}); err != nil || l.len() != 1 {
+		t.Errorf("%d entries, %.200v", l.len(), err)
+	}
+}
+
+// FuzzObjects compares the objects of a valid array with those that encoding/json finds.
+func FuzzObjects(f *testing.F) {
+	f.Add(`[{"a": "}\"\\", "b": {"c": [1, 2]}} ,` + "\r\n\t" + `{"é  ": 1}]`)
+	f.Add(`[{"a": 1},]`)
+	f.Fuzz(func(t *testing.T, file string) {
+		var got, want bytes.Buffer
+		err := newList(hash4).eachObject(newLines(t.Context(), strings.NewReader(file)), notTyped, func(text []byte, _ int) error { return json.Compact(&got, text) })
+		var all []json.RawMessage
+		if json.Unmarshal([]byte(file), &all) != nil || all == nil {
+			return
+		}
+		for _, text := range all {
+			if text[0] != '{' {
+				return
+			}
+			err = errors.Join(err, json.Compact(&want, text))
+		}
+		if err != nil || got.String() != want.String() {
+			t.Fatalf("got %s, want %s: %v", &got, &want, err)
+		}
+	})
+}
+
+// BenchmarkOneLine reports the time for each byte of a long array, as a multiple of that for an array
+// of a sixteenth. Linear time gives 1, and quadratic time 16.
+func BenchmarkOneLine(b *testing.B) {
+	took := func(entries int) time.Duration {
+		const entry = `{"key":"192.0.2.1","value":1}`
+		file := strings.NewReader(fmt.Sprintf("[%s%s]", strings.Repeat(entry+",", entries-1), entry))
+		began := time.Now()
+		if err := newList(hash4).read(b.Context(), file, Options{}, nil); err != nil {
+			b.Fatal(err)
+		}
+		return time.Since(began)
+	}
+	var short, long time.Duration
+	for b.Loop() {
+		for range 16 {
+			short += took(4000)
+		}
+		long += took(16 * 4000)
+	}
+	b.ReportMetric(float64(long)/float64(short), "long/short")
+}
