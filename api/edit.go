@@ -82,6 +82,7 @@ func (s *Server) putEntry(n editor, w http.ResponseWriter, r *http.Request) {
 			if key, value, err = s.textsOf(ctx, name, body.Key, body.Value); err != nil {
 				return report, err
 			}
+			ctx = edit.WithLifetime(ctx, edit.Lifetime{Written: body.Time, Expires: body.Expires})
 		}
 		return put(ctx, name, key, value)
 	})
@@ -104,7 +105,7 @@ func (s *Server) deleteEntry(n editor, w http.ResponseWriter, r *http.Request) {
 
 // writeEntry answers a put or a delete. write gets the entry in the body, or nil if the query has it.
 func (s *Server) writeEntry(w http.ResponseWriter, r *http.Request, wait string, write func(ctx context.Context, mapName string, body *inspect.TypedEntry) (node.WriteReport, error)) {
-	body, err := entryInBody(w, r)
+	body, ignored, err := entryInBody(w, r)
 	if err != nil {
 		answerWrite(w, node.WriteReport{}, err)
 		return
@@ -117,34 +118,40 @@ func (s *Server) writeEntry(w http.ResponseWriter, r *http.Request, wait string,
 	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
 	defer cancel()
 	report, err := write(ctx, r.PathValue("name"), body)
+	if ignored {
+		report.Warnings = strings.TrimPrefix(report.Warnings+"\n"+ignoredBody, "\n")
+	}
 	report, err = waiter.confirm(r.Context(), report, err)
 	answerWrite(w, report, err)
 }
 
+const ignoredBody = "the body is ignored, because the query has a key: give the entry in only one of them"
+
 var errEntryTooLarge = fmt.Errorf("the body of a put or a delete may have at most %d MiB: send one entry, or use load for several", edit.MaxEntryBytes>>20)
 
 // entryInBody returns the entry in the body of a put or a delete, or nil if the query has the entry.
-// Releases have ignored the body, so a query with a key still wins over it.
-func entryInBody(w http.ResponseWriter, r *http.Request) (*inspect.TypedEntry, error) {
+// Releases have ignored the body, so a query with a key still wins over it. ignored
+// reports whether such a body has an entry.
+func entryInBody(w http.ResponseWriter, r *http.Request) (_ *inspect.TypedEntry, ignored bool, err error) {
 	var text []byte
-	err := errEntryTooLarge
+	err = errEntryTooLarge
 	if r.ContentLength <= edit.MaxEntryBytes {
 		text, err = io.ReadAll(http.MaxBytesReader(w, r.Body, edit.MaxEntryBytes))
 	}
 	e, malformed := edit.DecodeEntry(bytes.NewReader(text))
 	switch query := r.URL.Query(); {
 	case query.Has("key") && (query.Has("value") || malformed != nil || e.Value == nil || path.Base(r.URL.Path) == "delete"), err == nil && len(text) == 0:
-		return nil, nil
+		return nil, e.Key != nil || e.Value != nil, nil
 	case query.Has("key") || query.Has("value"):
-		return nil, fmt.Errorf("give both key and value in the body, or both in the query; %w", node.ErrInput)
+		return nil, false, fmt.Errorf("give both key and value in the body, or both in the query; %w", node.ErrInput)
 	case err == errEntryTooLarge || errors.As(err, new(*http.MaxBytesError)):
-		return nil, errEntryTooLarge
+		return nil, false, errEntryTooLarge
 	case err != nil:
-		return nil, fmt.Errorf("read the body: %v; %w", err, node.ErrInput)
+		return nil, false, fmt.Errorf("read the body: %v; %w", err, node.ErrInput)
 	case malformed != nil:
-		return nil, fmt.Errorf("%w; %w", malformed, node.ErrInput)
+		return nil, false, fmt.Errorf("%w; %w", malformed, node.ErrInput)
 	}
-	return &e, nil
+	return &e, false, nil
 }
 
 // textsOf converts a key and a value from JSON to the texts that an editor takes.
@@ -178,10 +185,15 @@ func (s *Server) loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	var progress bool
 	var wait string
 	if !readQuery(w, r, map[string]*string{"value": &o.Value, "except": &o.Except, "column": &o.Column, "wait": &wait},
-		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "counters": &o.Counters, "typed": &o.Typed, "progress": &progress}) {
+		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "counters": &o.Counters, "typed": &o.Typed, "delete": &o.Delete, "progress": &progress}) {
 		return
 	}
 	if o.Counters && settingCounters(n, w) == nil {
+		return
+	}
+	_, embedsNode := inspect.SearcherOf(s.node)
+	if o.Delete && !embedsNode { // Another Node may ignore the option, and write the entries.
+		answer(w, http.StatusNotImplemented, Error{"this agent deletes no batches: its program must give api.NewServer a *node.Node, or a type that embeds one"})
 		return
 	}
 	if r.ContentLength > edit.MaxBytes {
@@ -213,9 +225,6 @@ func (s *Server) loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	}
 	waiter.awaitMap(ctx)
 	report, err := n.Load(ctx, r.PathValue("name"), r.Body, o)
-	if errors.Is(err, node.ErrInput) && !o.Typed && strings.Contains(r.Header.Get("Content-Type"), "json") {
-		err = fmt.Errorf("%w; if the keys and values are JSON values, add typed=1", err)
-	}
 	switch report, err := waiter.confirm(ctx, report, err); {
 	case err == nil && progress:
 		_ = encoder.Encode(report)
@@ -297,7 +306,7 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	query := url.Values{"progress": {"1"}, "value": {o.Value}}
-	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun, "counters": o.Counters, "typed": o.Typed} {
+	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun, "counters": o.Counters, "typed": o.Typed, "delete": o.Delete} {
 		if on {
 			query.Set(name, "1")
 		}

@@ -211,7 +211,7 @@ func (s *Server) entries(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.warnIfUnfilled(w, r)
-	s.stream(w, r, lineStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
+	s.list(w, r, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
 		return form.sendEntries(ctx, name, tombstones, wants, send)
 	})
 }
@@ -222,12 +222,20 @@ func (s *Server) diff(w http.ResponseWriter, r *http.Request) {
 		answer(w, http.StatusBadRequest, Error{"say with whom to compare: ?member=NODE"})
 		return
 	}
-	s.stream(w, r, lineStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
+	form := s.formOf(w, r)
+	if form == nil {
+		return
+	}
+	s.list(w, r, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
 		return s.node.Diff(ctx, name, member, func(d node.Difference) error {
 			if !wants(d.Key) {
 				return nil
 			}
-			return send(d)
+			inForm, err := form.difference(ctx, &d)
+			if err != nil {
+				return err
+			}
+			return send(inForm)
 		})
 	})
 }

@@ -55,6 +55,8 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/watch?present=1, the event listed", inspect.Listed{}},
 		{"/v1/maps/NAME/watch?present=1, the event lost", inspect.Lost{}},
 		{"/v1/maps/NAME/diff, a line", node.Difference{}},
+		{"/v1/maps/NAME/diff?typed=1, a line", inspect.TypedDifference{}},
+		{"/v1/maps/NAME/search?typed=1", inspect.TypedPage{}},
 		{"/v1/rehearsal", Rehearsals{}},
 		{"/v1/survey", node.Survey{}},
 		{"/v1/convergence", Views{}},

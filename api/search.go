@@ -29,11 +29,20 @@ func (s *Server) search(w http.ResponseWriter, r *http.Request) {
 		answer(w, http.StatusBadRequest, Error{err.Error()})
 		return
 	}
+	form := s.formOf(w, r)
+	if form == nil {
+		return
+	}
 	if done := s.load.begin(w, r, s.load.streams); done != nil {
 		defer done()
 		s.warnIfUnfilled(w, r)
 		page, err := n.Search(r.Context(), r.PathValue("name"), q)
-		answerOr(w, page, err)
+		if err != nil {
+			answerOr(w, nil, err)
+			return
+		}
+		inForm, err := form.page(r.Context(), &page)
+		answerOr(w, inForm, err)
 	}
 }
 

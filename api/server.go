@@ -29,7 +29,7 @@ import (
 // no kernel map. Without PutCounters, a write with counters=1 answers 501, and so does a write with wait
 // without StatusWithin, and a watch with present=1 without FollowAfter. Without ViewsOf and OwnKeys,
 // /v1/convergence and /v1/config query all members. A wrapper that embeds *node.Node has all.
-// Only *node.Node and such wrappers can search entries for the web page. With any other Node, that route answers 501.
+// Only *node.Node and such wrappers can search entries, and delete a batch. With any other Node, these requests get 501.
 type Node interface {
 	Members() []node.Member
 	Maps(context.Context) ([]node.MapStatus, error)
@@ -99,8 +99,9 @@ const index = `mapgossip agent
                                          &writer=NODE, &tombstones=1, &limit=N (50); &after=NEXT or &before=PREVIOUS: another page
 /v1/maps/NAME/watch                      changes as they happen: server-sent events; ?key=KEY: only these
                                          &present=1: the present entries first
-                                         entries, entries/KEY and watch take typed=1: keys and values as JSON values
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
+                                         entries, entries/KEY, search, watch and diff take typed=1: keys and values as JSON values
+                                         entries and diff take array=1: one JSON array in place of the lines
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
 /v1/survey?member=NODE&pin=PIN           the digest of a kernel map of that member, for a rehearsal; or &name=NAME
 /v1/convergence                          what each member says of its maps and of the others; ?member=NODE: ask only these;
@@ -125,10 +126,11 @@ POST /v1/keys/FINGERPRINT/remove         all members forget it
 From this host, and only for root, the agent's user and operators:
 POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts; &counters=1: also set its count fields
 POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
-POST /v1/maps/NAME/load?value=V          write the list or dump in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
+POST /v1/maps/NAME/load?value=V          write the list or JSON in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
                                          &strict=1, &counters=1, &except=A,B, &column=N: likewise, but except takes no file;
                                          &progress=1: partial reports first, one JSON object a line
-                                         &typed=1: the body has entries whose keys and values are JSON values
+                                         &typed=1: its keys and values are JSON values, even if they look like hex;
+                                         &delete=1: delete the keys of such entries
 put and delete also take one such entry in the body, of up to 1 MiB. With wait=DURATION, a write answers when all members have it.
 
 Each path that begins with /v1/ can also begin with /debug/.

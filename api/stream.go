@@ -23,11 +23,12 @@ const (
 	flushPause  = 20 * time.Millisecond // at least, between flushes
 	pingPeriod  = 15 * time.Second
 	lineStream  = "application/x-ndjson"
+	arrayStream = "application/json"
 	eventStream = "text/event-stream"
 )
 
-// stream is an answer without a known end: JSON objects, one a line or as server-sent
-// events. It buffers pieceBytes of them. A client that takes longer than stallLimit for
+// stream is an answer without a known end: JSON objects, one a line, in an array or as
+// server-sent events. It buffers pieceBytes of them. A client that takes longer than stallLimit for
 // a piece is disconnected, so that one that reads a byte a second cannot hold its
 // connection.
 type stream struct {
@@ -41,8 +42,25 @@ type stream struct {
 	// wait for the client.
 	turn    chan struct{}
 	begun   bool // the header is sent
+	opened  bool // opened means that an array has its first element.
 	buffer  *bufio.Writer
 	encoder *json.Encoder
+}
+
+// A source sends the objects of a stream about a map.
+type source func(ctx context.Context, mapName string, wants func(key string) bool, send func(any) error) error
+
+// list answers with a stream of lines or, with the parameter array, with one JSON array.
+func (server *Server) list(w http.ResponseWriter, r *http.Request, source source) {
+	array, ok := readSwitch(w, r, "array")
+	if !ok {
+		return
+	}
+	kind := lineStream
+	if array {
+		kind = arrayStream
+	}
+	server.stream(w, r, kind, source)
 }
 
 // stream answers with the objects that source sends about the map of the request, until
@@ -51,7 +69,7 @@ type stream struct {
 // that no client takes a part for the whole. HEAD gets the header only.
 //
 // If the request has parameters key, source gets a wants that tells which keys they stand for.
-func (server *Server) stream(w http.ResponseWriter, r *http.Request, kind string, source func(ctx context.Context, mapName string, wants func(key string) bool, send func(any) error) error) {
+func (server *Server) stream(w http.ResponseWriter, r *http.Request, kind string, source source) {
 	quota, mapName := server.load.streams, r.PathValue("name")
 	if kind == eventStream {
 		quota = server.load.watchers
@@ -160,6 +178,16 @@ func (s *stream) write(event string, value any) error {
 			return err
 		}
 	}
+	if s.kind == arrayStream {
+		separator := byte(',')
+		if !s.opened {
+			separator = '['
+		}
+		s.opened = true
+		if err := s.buffer.WriteByte(separator); err != nil {
+			return err
+		}
+	}
 	if err := s.encoder.Encode(value); err != nil { // ends the line
 		return err
 	}
@@ -264,6 +292,13 @@ func (s *stream) end(err error) {
 	}
 	if err != nil {
 		_ = s.write("end", Error{sentence(err)}) // fails if the client is disconnected
+	}
+	if err == nil && s.kind == arrayStream { // After a failure, no parser may accept the array.
+		closing := "]\n"
+		if !s.opened {
+			closing = "[]\n"
+		}
+		_, _ = s.buffer.WriteString(closing) // It fails if the client is disconnected.
 	}
 	if !s.begun {
 		s.begin()

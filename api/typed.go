@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -95,6 +96,32 @@ func (f *form) change(ctx context.Context, c *node.Change) (any, error) {
 		return nil, err
 	}
 	return inspect.TypedChangeOf(f.types, c), nil
+}
+
+// difference returns d itself, or its typed form.
+func (f *form) difference(ctx context.Context, d *node.Difference) (any, error) {
+	if !f.typed {
+		return d, nil
+	}
+	if err := f.follow(ctx, cmp.Or(d.Here, d.There)); err != nil {
+		return nil, err
+	}
+	return inspect.TypedDifferenceOf(f.types, d), nil
+}
+
+// page returns p itself, or its typed form.
+func (f *form) page(ctx context.Context, p *inspect.Page) (any, error) {
+	if !f.typed {
+		return p, nil
+	}
+	entries := make([]inspect.TypedEntry, len(p.Entries))
+	for i := range p.Entries {
+		if err := f.follow(ctx, &p.Entries[i]); err != nil {
+			return nil, err
+		}
+		entries[i] = inspect.Typed(f.types, &p.Entries[i])
+	}
+	return inspect.TypedPage{Entries: entries, Matches: p.Matches, Offset: p.Offset, Previous: p.Previous, Next: p.Next}, nil
 }
 
 // sendEntries sends the wanted entries of a map.

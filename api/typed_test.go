@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -74,7 +75,7 @@ func TestTypedWritesAndReads(t *testing.T) {
 		line := wantAnswer(t, b, "GET "+m+"/entries?typed=1", 200, `{"key":"`+key+`","value":{"rate":5,"burst":0},"deleted":false`)
 		dump := wantAnswer(t, b, "GET "+m+"/entries", 200, `"key":"0100000000002000"`)
 		entry := wantAnswer(t, b, "GET "+m+"/entries/0x0100000000002000?typed=1", 200, `"alike": true`)
-		for _, request := range []string{"/put " + entry, "/put " + line, "/load?typed=1 " + line, "/load?typed=1 [" + entry + "]", "/load " + dump} {
+		for _, request := range []string{"/put " + entry, "/put " + line, "/load?typed=1 " + line, "/load?typed=1 [" + entry + "]", "/load " + dump, "/load " + line} {
 			wantAnswer(t, b, "POST "+m+request, 200, `"renewed": 1`)
 		}
 		for request, part := range map[string]string{
@@ -87,7 +88,6 @@ func TestTypedWritesAndReads(t *testing.T) {
 			`/put?key=1 {"value": {}}`:                             "both",
 			`/put?wait=1h {"key": 1, "value": {}}`:                 "up to 10m",
 			`/load?typed=1 ` + dump:                                "unknown field",
-			`/load ` + line:                                        "nothing was written",
 			`/load?typed=1 [{"key": 1, "value": {}}, {"key": 2}]`:  "entry 2",
 		} {
 			wantAnswer(t, b, "POST "+m+request, 400, part)
@@ -325,4 +325,160 @@ func TestListedHostMayOnlyRead(t *testing.T) {
 			t.Errorf("%+v: %d %s", c, w.Code, w.Body)
 		}
 	}
+}
+
+func TestListingsAsOneDocument(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, _, m := typedCluster(t)
+		wantAnswer(t, a, "GET "+m+"/entries?array=1", 200, "[]\n")
+		wantAnswer(t, a, "POST "+m+`/load [{"key": "1", "value": {"rate": 5}}, {"key": 2, "value": {"rate": 6}}]`, 200, `"added": 2`)
+		for _, query := range []string{"array=1", "array=1&typed=1"} {
+			text := wantAnswer(t, a, "GET "+m+"/entries?"+query, 200, "")
+			var entries []json.RawMessage
+			if err := json.Unmarshal([]byte(text), &entries); err != nil || len(entries) != 2 {
+				t.Errorf("%s: %s, %v", query, text, err)
+			}
+			wantAnswer(t, a, "POST "+m+"/load "+text, 200, `"renewed": 2`)
+		}
+		var page inspect.TypedPage
+		text := wantAnswer(t, a, "GET "+m+"/search?typed=1&limit=1", 200, `"rate": 5`)
+		if err := json.Unmarshal([]byte(text), &page); err != nil {
+			t.Fatal(err)
+		}
+		wantAnswer(t, a, "GET "+m+"/search?typed=1&after="+page.Next, 200, `"key": "2"`)
+		wantAnswer(t, a, "GET "+m+"/entries?array=yes", 400, "want 0 or 1")
+	})
+}
+
+// halfListing is a Node whose listing and diff fail after the first entry.
+type halfListing struct{ retyped }
+
+var zeroEntry = node.Entry{Map: "flows", Key: "0000000000000000", Value: "0000000000000000"}
+
+func (halfListing) Entries(_ context.Context, _ string, _ bool, fn func([]node.Entry) error) error {
+	return errors.Join(fn([]node.Entry{zeroEntry}), node.ErrStopped)
+}
+
+func (halfListing) Diff(_ context.Context, _, _ string, fn func(node.Difference) error) error {
+	return errors.Join(fn(node.Difference{Key: zeroEntry.Key, There: &zeroEntry, Newer: "there"}), node.ErrStopped)
+}
+
+func TestFailedArrayIsNoJSON(t *testing.T) {
+	n := halfListing{retyped{fake.Node{State: fake.Well()}, new("rate")}}
+	for route, want := range map[string]string{
+		"entries?":       `[{"key":"0","value":{"rate":0,"burst":0}`,
+		"diff?member=b&": `[{"key":"0","here":null,"there":{"key":"0","value":{"rate":0,"burst":0}`,
+	} {
+		w := httptest.NewRecorder()
+		func() {
+			defer func() {
+				if failure := recover(); failure != http.ErrAbortHandler {
+					t.Errorf("%s: the connection is not cut: %v", route, failure)
+				}
+			}()
+			newMux(n, nil).ServeHTTP(w, overSocket(t.Context(), http.MethodGet, "/v1/maps/flows/"+route+"typed=1&array=1", nil))
+		}()
+		if text := w.Body.String(); !strings.HasPrefix(text, want) || !strings.Contains(text, `,{"error":`) || json.Valid([]byte(text)) {
+			t.Errorf("%s: %s", route, text)
+		}
+	}
+}
+
+func TestBatchOfDeletes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, m := typedCluster(t)
+		wantAnswer(t, a, "POST "+m+`/load [{"key": 1, "value": {}}, {"key": 2, "value": {}}, {"key": 3, "value": {}}]`, 200, `"added": 3`)
+		var tooMany strings.Builder
+		for key := range a.Map.Shape().MaxEntries + 1 {
+			fmt.Fprintf(&tooMany, `{"key":%d}`, key)
+		}
+		for request, part := range map[string]string{
+			`/load?delete=1 [{"key": 3}, {"key": "x"}]`: "entry 2",
+			`/load?delete=1&replace=1 [{"key": 3}]`:     "takes none of replace",
+			`/load?delete=1 ` + tooMany.String():        "split it",
+			`/delete [{"key": 3}]`:                      "load?delete=1",
+		} {
+			wantAnswer(t, a, "POST "+m+request, 400, part)
+		}
+		wantAnswer(t, a, "POST "+m+`/load?delete=1&dry_run=1 {"key": 3}`, 200, `"deleted": 1`)
+		wantAnswer(t, a, "POST "+m+`/load?delete=1&wait=1m [{"key": 1, "value": {}}, {"key": 2, "deleted": true}, {"key": 9}]`, 200, `"deleted": 2`)
+		if content := b.Map.Content(); len(content) != 1 {
+			t.Errorf("the map has %v", content)
+		}
+	})
+	wantAnswer(t, struct {
+		Node
+		editor
+	}{fake.Node{}, echoEditor{}}, "POST /v1/maps/m/load?delete=1 []", 501, "deletes no batches")
+}
+
+// wantWarning sends a write, which must succeed with that warning, or with none if part is empty.
+func wantWarning(t *testing.T, n Node, request, part string) {
+	t.Helper()
+	var report node.WriteReport
+	err := json.Unmarshal([]byte(wantAnswer(t, n, "POST "+request, 200, "")), &report)
+	if err != nil || !strings.Contains(report.Warnings, part) || (part == "") != (report.Warnings == "") {
+		t.Errorf("%s: the warning is %q, want %q; %v", request, report.Warnings, part, err)
+	}
+}
+
+// memberWith returns a member whose map has ruleLayouts and these options, and the path of that map.
+func memberWith(t *testing.T, o node.MapOptions) (*nodetest.Member, string) {
+	rig := nodetest.New(t, 1, nodetest.LAN)
+	config, kernel, m := rig.Prepare(0, mapwatch.Shape{})
+	m.SetLayouts(ruleLayouts("rate", "burst"))
+	config.Maps[0].MapOptions = o
+	a := rig.Start(config, kernel, m)
+	pass(time.Minute)
+	return a, "/v1/maps/" + config.Maps[0].Name
+}
+
+func TestChangedExpiresGetsWarning(t *testing.T) {
+	for _, fields := range []string{"", "value.burst: time s"} {
+		synctest.Test(t, func(t *testing.T) {
+			a, m := memberWith(t, node.MapOptions{Expire: time.Hour, Fields: fields})
+			wantWarning(t, a, m+`/put {"key": 1, "value": {"burst": 10000000}}`, "")
+			read := func(query string) string { return wantAnswer(t, a, "GET "+m+"/entries"+query, 200, `"expires":"20`) }
+			typed, dump := read("?typed=1"), read("")
+			withoutTime := regexp.MustCompile(`"time":"[^"]*",`).ReplaceAllString(typed, "")
+			wantWarning(t, a, m+"/put "+withoutTime, "")
+			for _, request := range []string{"/put " + typed, "/load?strict=1 " + typed, "/load?strict=1 " + dump} {
+				pass(time.Minute) // The entry has been renewed since the read.
+				wantWarning(t, a, m+request, "")
+				wantWarning(t, a, m+strings.Replace(request, `"expires":"20`, `"expires":"21`, 1), `ignores "expires"`)
+			}
+			read("")
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		a, m := memberWith(t, node.MapOptions{})
+		wantWarning(t, a, m+`/put {"key": 1, "value": {}, "expires": "2030-01-01T00:00:00Z"}`, `ignores "expires"`)
+	})
+}
+
+func TestIgnoredPartsGetWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, m := memberWith(t, node.MapOptions{Fields: "value.burst: count"})
+		const counter = "the number 0 for the counter value.burst"
+		for _, c := range []struct{ request, warning string }{
+			{"/put?key=1&value=rate=5,burst=0", counter},
+			{`/put {"key": 1, "value": "burst=0 rate=5"}`, counter},
+			{"/load?strict=1&value=rate=5,burst=0 1", counter},
+			{"/put?key=1&value=rate=5,burst=0&counters=1", ""},
+			{"/put?key=1&value=rate=5", ""},
+			{"/put?key=1&value=0x0500000000000000", ""},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 0}}`, ""},
+			{`/put?key=1&value=rate=5 {"key": 2, "value": {}}`, "the body is ignored"},
+			{`/load?typed=1&strict=1 [{"key": 1, "deleted": true}]`, "does not delete"},
+			{`/delete {"key": 2}`, ""},
+		} {
+			wantWarning(t, a, m+c.request, c.warning)
+		}
+		listing := wantAnswer(t, a, "GET "+m+"/entries?typed=1&tombstones=1", 200, `"deleted":true`)
+		wantWarning(t, a, m+"/load?typed=1 "+listing, "")
+		wantWarning(t, a, m+"/load "+listing, "")
+		if content := a.Map.Content(); len(content) != 1 {
+			t.Errorf("the map has %v", content)
+		}
+	})
 }

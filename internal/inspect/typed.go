@@ -43,6 +43,34 @@ type TypedChange struct {
 	Lost   uint64  `json:"lost"`
 }
 
+// TypedDifference is a Difference with TypedEntries. The JSON names are a contract.
+type TypedDifference struct {
+	Key   json.RawMessage `json:"key"`
+	Here  *TypedEntry     `json:"here"`
+	There *TypedEntry     `json:"there"`
+	Newer string          `json:"newer"`
+}
+
+// TypedPage is a Page with TypedEntries. The JSON names are a contract.
+type TypedPage struct {
+	Entries  []TypedEntry `json:"entries"`
+	Matches  int          `json:"matches"`
+	Offset   int          `json:"offset"`
+	Previous string       `json:"previous"`
+	Next     string       `json:"next"`
+}
+
+// TypedDifferenceOf converts a difference in a map with these types.
+func TypedDifferenceOf(t *keytext.Types, d *Difference) TypedDifference {
+	side := func(e *Entry) *TypedEntry {
+		if e == nil {
+			return nil
+		}
+		return new(Typed(t, e))
+	}
+	return TypedDifference{Key: t.KeyJSON(bytesOf(d.Key)), Here: side(d.Here), There: side(d.There), Newer: d.Newer}
+}
+
 // Typed converts an entry of a map with these types.
 func Typed(t *keytext.Types, e *Entry) TypedEntry {
 	value := func(inHex string) json.RawMessage {

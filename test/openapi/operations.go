@@ -80,7 +80,8 @@ type Write struct {
 // operations returns the descriptions by the patterns of their routes.
 func operations() map[string]operation {
 	var (
-		typed      = parameter{"typed", boolean, "Answer keys and values as JSON values, in a TypedEntry or TypedChange."}
+		typed      = parameter{"typed", boolean, "Answer keys and values as JSON values, in the schemas whose names begin with Typed."}
+		array      = parameter{"array", boolean, "Answer with one JSON array, and not with one object a line. A generated client needs this to decode the answer."}
 		keys       = parameter{"key", repeated, "Only the keys that match one of these texts."}
 		tombstones = parameter{"tombstones", boolean, "Include deleted keys."}
 		key        = parameter{"key", text, "The key as a text, in place of a body."}
@@ -131,30 +132,32 @@ func operations() map[string]operation {
 
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
-		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, one a line, in no order." + unfilled,
-			query: []parameter{typed, keys, tombstones}, answer: content{linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
+		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, in no order." + unfilled,
+			query: []parameter{typed, array, keys, tombstones}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
 			query: []parameter{typed}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
-		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(inspect.Page{}),
-			query: []parameter{{"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
+		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(inspect.Page{}, inspect.TypedPage{}),
+			query: []parameter{typed, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
 		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + unfilled,
 			query:  []parameter{typed, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
-		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else, one a line.",
-			query: []parameter{{"member", required, "The other member."}, keys}, answer: content{linesType: {node.Difference{}, api.Error{}}}},
+		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else.",
+			query:  []parameter{{"member", required, "The other member."}, typed, array, keys},
+			answer: content{jsonType: {[]node.Difference{}, []inspect.TypedDifference{}}, linesType: {node.Difference{}, inspect.TypedDifference{}, api.Error{}}}},
 
 		"/v1/maps/{name}/put": {id: "putEntry", summary: "Write one entry, on all hosts. The body may have 1 MiB.", body: object(Write{}), answer: report,
 			query: []parameter{key, {"value", text, "The value as a text, in place of a body."}, counters, wait}},
 		"/v1/maps/{name}/delete": {id: "deleteEntry", summary: "Delete one key, on all hosts. The body may have 1 MiB.", body: object(Write{}), answer: report,
 			query: []parameter{key, wait}},
-		"/v1/maps/{name}/load": {id: "loadEntries", summary: "Write many entries. The body may have 4 GiB, 20 million lines, and 1 MiB in a line.",
+		"/v1/maps/{name}/load": {id: "loadEntries", summary: "Write or delete many entries. The body may have 4 GiB, 20 million entries, and 1 MiB in an entry.",
 			body:   content{jsonType: {[]Write{}}, linesType: {Write{}}, textType: nil},
 			answer: content{jsonType: {node.WriteReport{}}, linesType: {node.WriteReport{}, api.Error{}}},
-			query: []parameter{{"typed", boolean, "The body has Writes. Otherwise it is a list of keys, or a dump in hex."}, wait, counters,
+			query: []parameter{{"typed", boolean, "The body has Writes. Otherwise it may also be a list of keys, and Writes that look like a dump in hex are read as one."}, wait, counters,
+				{"delete", boolean, "Delete the keys of the Writes in the body."},
 				{"value", text, "The value for the keys of a list, and for Writes without one."},
 				{"replace", boolean, "Delete the entries that the body lacks."}, {"force", boolean, "Let replace empty the map."},
 				{"dry_run", boolean, "Check and count, but write nothing."}, {"strict", boolean, "Refuse doubtful input, as the help of the command load lists it. Other warnings pass."},
