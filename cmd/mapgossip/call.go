@@ -30,6 +30,7 @@ type call struct {
 
 	agent    api.Client    // asks the agent
 	format   string        // table or json
+	typed    bool          // typed makes the format json print keys and values as JSON values.
 	wait     time.Duration // the value of --wait
 	deadline time.Time     // when that wait ends; zero until it begins
 }
@@ -86,10 +87,17 @@ func (c *call) parse(args []string) error {
 	if c.flags.Lookup("wait") != nil {
 		c.wait = c.Duration("wait", 0)
 	}
-	if c.command.name == "dump" {
-		c.format = c.OneOf("output", "table", "json", "list")
-	} else if c.flags.Lookup("output") != nil {
+	switch {
+	case c.command.name == "dump":
+		c.format = c.OneOf("output", "table", "json", "typed", "list")
+	case c.command.name == "diff":
+		c.format = c.OneOf("output", "table", "json", "typed")
+	case c.flags.Lookup("output") != nil:
 		c.format = c.OneOf("output", "table", "json")
+	}
+	if c.format == "typed" {
+		c.format = "json"
+		c.typed = true
 	}
 	return nil
 }
@@ -175,7 +183,12 @@ func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answer
 			continue
 		}
 		n.Add(1)
-		if err = describe(ctx, t, &a); err != nil {
+		if c.typed {
+			a.JSON, err = t.typedJSON(ctx, &a.Value)
+		} else {
+			err = describe(ctx, t, &a)
+		}
+		if err != nil {
 			return err
 		}
 		if c.format == "json" {

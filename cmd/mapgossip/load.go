@@ -26,6 +26,7 @@ func loadCommand() command {
 		flags.String("value", "", "")
 		flags.Bool("replace", false, "")
 		flags.Bool("force", false, "")
+		flags.Bool("typed", false, "")
 		flags.Bool("dry-run", false, "")
 	}}
 }
@@ -50,6 +51,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
 		Strict: c.Text("strict") == "true", Column: c.Text("column"), Counters: c.Text("counters") == "true",
+		Typed:    c.Text("typed") == "true",
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
 	}
 	if o.Except, err = c.exceptions(); err != nil {

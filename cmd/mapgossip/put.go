@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -129,6 +130,12 @@ func (t *types) valueForAgent(ctx context.Context, text string, doubt func(strin
 	value, err := keytext.Value(text, t.about.ValueBytes, t.value)
 	if err != nil {
 		return "", fmt.Errorf("map %s: value %q: %w", t.mapName, text, err)
+	}
+	counter, ignored := edit.NamedCounter(t.about.Fields, text, value, &t.value)
+	if ignored != "" && !t.setsCounters {
+		if err := doubt(counter, ignored); err != nil {
+			return "", err
+		}
 	}
 	if d := keytext.OfDigits(text, value, &t.value); d != "" {
 		err = doubt(keytext.NameValue(text, len(value), &t.value), d)

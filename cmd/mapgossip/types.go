@@ -36,10 +36,14 @@ type types struct {
 	key, value layout.Layout // that this user can read and the agent can't
 	wanted     *node.Keys    // nil: all
 	values     []node.Keys   // a wanted entry has a value that matches each
+
+	setsCounters bool // setsCounters is the flag --counters.
 }
 
 func (c *call) types(mapName string) *types {
-	return &types{agent: c.agent, mapName: mapName, json: c.format == "json", terminal: c.format == "table" && onTerminal(c.stdout)}
+	t := &types{agent: c.agent, mapName: mapName, json: c.format == "json", terminal: c.format == "table" && onTerminal(c.stdout)}
+	t.setsCounters = c.flags.Lookup("counters") != nil && c.Text("counters") == "true"
+	return t
 }
 
 // known reports whether this user can read types that the agent can't. It asks once.
@@ -128,6 +132,32 @@ func describe[T any](ctx context.Context, t *types, a *api.Answer[T]) error {
 		a.JSON = bytes.TrimSuffix(a.JSON, []byte("\n"))
 	}
 	return nil
+}
+
+// typedJSON returns an entry or a difference as the agent prints it with typed=1. It uses only the
+// agent's types, because the agent would read a load of the result by these.
+func (t *types) typedJSON(ctx context.Context, value any) ([]byte, error) {
+	t.known(ctx)
+	if t.failed != nil {
+		return nil, t.failed
+	}
+	of := &keytext.Types{Shape: t.shape()}
+	of.Key = *cmp.Or(t.about.KeyLayout, &layout.Layout{})
+	of.Value = *cmp.Or(t.about.ValueLayout, &layout.Layout{})
+	if declared := t.declared(); declared.Kind != "" && declared.Fits(&of.Shape) == nil {
+		of.Declared = declared
+	}
+	switch v := value.(type) {
+	case *node.Entry:
+		value = inspect.Typed(of, v)
+	case *node.Difference:
+		value = inspect.TypedDifferenceOf(of, v)
+	}
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
 }
 
 // adapt prepares an entry for a table. A terminal gets what is truest, and a pipe keeps the texts that

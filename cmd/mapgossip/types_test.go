@@ -34,7 +34,7 @@ func TestTypesOfTheUser(t *testing.T) {
 	const key, value = "0a00000102000000", "0a00000203000000"
 	const keyText, valueText = "{saddr: 10.0.0.1, count: 2}", "{daddr: 10.0.0.2, count: 3}"
 	e := node.Entry{Map: "flows", Key: key, Value: value, Node: "lb-1", Time: fake.Now(), Kernel: &node.KernelValue{Present: true, Value: value}}
-	status := api.Map{MapStatus: node.MapStatus{Name: "flows", ID: uint32(id), Type: "hash", KeyBytes: 8, ValueBytes: 8, MaxEntries: 16}}
+	status := api.Map{MapStatus: node.MapStatus{Name: "flows", ID: uint32(id), Type: "hash", KeyBytes: 8, ValueBytes: 8, MaxEntries: 16, Fields: "value[4:8] count"}}
 	replies := answers{
 		"GET /v1/maps/flows":                             text(t, status),
 		"GET /v1/maps/flows/entries":                     text(t, e),
@@ -53,6 +53,20 @@ func TestTypesOfTheUser(t *testing.T) {
 		r = invoke(t, nil, append(strings.Fields(args), "--http", at, "-o", "json")...)
 		if r.code != 0 || !json.Valid([]byte(r.stdout)) || !strings.Contains(r.stdout, keyText) || !strings.Contains(r.stdout, valueText) {
 			t.Errorf("%s, in JSON: %+v", args, r)
+		}
+	}
+	// The agent could not load typed JSON by types that it lacks.
+	for _, args := range []string{"dump flows", "diff flows lb-2"} {
+		r := invoke(t, nil, append(strings.Fields(args), "--http", at, "-o", "typed")...)
+		if r.code != 0 || !json.Valid([]byte(r.stdout)) || !strings.Contains(r.stdout, `{"key":"0x`+key+`","value":"0x`+value+`"`) {
+			t.Errorf("%s, typed: %+v", args, r)
+		}
+	}
+	// The agent gets the value in hex, so only the command knows which members were named.
+	for args, warns := range map[string]bool{"daddr=10.0.0.2,count=0": true, "daddr=10.0.0.2": false, "daddr=10.0.0.2,count=0 --counters": false} {
+		r := invoke(t, nil, append(strings.Fields("put flows "+key+" "+args), "--http", at)...)
+		if strings.Contains(r.stderr, "warning: the number 0 for the counter value.count") != warns {
+			t.Errorf("put %s: %+v", args, r)
 		}
 	}
 	if r := invoke(t, nil, "get", "flows", "sadr=1", "--http", at); r.code != 1 || !strings.Contains(r.stderr, "saddr") {
