@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -38,6 +39,13 @@ func runDump(ctx context.Context, c *call) error {
 	t := c.types(c.flags.Arg(0))
 	if err := t.readFilter(ctx, c.flags.Args()[1:]); err != nil {
 		return err
+	}
+	if c.typed {
+		t.known(ctx) // The dump reports a failure.
+		isField := func(text string) bool { return !strings.HasPrefix(text, "only ") }
+		if slices.ContainsFunc(schema.Describe(t.about.Fields).Translated, isField) {
+			c.warn("the map has translated fields, whose numbers are valid only on this host until it reboots: use -o json for a backup")
+		}
 	}
 	return dump(ctx, c, t, c.Text("tombstones") == "true")
 }

@@ -34,7 +34,7 @@ func TestTypesOfTheUser(t *testing.T) {
 	const key, value = "0a00000102000000", "0a00000203000000"
 	const keyText, valueText = "{saddr: 10.0.0.1, count: 2}", "{daddr: 10.0.0.2, count: 3}"
 	e := node.Entry{Map: "flows", Key: key, Value: value, Node: "lb-1", Time: fake.Now(), Kernel: &node.KernelValue{Present: true, Value: value}}
-	status := api.Map{MapStatus: node.MapStatus{Name: "flows", ID: uint32(id), Type: "hash", KeyBytes: 8, ValueBytes: 8, MaxEntries: 16, Fields: "value[4:8] count"}}
+	status := api.Map{MapStatus: node.MapStatus{Name: "flows", ID: uint32(id), Type: "hash", KeyBytes: 8, ValueBytes: 8, MaxEntries: 16, Fields: "key[4:8] interface, value[4:8] count"}}
 	replies := answers{
 		"GET /v1/maps/flows":                             text(t, status),
 		"GET /v1/maps/flows/entries":                     text(t, e),
@@ -60,6 +60,9 @@ func TestTypesOfTheUser(t *testing.T) {
 		r := invoke(t, nil, append(strings.Fields(args), "--http", at, "-o", "typed")...)
 		if r.code != 0 || !json.Valid([]byte(r.stdout)) || !strings.Contains(r.stdout, `{"key":"0x`+key+`","value":"0x`+value+`"`) {
 			t.Errorf("%s, typed: %+v", args, r)
+		}
+		if strings.Contains(r.stderr, "valid only on this host") != (args == "dump flows") {
+			t.Errorf("%s, typed, warns: %s", args, r.stderr)
 		}
 	}
 	// The agent gets the value in hex, so only the command knows which members were named.
