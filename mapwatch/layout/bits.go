@@ -9,9 +9,9 @@ func (l *Layout) load(b []byte) uint64 {
 	case 2:
 		return uint64(order.Uint16(b))
 	case 4:
-		return uint64(order.Uint32(b))
+		return l.widePort(uint64(order.Uint32(b)))
 	case 8:
-		return order.Uint64(b)
+		return l.widePort(order.Uint64(b))
 	}
 	return 0
 }
@@ -25,9 +25,9 @@ func (l *Layout) store(b []byte, n uint64) {
 	case 2:
 		order.PutUint16(b, uint16(n))
 	case 4:
-		order.PutUint32(b, uint32(n))
+		order.PutUint32(b, uint32(l.widePort(n)))
 	case 8:
-		order.PutUint64(b, n)
+		order.PutUint64(b, l.widePort(n))
 	}
 }
 

@@ -29,7 +29,7 @@ type Place struct{ At, Bytes int }
 // gone, moved, or changed their size, also in nested structs and arrays. The error names the first
 // member that does not fit; the Conversion then has all others.
 func Convert(l Layout, text string) (Conversion, error) {
-	c := converter{all: span{make([]byte, l.Bytes), make([]byte, l.Bytes), make([]byte, l.Bytes)}}
+	c := converter{all: newSpan(l.Bytes)}
 	c.Bytes, c.Given = c.all.bytes, c.all.given
 	v, err := parsePrinted(text)
 	if err != nil {

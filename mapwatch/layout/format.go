@@ -3,6 +3,7 @@ package layout
 import (
 	"encoding/hex"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -43,8 +44,8 @@ type Replacement struct {
 	Text      string
 }
 
-// FormatWith is Format with these texts in place of the integers that have exactly their bytes. Parse cannot read
-// the result.
+// FormatWith is Format with these texts in place of the integers that have exactly their bytes. ParseExcept
+// reads the result.
 func FormatWith(l Layout, b []byte, texts []Replacement) string {
 	if !l.Known() || l.Bytes != len(b) {
 		return l.Format(b)
@@ -54,20 +55,27 @@ func FormatWith(l Layout, b []byte, texts []Replacement) string {
 
 // replacements are those of a whole value, as seen from its part that begins at byte at.
 type replacements struct {
-	all  []Replacement
-	at   int
-	json bool // json selects the syntax of AppendJSON.
+	all      []Replacement
+	at       int
+	json     bool // json selects the syntax of AppendJSON.
+	portable bool // portable selects the syntax of FormatPortable.
 }
 
 func (r replacements) from(offset int) replacements {
-	return replacements{r.all, r.at + offset, r.json}
+	r.at += offset
+	return r
 }
 
 // append appends a value of a field with that name. b has l.Bytes bytes.
 func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
 	for _, x := range r.all {
 		if l.Kind == Int && x.At == r.at && x.Bytes == l.Bytes {
-			return append(dst, x.Text...)
+			return r.appendWord(dst, x.Text)
+		}
+	}
+	if r.portable {
+		if longer, is := l.appendPortable(dst, b); is {
+			return longer
 		}
 	}
 	n := l.notation(name)
@@ -76,6 +84,10 @@ func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
 	}
 	switch n {
 	case ipv4, ipv6:
+		if IsHostOrderAddress(l) {
+			b = slices.Clone(b)
+			swapAddress(b)
+		}
 		address, _ := netip.AddrFromSlice(b)
 		return address.AppendTo(dst)
 	case mac:

@@ -33,6 +33,12 @@ func AppendJSON(dst []byte, l *Layout, b []byte) []byte {
 	return l.append(dst, b, "", replacements{json: true})
 }
 
+// AppendJSONWith is AppendJSON with these strings in place of the integers that have exactly their
+// bytes. ParseJSONExcept reads the result.
+func AppendJSONWith(dst []byte, l *Layout, b []byte, texts []Replacement) []byte {
+	return l.append(dst, b, "", replacements{all: texts, json: true})
+}
+
 // appendWord appends a name or a word that JSON quotes, and the text form does not.
 func (r replacements) appendWord(dst []byte, word string) []byte {
 	if r.json {
@@ -85,10 +91,20 @@ func beginsNumber(c byte) bool { return c == '-' || '0' <= c && c <= '9' }
 // A string may hold anything that Parse accepts for its member, such as a number in hex, but no
 // prefix. A JSON number of 2^53 or more is refused, because its writer may have rounded it.
 func ParseJSON(l *Layout, input []byte) (b []byte, whole bool, err error) {
-	if !json.Valid(input) {
-		return nil, false, fmt.Errorf("%s is not JSON", cut(string(input)))
+	return l.parseJSON(&parser{left: string(input), json: true})
+}
+
+// ParseJSONExcept is ParseExcept for the syntax of ParseJSON.
+func ParseJSONExcept(l *Layout, input []byte, except func(word string) bool) ([]byte, []Replacement, error) {
+	p := &parser{left: string(input), json: true, except: except}
+	b, _, err := l.parseJSON(p)
+	return b, p.excepted, err
+}
+
+func (l *Layout) parseJSON(p *parser) (b []byte, whole bool, err error) {
+	if !json.Valid([]byte(p.left)) {
+		return nil, false, fmt.Errorf("%s is not JSON", cut(p.left))
 	}
-	p := &parser{left: string(input), json: true}
 	b, mask, err := l.parse(p)
 	if err = cmp.Or(p.unsafe, errors.Unwrap(err)); err != nil { // The caller quotes the input.
 		return nil, false, err

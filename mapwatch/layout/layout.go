@@ -10,7 +10,7 @@
 // printer and parser with the syntax of JSON.
 //
 // BTF does not say what an integer means. The name of a field decides whether
-// it is shown as an address; see notation.go.
+// it is shown as an address; see notation.go. Declare overrides that guess.
 package layout
 
 import (

@@ -21,6 +21,9 @@ const (
 // addresses are mostly plain integers, so the name decides. If a program stores
 // an address in host byte order, it is shown backwards.
 func (l *Layout) notation(name string) notation {
+	if n, is := l.declaredNotation(); is {
+		return n
+	}
 	if name == "" {
 		name = l.Type
 	}
@@ -93,6 +96,17 @@ func isSide(word string) bool {
 		"peer", "node", "pod", "host", "nat", "snat", "dnat", "lb", "gw", "gateway", "service", "svc", "backend", "public",
 		"private", "ext", "int", "inner", "outer", "tunnel", "my", "own", "virtual", "real", "router", "floating":
 		return true
+	}
+	return false
+}
+
+// isPort accepts port, dport, src_port, dstPort and port_min, but not transport or report.
+func isPort(name string) bool {
+	for word := range strings.SplitSeq(strings.ToLower(name), "_") {
+		before, is := strings.CutSuffix(strings.TrimRight(word, "0123456789"), "port")
+		if is && (isSide(before) || before == "tcp" || before == "udp" || before == "l4") {
+			return true
+		}
 	}
 	return false
 }

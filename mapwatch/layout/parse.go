@@ -36,9 +36,17 @@ func (l Layout) ParsePattern(input string) (b, mask []byte, err error) {
 	return l.parse(&parser{left: input})
 }
 
+// ParseExcept is Parse that leaves some integers to its caller: those for which the input has a word
+// that except accepts. It returns these words, and does not write their bytes.
+func ParseExcept(l Layout, input string, except func(word string) bool) ([]byte, []Replacement, error) {
+	p := &parser{left: input, except: except}
+	b, _, err := l.parse(p)
+	return b, p.excepted, err
+}
+
 func (l *Layout) parse(p *parser) (b, mask []byte, err error) {
 	input := p.left
-	s := span{make([]byte, l.Bytes), make([]byte, l.Bytes), make([]byte, l.Bytes)}
+	s := newSpan(l.Bytes)
 	switch {
 	case !l.Known():
 		s.bytes, err = parseHex(p.rest(), -1)
@@ -131,12 +139,19 @@ func cut(text string) string {
 // span is the destination of a value: its bytes, a mask of the bits that were
 // already written, and one of those that the input gives, also as a zero that it
 // leaves out at the end of an array.
-type span struct{ bytes, written, given []byte }
+type span struct {
+	bytes, written, given []byte
+	at                    int // at is the offset in the whole key or value.
+}
+
+func newSpan(size int) span {
+	return span{bytes: make([]byte, size), written: make([]byte, size), given: make([]byte, size)}
+}
 
 var errContradiction = errors.New("it has another value already")
 
 func (s span) of(m member) span {
-	return span{m.bytes(s.bytes), m.bytes(s.written), m.bytes(s.given)}
+	return span{m.bytes(s.bytes), m.bytes(s.written), m.bytes(s.given), s.at + m.offset/8}
 }
 
 // contradicts reports whether b differs from the bits that were already
@@ -191,6 +206,10 @@ type parser struct {
 	unsafe error // unsafe is the first JSON token that the text form allows and ParseJSON refuses.
 
 	quotedTerms int // quotedTerms counts against maxQuotedTerms.
+
+	except   func(word string) bool // except is the argument of ParseExcept, or nil.
+	excepted []Replacement
+	ports    []string // ports is the result of TypedPorts.
 }
 
 // peek skips blanks and returns the next byte, or 0 at the end.
@@ -403,7 +422,7 @@ func (p *parser) value(l *Layout, name string, s span) error {
 		}
 		return nil
 	case n == plain && l.Kind != Array && l.Kind != Bytes:
-		return p.number(l, s)
+		return p.number(l, name, s)
 	}
 	return p.data(l, name, s)
 }
@@ -432,7 +451,7 @@ func (p *parser) elements(l *Layout, name string, s span) error {
 		if i >= l.Count {
 			return fmt.Errorf("it has %s", phrase.Count(l.Count, "element"))
 		}
-		element := span{s.bytes[i*size:][:size], s.written[i*size:][:size], s.given[i*size:][:size]}
+		element := span{s.bytes[i*size:][:size], s.written[i*size:][:size], s.given[i*size:][:size], s.at + i*size}
 		if err := p.value(l.Element, name, element); err != nil {
 			return fmt.Errorf("element %d: %w", i, err)
 		}
@@ -478,8 +497,15 @@ func (p *parser) token() string {
 }
 
 // number parses an int, bool, char or enum that is no bit field.
-func (p *parser) number(l *Layout, s span) error {
+func (p *parser) number(l *Layout, name string, s span) error {
 	token := p.token()
+	if p.except != nil && l.Kind == Int && p.except(token) {
+		p.excepted = append(p.excepted, Replacement{At: s.at, Bytes: l.Bytes, Text: token})
+		return nil
+	}
+	if b := l.parseConversion(token); b != nil {
+		return s.put(b)
+	}
 	b := make([]byte, l.Bytes)
 	if prefix, err := netip.ParsePrefix(token); err == nil && prefix.Addr().Is4() && l.Kind == Int && l.Bytes == 4 {
 		return s.putPrefix(prefix)
@@ -492,12 +518,22 @@ func (p *parser) number(l *Layout, s span) error {
 		return err
 	}
 	l.store(b, n)
+	if l.isPlainPort(name) && b[0] != b[1] {
+		p.ports = append(p.ports, name)
+	}
 	return s.put(b)
 }
 
 // data parses addresses, text and bytes.
 func (p *parser) data(l *Layout, name string, s span) error {
 	n, token := l.notation(name), p.token()
+	if b := l.parseConversion(token); b != nil {
+		return s.put(b)
+	}
+	if IsHostOrderAddress(l) && strings.Contains(token, ".") {
+		s.swapAddress()
+		defer s.swapAddress()
+	}
 	if prefix, err := netip.ParsePrefix(token); err == nil && prefix.Addr().BitLen() == 8*l.Bytes {
 		return s.putPrefix(prefix)
 	}
