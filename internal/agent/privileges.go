@@ -58,9 +58,8 @@ func requirementsOf(o config.Options) (requirements, error) {
 		for _, a := range parsed.Allocators {
 			targets = append(targets, a.Target)
 		}
-		fields := parsed.FieldList
-		d.loadsPrograms = d.loadsPrograms || len(fields) > 0 || m.Profile != ""
-		for _, f := range fields {
+		d.loadsPrograms = d.loadsPrograms || parsed.HasFields() || m.Profile != ""
+		for _, f := range parsed.FieldList {
 			if f.In != "" {
 				targets = append(targets, f.In)
 			}

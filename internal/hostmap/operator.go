@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 var (
@@ -16,6 +17,15 @@ var (
 		"declare the same members in fields, with the sizes that they had")
 	errLeftOut = errors.New("the option only leaves this element out: write it with its program's tool, or change that option")
 )
+
+// DeclaredLayouts returns the types by which people type and read the elements of m: those of BTF,
+// with the forms in the option fields.
+func DeclaredLayouts(m Map) (key, value layout.Layout) {
+	if t := m.Fields(); t != nil && (t.declaredKey.Known() || t.declaredValue.Known()) {
+		return t.declaredKey, t.declaredValue
+	}
+	return m.Layouts()
+}
 
 // AppendShared appends the shared form of an element that an operator gave in host form: the key,
 // and then the value. value is nil for a delete. AppendShared fails if the element cannot be

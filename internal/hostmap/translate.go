@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -46,6 +47,8 @@ type Translated struct {
 	timers     *Timers        // nil if the agent manages no timers
 	timedValue *layout.Layout // the values' layout, if "idle-timeout" may imply managed timers
 	references *References    // nil without a reference count field
+	// declaredKey and declaredValue are the result of DeclaredLayouts. Both are unknown unless the map has forms.
+	declaredKey, declaredValue layout.Layout
 }
 
 // translate wraps m so that it translates the fields of c. If it returns an error, m is closed. If first is not nil, it is
@@ -78,6 +81,9 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		if errors.Is(err, schema.ErrOverlap) && c.Profile != "" {
 			err = fmt.Errorf("%w; to replace a field of the profile, name it as 'mapgossip profiles %s' does", err, c.Profile)
 		}
+	}
+	if forms := option.Forms(&c); err == nil && len(forms) > 0 {
+		t.declaredKey, t.declaredValue, err = schema.Declare(forms, key, value)
 	}
 	if errors.Is(err, mapwatch.ErrNotFound) { // A table is missing, and may appear later.
 		m.Close()
@@ -602,6 +608,11 @@ func (m *Translated) LatestTime(value []byte) (latest time.Time, hasDeadline boo
 		}
 	}
 	return latest, schema.Deadline(&m.schema.Value, value) != 0
+}
+
+// IsPermanent reports whether a value in shared form has a deadline that never passes. m may be nil.
+func (m *Translated) IsPermanent(value []byte) bool {
+	return m != nil && schema.Deadline(&m.schema.Value, value) == math.MaxInt64
 }
 
 // HasTimeWithin reports whether a value in shared form has a time within the last d. It uses this host's clock, even if other

@@ -17,13 +17,14 @@ type Parsed struct {
 
 	Links          []Link         // parsed from Keeps
 	Allocators     []Allocator    // parsed from Free
-	FieldList      []schema.Field // parsed from Fields
+	FieldList      []schema.Field // parsed from Fields, without the forms
 	Selected       schema.Only    // parsed from Only
 	MemberPatterns []string       // parsed from Members
 	excluded       []string       // parsed from Exclude
 	ProfileKey     string         // the value that a built-in profile gives the option "key"; not set by the user
 
-	effectiveFields string // Fields as normalized by schema.Effective
+	effectiveFields string         // Fields as normalized by schema.Effective
+	forms           []schema.Field // the fields that only say how people type a member
 
 	// KeptWith is set for a map that replicates only some elements (option Only). It holds the Only
 	// conditions of all maps that link to this map, directly or through others. An element is also
@@ -55,7 +56,15 @@ func Parse(c MapConfig) Parsed {
 		name, key, found := strings.Cut(line, "=")
 		p.Links = append(p.Links, Link{line, strings.TrimSpace(name), key, !found})
 	}
-	p.FieldList, p.Err = schema.ParseFields(c.Fields)
+	fields, err := schema.ParseFields(c.Fields)
+	p.Err = err
+	for _, f := range fields {
+		if schema.IsForm(f) {
+			p.forms = append(p.forms, f)
+		} else {
+			p.FieldList = append(p.FieldList, f)
+		}
+	}
 	if c.Free != "" {
 		var err error
 		p.Allocators, err = ParseFree(c.Free)
@@ -69,6 +78,9 @@ func Parse(c MapConfig) Parsed {
 	p.ProfileKey = p.builtInKey()
 	return p
 }
+
+// Forms returns the fields of p that only say how people type a member, see schema.IsForm.
+func Forms(p *Parsed) []schema.Field { return p.forms }
 
 // values returns the values of a repeatable option; nil if it is not set.
 func values(text string) []string {

@@ -95,7 +95,7 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 	if err != nil {
 		return err
 	}
-	if f.Kind == Same { // Same translates nothing, so it is validated but not stored, and members need not agree on it.
+	if f.Kind == Same || IsForm(f) { // These translate nothing, so they are validated but not stored.
 		for name, value := range f.When {
 			if _, err := s.condition(p, name, value); err != nil {
 				return fmt.Errorf("when %s=%s: %w", name, value, err)

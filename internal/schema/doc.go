@@ -18,6 +18,7 @@
 //	Count            what the writer had        the sum of what the programs of all hosts have added
 //
 // All other bytes are the same in both forms. A field of kind Same only declares that, so a Schema omits it.
+// It also omits forms, such as port, which only say how people type a member (forms.go).
 //
 // For this package, a Count is like a Local. The Node keeps the sums (node/counts.go).
 //

@@ -86,7 +86,7 @@ func Effective(text string) string {
 	for line := range strings.Lines(text) {
 		switch fields, err := ParseFields(line); {
 		case err != nil || len(fields) == 0:
-		case fields[0].Kind == Same:
+		case fields[0].Kind == Same, IsForm(fields[0]):
 			continue
 		case fields[0].Deadline:
 			line = strings.Replace(line, " deadline", "", 1)
@@ -105,6 +105,7 @@ func Effective(text string) string {
 // After number comes in TABLE, perhaps at BYTES, then by BYTES, and perhaps where CONDITION.
 // After local there may be bits FROM-TO, then initial, and then confirmed; or references.
 // After count there may be up, or since NAME.
+// A kind may also be a form, such as port, which only says how people type the member.
 //
 // String is the reverse. The error says what is expected.
 func ParseField(name, text string) (Field, error) {
@@ -258,7 +259,12 @@ func (f Field) Check() error {
 	switch f.Kind {
 	case Time, Interface, Number, HardwareAddress, Local, Count, Same:
 	default:
-		return fmt.Errorf("field %s: kind %q: want time, interface, hardware address, number, local, count or same", f.Name, f.Kind)
+		if !IsForm(f) {
+			return fmt.Errorf("field %s: kind %q: want time, interface, hardware address, number, local, count or same; or how people type the member: "+formWords, f.Name, f.Kind)
+		}
+		if err := checkForm(f); err != nil {
+			return fmt.Errorf("field %s: %w", f.Name, err)
+		}
 	}
 	if err := f.checkTable(); err != nil {
 		return fmt.Errorf("field %s: %w", f.Name, err)
