@@ -5,6 +5,8 @@
 // hex and in decimal. So Parse returns a set, Keys, which filters entries by Keys.Match. Resolve
 // picks the one key that is meant, based on what the map contains.
 //
+// A value may also have times in words, which TimedValue hands on for the agent to convert.
+//
 // The package opens no map and has no state. Start reading at Parse, which lists the forms.
 //
 // Keys is released as node.Keys, so a new exported method would become public API. Add functions

@@ -22,6 +22,7 @@ type Types struct {
 	Shape      mapwatch.Shape
 	Key, Value layout.Layout // Key and Value may be unknown.
 	Declared   Declaration
+	Dates      bool // Dates means that the reader wants time fields in RFC 3339, see TimedJSON.
 }
 
 // An Input is a key or a value from JSON. It has either the bytes, or a text that the parsers of
@@ -117,12 +118,19 @@ func (t *Types) parseKey(input json.RawMessage) (Input, error) {
 }
 
 // ParseValue reads a value from a JSON value without blanks around it. Members that the input omits
-// are zero. For a missing value, the result is the empty text.
+// are zero. For a missing value, the result is the empty text. With times in words, it is a text for
+// TimedValue.
 func (t *Types) ParseValue(input json.RawMessage) (Input, error) {
 	if IsNull(input) {
 		return Input{}, nil
 	}
 	in, _, err := parseJSON(&t.Value, t.Shape.ValueBytes, input)
+	if err != nil && t.Value.Known() {
+		value, times, timedErr := layout.ParseJSONExcept(&t.Value, input, isTime)
+		if len(times) > 0 {
+			in, err = Input{Text: Timed{value, times}.String()}, timedErr
+		}
+	}
 	if err == nil && in.Bytes == nil && in.Text == "" {
 		err = errors.New("it is empty: give the value that your program expects")
 	}

@@ -97,7 +97,9 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	}
 	p.masked(text)
 	p.octets(text)
-	p.address(text)
+	if !isTyped || !layout.IsHostOrderAddress(&by) {
+		p.address(text)
+	}
 	if len(p.found) == 0 && !by.Known() && !p.trie {
 		if number := Decimal(text, p.bytes); number != nil {
 			p.whole(number)
@@ -349,6 +351,14 @@ func Format(by layout.Layout, b []byte) string {
 		return ""
 	}
 	return by.Format(b)
+}
+
+// FormatPortable is Format with a text that stands for the same bytes without the type's declarations.
+func FormatPortable(by layout.Layout, b []byte) string {
+	if !by.Known() {
+		return ""
+	}
+	return layout.FormatPortable(by, b)
 }
 
 // Shorten cuts a user's text for an error message.

@@ -2,6 +2,8 @@ package keytext
 
 import (
 	"encoding/binary"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -53,10 +55,14 @@ func Number(k Keys) []byte { return k.number }
 
 // OfDigits returns a warning if a text that looks like a number was read as other bytes, or else "".
 // read has the parsed bytes. Digits with a leading zero are taken for hex without a warning, and so
-// is 0x without a type, because bytes have no other spelling there.
+// is 0x without a type, because bytes have no other spelling there. For a struct, the warning is that
+// of OfPorts.
 func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	text = strings.TrimSpace(text)
-	if text == "" || len(read) > 8 || by.Known() && !IsNumber(by) {
+	if by.Known() && !IsNumber(by) {
+		return OfPorts(text, by)
+	}
+	if text == "" || len(read) > 8 {
 		return ""
 	}
 	number := by.Load
@@ -72,4 +78,16 @@ func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 		return doubtDigits
 	}
 	return ""
+}
+
+// OfPorts returns a warning if a text gives a number to a member that is named like a port, and
+// nothing says the member's byte order. Otherwise it returns "".
+func OfPorts(text string, by *layout.Layout) Doubt {
+	names := layout.TypedPorts(*by, text, isTime)
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names) // Equal warnings are counted, whatever the order of a line's members.
+	return Doubt(fmt.Sprintf("the type does not say the byte order of %s, so the number is taken in host order, although packets have ports in network order: "+
+		"declare each such member as port or port-host-order in the map's option fields", strings.Join(slices.Compact(names), ", ")))
 }
