@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -41,7 +42,8 @@ var ErrInput = edit.ErrInput
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKeys.
-// The key must be complete and unambiguous; fields that the value omits are zero. An empty value
+// The key must be complete and unambiguous; fields that the value omits are zero. A time field also
+// takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
 // alone, and warns in WriteReport.Warnings of one that is not zero, or that the value names.
 //
@@ -189,7 +191,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	}); err != nil {
 		return nil, err
 	}
-	m.Format.Key, m.Format.Value = leased.Kernel.Layouts()
+	m.Format.Key, m.Format.Value = hostmap.DeclaredLayouts(leased.Kernel)
+	m.Format.DumpKey, m.Format.DumpValue = leased.Kernel.Layouts()
 	put := profilePut(config)
 	m.Format.DefaultValue, m.Format.ValueExample = put.Default[m.Format.Shape.ValueBytes], put.Example
 	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {

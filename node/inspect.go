@@ -75,9 +75,9 @@ func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) e
 	})
 }
 
-// Layouts returns the types of a map's key and value. A layout is zero if the map has no
-// BTF for it, or if there is no kernel map. Errors: ErrUnknownMap, ErrStopped, or the cause
-// of the end of ctx.
+// Layouts returns the types of a map's key and value, with the forms that its fields declare. A
+// layout is zero if the map has no BTF for it, or if there is no kernel map. Errors: ErrUnknownMap,
+// ErrStopped, or the cause of the end of ctx.
 func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
 	var kernel hostmap.Map
 	err = n.maps.withMap(ctx, mapName, func(b *binding) error {
@@ -85,7 +85,7 @@ func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.L
 		return nil
 	})
 	if err == nil && kernel != nil {
-		key, value = kernel.Layouts()
+		key, value = hostmap.DeclaredLayouts(kernel)
 	}
 	return key, value, err
 }

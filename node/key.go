@@ -30,7 +30,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	}
 	var by layout.Layout
 	if kernel != nil {
-		by, _ = kernel.Layouts()
+		by, _ = hostmap.DeclaredLayouts(kernel)
 	}
 	has := func(key []byte) (bool, error) {
 		_, err := n.Entry(ctx, mapName, key)

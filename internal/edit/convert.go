@@ -148,13 +148,13 @@ func isRearranged(a, b []byte) bool {
 func (l *list) readKey(e *dumpedEntry, line int) (dumpedPart, error) {
 	f := l.format
 	if e.KeyAs == "" {
-		return l.readPart("key", e.Key, e.KeyText, f.Shape.KeyBytes, &f.Key, line)
+		return l.readPart("key", e.Key, e.KeyText, f.Shape.KeyBytes, &f.DumpKey, line)
 	}
 	text, declared := e.KeyText, e.KeyAs
 	if text == declared || !f.Key.Known() && f.Declared.Kind != "" && !f.Declared.Implied {
 		text, declared = "", text
 	}
-	p, err := l.readPart("key", e.Key, text, f.Shape.KeyBytes, &f.Key, line)
+	p, err := l.readPart("key", e.Key, text, f.Shape.KeyBytes, &f.DumpKey, line)
 	switch {
 	case err != nil || p.Host == nil || p.byName || f.Declared.Kind == "" || declared == "":
 	case p.Now == nil:

@@ -24,7 +24,7 @@ func structOf(members string) layout.Layout {
 }
 
 func typedFormat(key, value layout.Layout) *Format {
-	return &Format{Shape: mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: key.Bytes, ValueBytes: value.Bytes}, Key: key, Value: value, Capacity: 9}
+	return &Format{Shape: mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: key.Bytes, ValueBytes: value.Bytes}, Key: key, Value: value, DumpKey: key, DumpValue: value, Capacity: 9}
 }
 
 func dumpLine(key, keyText, value, valueText string) string {

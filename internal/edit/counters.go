@@ -37,14 +37,14 @@ func (f *Format) hasWindows() bool {
 	return f.Fields != nil && f.Fields.Schema().Value.Since().Bytes > 0
 }
 
-// counterName returns a name that the option "fields" accepts for a counter.
-func counterName(c schema.Counter, by *layout.Layout) string {
+// memberName returns a name that the option "fields" accepts for some bytes of the value.
+func memberName(at, bytes int, by *layout.Layout) string {
 	for _, member := range by.Fields {
-		if member.Offset == 8*c.At && member.Layout.Bytes == c.Bytes && member.Name != "" {
+		if member.Offset == 8*at && member.Layout.Bytes == bytes && member.Name != "" {
 			return "value." + member.Name
 		}
 	}
-	return fmt.Sprintf("value[%d:%d]", c.At, c.At+c.Bytes)
+	return fmt.Sprintf("value[%d:%d]", at, at+bytes)
 }
 
 // checkCounters returns an error if this member cannot set the map's counters.
@@ -113,8 +113,8 @@ func namedCounter(counters []schema.Counter, text string, value []byte, by *layo
 	if noticedCounter(counters, value) >= 0 || !strings.ContainsAny(text, "={[") {
 		return -1
 	}
-	_, given, err := by.ParsePattern(text)
-	if err != nil || len(given) != len(value) {
+	given := keytext.Given(text, by)
+	if len(given) != len(value) {
 		return -1
 	}
 	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(given) != 0 })
@@ -132,7 +132,7 @@ func whyIgnored(hasWindows bool) keytext.Doubt {
 }
 
 func counterSubject(c schema.Counter, value []byte, by *layout.Layout) string {
-	return fmt.Sprintf("the number %d for the counter %s", c.Load(value), counterName(c, by))
+	return fmt.Sprintf("the number %d for the counter %s", c.Load(value), memberName(c.At, c.Bytes, by))
 }
 
 // addCounters adds the counters of another CPU's value to those of sum.

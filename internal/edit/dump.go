@@ -77,7 +77,7 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	if err != nil {
 		return err
 	}
-	valuePart, err := l.readPart("value", e.Value, e.ValueText, host.ValueBytes, &l.format.Value, line)
+	valuePart, err := l.readPart("value", e.Value, e.ValueText, host.ValueBytes, &l.format.DumpValue, line)
 	if err != nil {
 		return err
 	}

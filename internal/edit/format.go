@@ -18,9 +18,11 @@ import (
 type Format struct {
 	// Shape describes the keys and values in host form, as this host's kernel map holds them.
 	Shape      mapwatch.Shape
-	Key, Value layout.Layout // Key and Value are the BTF layouts, which may be unknown.
-	Declared   keytext.Declaration
-	Members    []Member // Members are needed to warn about a key that covers a member's address.
+	Key, Value layout.Layout // Key and Value are the BTF layouts with the map's declarations. They may be unknown.
+	// DumpKey and DumpValue lack the declarations, on which the texts of a dump do not depend.
+	DumpKey, DumpValue layout.Layout
+	Declared           keytext.Declaration
+	Members            []Member // Members are needed to warn about a key that covers a member's address.
 	// Fields converts elements to the shared form, which members exchange. It is nil if that form
 	// equals the host form.
 	Fields   *hostmap.Translated
@@ -48,7 +50,7 @@ func (f *Format) missingValue(text string) error {
 
 // value parses a value into its host form.
 func (l *list) value(text string) ([]byte, error) {
-	value, err := keytext.Value(text, l.format.Shape.ValueBytes, l.format.Value)
+	value, err := l.timedValue(text)
 	if err != nil {
 		return nil, fmt.Errorf("value %q: %w", keytext.Shorten(text), err)
 	}

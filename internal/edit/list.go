@@ -51,6 +51,8 @@ type list struct {
 	counters     []schema.Counter
 	setsCounters bool // setsCounters is Options.Counters.
 
+	timed keytext.Timed // timed is the latest value that had times in words.
+
 	hostKey, shared []byte // These buffers are reused for each line.
 }
 
@@ -156,6 +158,7 @@ func (l *list) addHost(key, value []byte, line int) (err error) {
 	if l.shared, err = l.format.Fields.AppendShared(l.shared[:0], key, value); err != nil {
 		return err
 	}
+	l.noteWallClock(l.shared[:l.keyBytes], value, line)
 	return l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line)
 }
 

@@ -94,11 +94,18 @@ func TimedValue(text string, size int, by layout.Layout) (Timed, error) {
 		return placedTimes(text, places, size, by)
 	}
 	number := orNumber(&by, size)
-	value, times, err := layout.ParseExcept(*number, text, isTime)
+	value, _, times, err := layout.ParseExcept(*number, text, isTime)
 	if len(times) == 0 || number.Bytes != size {
 		return Timed{}, asPlain
 	}
 	return Timed{value, times}, err
+}
+
+// Given marks the bits of the members that the text of a value names, other than by times in words.
+// It returns nil for a text that does not have the type's syntax.
+func Given(text string, by *layout.Layout) []byte {
+	_, given, _, _ := layout.ParseExcept(*by, text, isTime)
+	return given
 }
 
 // placedTimes reads a text in which placedTime has matched at these places.

@@ -36,12 +36,12 @@ func (l Layout) ParsePattern(input string) (b, mask []byte, err error) {
 	return l.parse(&parser{left: input})
 }
 
-// ParseExcept is Parse that leaves some integers to its caller: those for which the input has a word
-// that except accepts. It returns these words, and does not write their bytes.
-func ParseExcept(l Layout, input string, except func(word string) bool) ([]byte, []Replacement, error) {
+// ParseExcept is ParsePattern that leaves some integers to its caller: those for which the input has
+// a word that except accepts. It returns these words, and does not write their bytes.
+func ParseExcept(l Layout, input string, except func(word string) bool) (b, mask []byte, words []Replacement, err error) {
 	p := &parser{left: input, except: except}
-	b, _, err := l.parse(p)
-	return b, p.excepted, err
+	b, mask, err = l.parse(p)
+	return b, mask, p.excepted, err
 }
 
 func (l *Layout) parse(p *parser) (b, mask []byte, err error) {
