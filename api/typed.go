@@ -55,25 +55,37 @@ func (s *Server) types(ctx context.Context, mapName string) (*keytext.Types, err
 type form struct {
 	server *Server
 	typed  bool
+	dates  bool
 	types  *keytext.Types // types is nil until the first typed entry.
 }
 
-// formOf reads the parameter typed, or answers 400 and returns nil.
+// formOf reads the parameters typed and times, or answers 400 and returns nil.
 func (s *Server) formOf(w http.ResponseWriter, r *http.Request) *form {
 	typed, ok := readSwitch(w, r, "typed")
 	if !ok {
 		return nil
 	}
-	return &form{server: s, typed: typed}
+	times := r.URL.Query().Get("times")
+	if times != "" && (times != "rfc3339" || !typed) {
+		answer(w, http.StatusBadRequest, Error{fmt.Sprintf("times=%s: want times=rfc3339 together with typed=1", times)})
+		return nil
+	}
+	return &form{server: s, typed: typed, dates: times != ""}
 }
 
 // follow loads the types by which e was printed. They can change during a stream, because a watch
 // may begin before the kernel map exists, and outlives its replacement.
-func (f *form) follow(ctx context.Context, e *node.Entry) (err error) {
-	if f.types == nil || !inspect.HasTypes(f.types, e) {
-		f.types, err = f.server.types(ctx, e.Map)
+func (f *form) follow(ctx context.Context, e *node.Entry) error {
+	if f.types != nil && inspect.HasTypes(f.types, e) {
+		return nil
 	}
-	return err
+	types, err := f.server.types(ctx, e.Map)
+	if err != nil {
+		return err
+	}
+	types.Dates = f.dates
+	f.types = types
+	return nil
 }
 
 // entry returns e itself, or its typed form.

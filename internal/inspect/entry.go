@@ -50,7 +50,7 @@ type Entry struct {
 	// KeyText is the key in readable form: as in KeyAs if the user has set the option "key", and otherwise formatted by its BTF
 	// type. It is empty if there is neither.
 	KeyText   string    `json:"key_text"`
-	KeyAs     string    `json:"key_as,omitempty"` // KeyAs is the key as the option "key" or the profile declares it, such as 192.0.2.1.
+	KeyAs     string    `json:"key_as,omitempty"` // KeyAs is the key as the options "key" and "fields" or the profile declare it, such as 192.0.2.1.
 	Value     string    `json:"value"`            // Value is in hex. It is empty in a tombstone.
 	ValueText string    `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
 	Deleted   bool      `json:"deleted"`          // Deleted marks a tombstone.
@@ -64,18 +64,20 @@ type Entry struct {
 	Kernel  *KernelValue `json:"kernel"`  // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
-	// ValueShown is the value for people, if it has local fields: ValueAges, ValueText or Value with
+	// ValueShown is the value for people, if it has local fields or declared members: ValueAges, ValueText or Value with
 	// the kernel map's bytes in these fields. A dash stands for a field whose bytes are unknown, as in
 	// a Change or Difference.
 	ValueShown string `json:"value_shown,omitempty"`
 	// Expires is when the option "expire" deletes the entry, unless it is written or refreshed. It
-	// is zero without that option, and in a Change or Difference.
+	// is zero without that option, if a deadline makes the entry permanent, and in a Change or Difference.
 	Expires time.Time `json:"expires,omitzero"`
 
 	// If a map has fields, a dump also has the host-independent form in hex, so that a load can restore the entry on any host.
 	SharedKey    string `json:"shared_key,omitempty"`
 	SharedValue  string `json:"shared_value,omitempty"`
 	SharedFields string `json:"shared_fields,omitempty"` // SharedFields is a fingerprint of the options "fields" and "only".
+
+	times times
 }
 
 // KernelValue is what a kernel map holds for a key. The JSON names are a contract.
@@ -84,17 +86,20 @@ type KernelValue struct {
 	Value     string `json:"value"`      // Value is in hex.
 	ValueText string `json:"value_text"` // ValueText is formatted like Entry.ValueText.
 	Alike     bool   `json:"alike"`      // Alike means that the entry has the same value, ignoring time, local and count fields.
+
+	times times
 }
 
 // printer formats the entries of one map for output. Formatting is slower than copying, so a printer
 // does not run on the event loop. A printer is not safe for concurrent use.
 type printer struct {
-	mapName    string
-	kernel     hostmap.Map // kernel is the map whose types are in key and value. It may be nil.
-	key, value layout.Layout
-	declared   keytext.Declaration
-	expire     time.Duration
-	fields     *hostmap.Translated // fields translates the shared form into the host form of kernel.
+	mapName       string
+	kernel        hostmap.Map // kernel is the map whose types are in key and value. It may be nil.
+	key, value    layout.Layout
+	valueHasForms bool // valueHasForms means that the option "fields" declares how people type a member.
+	declared      keytext.Declaration
+	expire        time.Duration
+	fields        *hostmap.Translated // fields translates the shared form into the host form of kernel.
 }
 
 // use makes the printer format by the types of a kernel map, which may be nil or closed.
@@ -105,18 +110,34 @@ func (p *printer) use(kernel hostmap.Map) {
 	p.kernel, p.fields, p.key, p.value = kernel, nil, layout.Layout{}, layout.Layout{}
 	if kernel != nil {
 		p.fields = kernel.Fields()
-		p.key, p.value = kernel.Layouts()
+		p.key, p.value = hostmap.DeclaredLayouts(kernel)
 	}
+	p.valueHasForms = layout.IsDeclared(&p.value)
 }
 
 // absent returns an Entry that has only a key.
 func (p *printer) absent(key []byte) Entry {
 	key = p.fields.ShowKey(key)
-	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyAs: p.declared.Format(key)}
-	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // If only a profile declares the key, scripts rely on the BTF text.
-		e.KeyText = keytext.Format(p.key, key)
-	}
+	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key)}
+	e.KeyText, e.KeyAs = keyTexts(p.declared, &p.key, key)
 	return e
+}
+
+// keyTexts returns Entry.KeyText and Entry.KeyAs.
+func keyTexts(declared keytext.Declaration, by *layout.Layout, key []byte) (text, as string) {
+	as = declared.Format(key)
+	if as != "" && !declared.Implied { // If only a profile declares the key, scripts rely on the BTF text.
+		return as, as
+	}
+	text = keytext.FormatPortable(*by, key)
+	if as != "" || !layout.IsDeclared(by) {
+		return text, as
+	}
+	as = by.Format(key)
+	if as == text { // A load would take two equal texts for those of the option "key", and not convert them.
+		return text, ""
+	}
+	return text, as
 }
 
 // KeyText returns a key of the store as people read it, or in hex if the map has no types.
@@ -138,6 +159,7 @@ func (p *printer) entry(c reconcile.Copy) Entry {
 	e.Pending, e.Evicted = c.Pending, c.Evicted
 	if !c.Deleted {
 		e.Value, e.ValueText = p.valueOf(c.Value)
+		e.times = p.timesOf(c.Value)
 	}
 	return e
 }
@@ -161,13 +183,13 @@ func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
 		return &KernelValue{}
 	}
 	hex, text := p.valueOf(found.Value)
-	return &KernelValue{Present: true, Value: hex, ValueText: text}
+	return &KernelValue{Present: true, Value: hex, ValueText: text, times: p.timesOf(found.Value)}
 }
 
 // valueOf translates a value of the store into this host's form, and formats it in hex and by its BTF type.
 func (p *printer) valueOf(value []byte) (inHex, byType string) {
 	value = p.fields.ShowValue(value)
-	return hex.EncodeToString(value), keytext.Format(p.value, value)
+	return hex.EncodeToString(value), keytext.FormatPortable(p.value, value)
 }
 
 // copy formats a member's answer about a key. It returns nil if neither that member's store nor its kernel map has the key.

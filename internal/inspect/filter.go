@@ -129,6 +129,9 @@ func parseAddress(text string) netip.Prefix {
 // appendAddressTests appends a test for each part of a field that is printed as an IP address.
 func appendAddressTests(tests []test, prefix netip.Prefix, f layout.Field) []test {
 	l := f.Layout
+	if layout.IsHostOrderAddress(&l) {
+		return append(tests, withinHostOrder(prefix, f.Offset/8))
+	}
 	if l.Bytes == 4 || l.Bytes == 16 {
 		alone := layout.Layout{Kind: layout.Struct, Bytes: l.Bytes, Fields: []layout.Field{{Name: f.Name, Layout: l}}}
 		zero := make([]byte, l.Bytes)
@@ -156,6 +159,14 @@ func within(prefix netip.Prefix, at, size int) test {
 		}
 		address, _ := netip.AddrFromSlice(b[at : at+size])
 		return prefix.Contains(address) || address.Is4In6() && prefix.Contains(address.Unmap())
+	}
+}
+
+// withinHostOrder is within for an IPv4 address in host byte order.
+func withinHostOrder(prefix netip.Prefix, at int) test {
+	inPrefix := within(prefix, 0, 4)
+	return func(b []byte) bool {
+		return at+4 <= len(b) && inPrefix(binary.BigEndian.AppendUint32(nil, binary.NativeEndian.Uint32(b[at:])))
 	}
 }
 

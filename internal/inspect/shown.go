@@ -43,7 +43,7 @@ func (p *printer) addDetails(e *Entry, value, element []byte) {
 		e.ValueAges = layout.FormatWith(p.value, p.fields.ShowValue(value), ages)
 	}
 	e.ValueShown = p.valueShown(value, element, ages)
-	if p.expire > 0 && e.Node != "" {
+	if p.expire > 0 && e.Node != "" && !p.fields.IsPermanent(value) {
 		latest, _ := p.fields.LatestTime(value)
 		e.Expires = slices.MaxFunc([]time.Time{e.Time.Add(p.expire), latest}, time.Time.Compare).UTC()
 	}
@@ -64,12 +64,15 @@ func (p *printer) hasLocal() bool {
 
 // valueShown returns Entry.ValueShown.
 func (p *printer) valueShown(value, element []byte, ages []layout.Replacement) string {
-	if !p.hasLocal() {
+	if !p.hasLocal() && !p.valueHasForms {
 		return ""
 	}
 	part := &p.fields.Schema().Value
 	mask := schema.LocalMask(part, value)
-	if mask == nil {
+	switch {
+	case mask == nil && p.valueHasForms:
+		return layout.FormatWith(p.value, p.fields.ShowValue(value), ages)
+	case mask == nil:
 		return ""
 	}
 	// In a per-CPU map, each CPU has its own local fields, so no single number is true.

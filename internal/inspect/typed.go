@@ -73,16 +73,10 @@ func TypedDifferenceOf(t *keytext.Types, d *Difference) TypedDifference {
 
 // Typed converts an entry of a map with these types.
 func Typed(t *keytext.Types, e *Entry) TypedEntry {
-	value := func(inHex string) json.RawMessage {
-		if inHex == "" {
-			return nil
-		}
-		return t.ValueJSON(bytesOf(inHex))
-	}
-	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: value(e.Value), Deleted: e.Deleted, Node: e.Node, Time: e.Time, Expires: e.Expires,
+	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: valueJSON(t, e.Value, e.times), Deleted: e.Deleted, Node: e.Node, Time: e.Time, Expires: e.Expires,
 		Logical: e.Logical, Found: e.Found, Pending: e.Pending, Evicted: e.Evicted}
 	if k := e.Kernel; k != nil {
-		typed.Kernel = &TypedKernelValue{k.Present, value(k.Value), k.Alike}
+		typed.Kernel = &TypedKernelValue{k.Present, valueJSON(t, k.Value, k.times), k.Alike}
 	}
 	return typed
 }
@@ -95,9 +89,9 @@ func TypedChangeOf(t *keytext.Types, c *Change) TypedChange {
 // HasTypes reports whether the texts of an entry were printed by these types. If not, the map has got
 // a kernel map with other types, or another option "key".
 func HasTypes(t *keytext.Types, e *Entry) bool {
-	key := bytesOf(e.Key)
-	return e.KeyAs == t.Declared.Format(key) && (e.KeyAs != "" || e.KeyText == keytext.Format(t.Key, key)) &&
-		(e.Value == "" || e.ValueText == keytext.Format(t.Value, bytesOf(e.Value)))
+	text, as := keyTexts(t.Declared, &t.Key, bytesOf(e.Key))
+	sameKey := e.KeyAs == as && (t.Declared.Kind != "" || e.KeyText == text)
+	return sameKey && (e.Value == "" || e.ValueText == keytext.FormatPortable(t.Value, bytesOf(e.Value)))
 }
 
 func bytesOf(inHex string) []byte {
