@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -122,6 +124,14 @@ func (s *Server) logCommand(r *http.Request, level access.Level, caller access.C
 	} else {
 		s.log.Warn("command denied", "command", command, "user", caller.String())
 	}
+}
+
+// logKey logs the key of a write that has it in its body, which logCommand has not seen.
+func (s *Server) logKey(r *http.Request, key json.RawMessage) {
+	var text bytes.Buffer
+	_ = json.Compact(&text, key) // The body was decoded, so only a missing key fails.
+	s.log.Info("key of the command", "command", fmt.Sprintf("%s %.200s", r.Method, r.URL.RequestURI()),
+		"key", fmt.Sprintf("%.500s", strings.Trim(text.String(), `"`)), "user", callerOf(r).String())
 }
 
 // recheck returns a function that fails once a reload has withdrawn the caller's access. A stream calls

@@ -110,6 +110,9 @@ func (s *Server) writeEntry(w http.ResponseWriter, r *http.Request, wait string,
 		answerWrite(w, node.WriteReport{}, err)
 		return
 	}
+	if body != nil {
+		s.logKey(r, body.Key)
+	}
 	waiter, ok := s.waiterOf(w, r, wait)
 	if !ok {
 		return
