@@ -162,9 +162,11 @@ after() {
 		both drops 203.0.113.{7,21}
 		both answers 203.0.113.99
 		sed -i /203.0.113.8/d "$LAB/feed"
+		echo "a ban in always-ban outlives a later one that was only put"
+		step lb-2 'mapgossip put filter_ipv4 203.0.113.99 1 --wait 30s'
 		for host in lb-1 lb-2; do on $host 'sed -i s/3h/10s/ /etc/mapgossip/agent.yaml; kill -HUP $(cat /run/mapgossip/pid)'; done
-		both expired_beside_timers 203.0.113.{5,8}
-		both drops 203.0.113.{7,21}
+		both expired_beside_timers 203.0.113.{8,99}
+		both drops 203.0.113.{5,7,21}
 		echo "all sections hold" ;;
 	*) echo "lab.sh has no check for the section $1"; exit 1 ;;
 	esac
