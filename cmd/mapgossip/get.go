@@ -47,6 +47,10 @@ func runGet(ctx context.Context, c *call) error {
 		defer t.nameCover(ctx, text, c.warn)
 		return showKey(ctx, c, t, members, t.digits(key))
 	}
+	by, _ := t.layouts()
+	if doubt := keytext.OfPorts(text, &by); doubt != "" {
+		c.warn(fmt.Sprintf("key %q: %s", text, doubt))
+	}
 	var found []string
 	for a, err := range t.agent.Entries(ctx, t.mapName, false) {
 		if err != nil {

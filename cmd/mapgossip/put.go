@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -37,47 +40,77 @@ func writeFlags(flags *pflag.FlagSet) {
 // map's profile. Few maps have a default, so a put without VALUE that the agent does not accept is
 // a usage error.
 func runPut(ctx context.Context, c *call) error {
-	if c.flags.NArg() > len(c.command.takes) {
-		return config.Usage(fmt.Errorf("unexpected argument %q: put a key or a value with blanks in quotes", c.flags.Arg(3)))
+	value, err := joinValue(c.flags.Args()[2:])
+	if err != nil {
+		return config.Usage(err)
 	}
 	t := c.types(c.flags.Arg(0))
-	a, err := sendPut(ctx, c, t)
-	if err != nil && c.flags.Arg(2) == "" {
+	key, a, err := sendPut(ctx, c, t, value)
+	if err != nil && value == "" {
 		if t.failed != nil { // The missing argument may be NAME.
 			err = errors.Join(c.wrongCount(), err)
 		}
 		err = config.Usage(err)
 	}
+	if err == nil && t.terminal {
+		defer sayExpiry(ctx, c, t.mapName, key)
+	}
 	return showWrite(ctx, c, a, err)
 }
 
-// sendPut waits for the map of t, and sends the key and the value to the agent.
-func sendPut(ctx context.Context, c *call, t *types) (a api.Answer[node.WriteReport], err error) {
+// namedMember matches the start of MEMBER=VALUE.
+var namedMember = regexp.MustCompile(`^[A-Za-z_][\w.\[\]:]*=`)
+
+// joinValue joins the arguments that make up VALUE. Each of several must name a member: the bytes of a
+// key, or a second key, would otherwise pass for a value.
+func joinValue(words []string) (string, error) {
+	i := slices.IndexFunc(words, func(word string) bool { return !namedMember.MatchString(word) })
+	if len(words) > 1 && i >= 0 {
+		return "", fmt.Errorf("unexpected argument %q: put a key or a value with blanks in quotes", words[max(i, 1)])
+	}
+	return strings.Join(words, " "), nil
+}
+
+// sayExpiry prints when an entry will expire, if the agent knows a time.
+func sayExpiry(ctx context.Context, c *call, mapName, key string) {
+	a, err := c.agent.Entry(ctx, mapName, key)
+	if err != nil || a.Value.Expires.IsZero() {
+		return
+	}
+	left := max(a.Value.Expires.Sub(a.Now).Round(time.Second), 0)
+	fmt.Fprintf(c.stdout, "The entry expires in %s, unless it is written again.\n", api.Rounded(left))
+}
+
+// sendPut waits for the map of t, and sends the key and the value to the agent. It returns the key
+// as it was sent.
+func sendPut(ctx context.Context, c *call, t *types, value string) (key string, a api.Answer[node.WriteReport], err error) {
 	if err := c.awaitMap(ctx, t.mapName); err != nil {
-		return a, err
+		return key, a, err
 	}
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
+	key, err = t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
 	if err != nil {
-		return a, err
+		return key, a, err
 	}
-	if t.failed != nil && c.flags.Arg(2) == "" {
-		return a, t.failed
+	if t.failed != nil && value == "" {
+		return key, a, t.failed
 	}
-	value, err := t.valueForAgent(ctx, c.flags.Arg(2), c.warnOrRefuse)
+	value, err = t.valueForAgent(ctx, value, c.warnOrRefuse)
 	if err != nil {
-		return a, err
+		return key, a, err
 	}
 	counters := c.Text("counters") == "true"
 	if c.Text("strict") == "true" { // Only the agent knows all doubts, and each release can name them in a dry run.
 		o := node.LoadOptions{Value: value, Counters: counters, Strict: true, DryRun: true}
 		if _, err := c.agent.Load(ctx, t.mapName, strings.NewReader(key), o); err != nil {
-			return a, err
+			return key, a, err
 		}
 	}
 	if counters {
-		return c.agent.PutCounters(ctx, t.mapName, key, value)
+		a, err = c.agent.PutCounters(ctx, t.mapName, key, value)
+	} else {
+		a, err = c.agent.Put(ctx, t.mapName, key, value)
 	}
-	return c.agent.Put(ctx, t.mapName, key, value)
+	return key, a, err
 }
 
 // keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent
@@ -122,25 +155,25 @@ func strictRefusal(warning string) error {
 	return fmt.Errorf("%s; --strict refuses that; %w", warning, node.ErrInput)
 }
 
-// valueForAgent is keyForAgent for a value. An empty text stays empty.
+// valueForAgent is keyForAgent for a value. An empty text stays empty, and times stay in words.
 func (t *types) valueForAgent(ctx context.Context, text string, doubt func(string, keytext.Doubt) error) (string, error) {
 	if text == "" || !t.known(ctx) {
 		return text, nil
 	}
-	value, err := keytext.Value(text, t.about.ValueBytes, t.value)
+	value, err := keytext.TimedValue(text, t.about.ValueBytes, t.value)
 	if err != nil {
 		return "", fmt.Errorf("map %s: value %q: %w", t.mapName, text, err)
 	}
-	counter, ignored := edit.NamedCounter(t.about.Fields, text, value, &t.value)
+	counter, ignored := edit.NamedCounter(t.about.Fields, text, value.Bytes, &t.value)
 	if ignored != "" && !t.setsCounters {
 		if err := doubt(counter, ignored); err != nil {
 			return "", err
 		}
 	}
-	if d := keytext.OfDigits(text, value, &t.value); d != "" {
-		err = doubt(keytext.NameValue(text, len(value), &t.value), d)
+	if d := keytext.OfDigits(text, value.Bytes, &t.value); d != "" {
+		err = doubt(keytext.NameValue(text, len(value.Bytes), &t.value), d)
 	}
-	return fmt.Sprintf("%#x", value), err
+	return value.String(), err
 }
 
 // showWrite prints the report of put, delete or load. It fails if this host's kernel map has

@@ -112,7 +112,7 @@ func describe[T any](ctx context.Context, t *types, a *api.Answer[T]) error {
 	}
 	for _, e := range entriesIn(&a.Value) {
 		if e != nil && !t.json {
-			t.adapt(e)
+			t.adapt(ctx, e)
 		}
 	}
 	if !changed || !t.json {
@@ -161,14 +161,21 @@ func (t *types) typedJSON(ctx context.Context, value any) ([]byte, error) {
 }
 
 // adapt prepares an entry for a table. A terminal gets what is truest, and a pipe keeps the texts that
-// it has always had.
-func (t *types) adapt(e *node.Entry) {
+// it has always had, unless the user has declared how people type a member.
+func (t *types) adapt(ctx context.Context, e *node.Entry) {
+	showsKey, showsValue := true, true
 	if !t.terminal {
 		e.Expires = time.Time{}
-		return
+		if e.KeyAs != "" || e.ValueShown != "" {
+			t.known(ctx)
+		}
+		key, value := t.layouts()
+		showsKey, showsValue = layout.IsDeclared(&key), layout.IsDeclared(&value)
 	}
-	e.KeyText = cmp.Or(e.KeyAs, e.KeyText)
-	if e.ValueShown != "" {
+	if showsKey {
+		e.KeyText = cmp.Or(e.KeyAs, e.KeyText)
+	}
+	if showsValue && e.ValueShown != "" {
 		e.ValueText, e.ValueAges = inspect.TypeShown(t.value, e.ValueShown), ""
 	}
 }
