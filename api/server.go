@@ -101,6 +101,7 @@ const index = `mapgossip agent
                                          &present=1: the present entries first
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
                                          entries, entries/KEY, search, watch and diff take typed=1: keys and values as JSON values
+                                         &times=rfc3339 beside it: time fields as dates, which are valid on every host
                                          entries and diff take array=1: one JSON array in place of the lines
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
 /v1/survey?member=NODE&pin=PIN           the digest of a kernel map of that member, for a rehearsal; or &name=NAME

@@ -82,6 +82,7 @@ func operations() map[string]operation {
 	var (
 		typed      = parameter{"typed", boolean, "Answer keys and values as JSON values, in the schemas whose names begin with Typed."}
 		array      = parameter{"array", boolean, "Answer with one JSON array, and not with one object a line. A generated client needs this to decode the answer."}
+		times      = parameter{"times", text, "With typed, the value rfc3339 prints time fields as dates, which are valid on every host."}
 		keys       = parameter{"key", repeated, "Only the keys that match one of these texts."}
 		tombstones = parameter{"tombstones", boolean, "Include deleted keys."}
 		key        = parameter{"key", text, "The key as a text, in place of a body."}
@@ -133,20 +134,20 @@ func operations() map[string]operation {
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
 		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, in no order." + unfilled,
-			query: []parameter{typed, array, keys, tombstones}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
+			query: []parameter{typed, times, array, keys, tombstones}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
-			query: []parameter{typed}, answer: entry},
-		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed}, answer: entry},
+			query: []parameter{typed, times}, answer: entry},
+		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(inspect.Page{}, inspect.TypedPage{}),
-			query: []parameter{typed, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
+			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
 		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + unfilled,
-			query:  []parameter{typed, keys, {"present", boolean, "Begin with the present entries."}},
+			query:  []parameter{typed, times, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
 		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else.",
-			query:  []parameter{{"member", required, "The other member."}, typed, array, keys},
+			query:  []parameter{{"member", required, "The other member."}, typed, times, array, keys},
 			answer: content{jsonType: {[]node.Difference{}, []inspect.TypedDifference{}}, linesType: {node.Difference{}, inspect.TypedDifference{}, api.Error{}}}},
 
 		"/v1/maps/{name}/put": {id: "putEntry", summary: "Write one entry, on all hosts. The body may have 1 MiB.", body: object(Write{}), answer: report,
