@@ -100,6 +100,7 @@ func propose(observed []observation) []Proposal {
 	shareTimeouts(all)
 	keepAllSettings(all)
 	proposeNumbers(all)
+	askPortOrder(all)
 	askUnshared(all)
 	askSuspects(all)
 	askPurposes(all)
