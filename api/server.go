@@ -198,7 +198,8 @@ func (s *Server) RunProbes(l net.Listener) { s.serve(s.probes, l) }
 
 func (s *Server) serve(server *http.Server, l net.Listener) {
 	if err := server.Serve(s.load.connections.bound(l)); !errors.Is(err, http.ErrServerClosed) {
-		s.log.Error("the HTTP endpoint has failed; restart the agent to restore it", "http", l.Addr(), "error", err)
+		f := finding.Finding{Evidence: "the HTTP endpoint has failed at " + l.Addr().String(), Remedy: "restart the agent to restore it"}
+		s.board.Set(finding.CodeEndpointFailed.With(f), "http", l.Addr(), "error", err)
 	}
 }
 

@@ -35,7 +35,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
 		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding)}
 	former := &formerMaps{clock: n.clock, maps: n.maps, boot: n.kernel.Boot, self: c.Node, keep: c.ForgetAfter, byName: make(map[string]*formerMap)}
-	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, former: former, view: view, boot: n.kernel.Boot, self: c.Node}
+	n.disk = &stateDir{loop: n.loop, log: n.log, board: n.board, clock: n.clock, maps: n.maps, former: former, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
@@ -47,12 +47,12 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.progress = &progress{log: n.log, board: n.board, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
 	former.held, former.restored = n.disk.rollout.isHeld, n.progress.resume
-	n.binder.converter = &converter{log: n.log, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}
+	n.binder.converter = &converter{log: n.log, board: n.board, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}
 	n.binder.promiseNow, former.convert = n.progress.promiseNow, n.binder.converter.begin
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}
-	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
+	n.drift = &hostDrift{self: c.Node, log: n.log, board: n.board, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
 		carryOut: func(writes int) { n.replicator.carryOut(writes) }}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, scope: scope{maps: n.maps}, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,

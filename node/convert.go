@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/convert"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -29,6 +30,7 @@ const convertSlots = 4096
 // converter gives a new binding the entries of its former layout. After New, only the event loop uses it.
 type converter struct {
 	log      *slog.Logger
+	board    *finding.Board
 	clock    *clocks
 	hlc      *crdt.Clock
 	self     string
@@ -97,7 +99,7 @@ func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
 		return false
 	}
 	if !slices.Equal(schema.Describe(*f.Fields).Translated, schema.Describe(b.fields).Translated) {
-		cv.log.Warn("map has other translated fields, so its entries are not converted: the elements of the kernel map stay, and count as older than all writes", "map", b.Name)
+		reportDropped(cv.board, b.Name, "the map has other translated fields, so its entries are not converted: the elements of the kernel map stay, and count as older than all writes", "")
 		return false
 	}
 	unchanged := func(dst, old []byte) []byte { return append(dst, old...) }

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/disk"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
@@ -37,6 +38,7 @@ const (
 type stateDir struct {
 	loop    *loop.Loop
 	log     *slog.Logger
+	board   *finding.Board
 	clock   *clocks
 	maps    *table
 	former  *formerMaps
@@ -367,12 +369,12 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		now += ", " + moved
 	}
 	if now != before {
-		log := d.log
-		if !same { // If only the fields have changed, the kernel map keeps its elements.
-			log = log.With("remedy", layoutRemedy(b.Name))
-		}
-		if !b.converts() { // The converter logs what happens.
-			log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
+		switch {
+		case b.converts(): // The converter reports what happens.
+		case same: // Only the fields have changed, so the kernel map keeps its elements.
+			d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
+		default:
+			reportDropped(d.board, b.Name, "the map has another layout since the agent last ran: its saved entries are dropped", layoutRemedy(b.Name), "before", before, "now", now)
 		}
 		b.since = d.clock.time().UnixNano()
 		return nil

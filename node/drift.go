@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
@@ -18,6 +19,7 @@ import (
 type hostDrift struct {
 	self     string
 	log      *slog.Logger
+	board    *finding.Board
 	clock    *clocks
 	maps     *table
 	view     *host.View
@@ -69,7 +71,9 @@ func (hd *hostDrift) followNames() {
 			b.moving = true
 			hd.disk.writeMeta()
 			if err := hostmap.Move(b.Kernel, named[b], b.State, hd.maps.namesAt, hd.loop.Step); err != nil {
-				hd.log.Error("elements may have numbers that mean something else now", "map", b.Name, "error", err)
+				f := finding.Finding{Map: b.Name, Evidence: "map " + b.Name + ": elements may have numbers that mean something else now",
+					Remedy: "check the interface indexes and table numbers in the map; the agent's log says why it could not rewrite them"}
+				hd.board.Report(finding.CodeRenumberingFailed.With(f), "error", err)
 			}
 		}
 		if moved || tables.Rows {

@@ -146,6 +146,9 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 			if got := log.count("'mapgossip load flows FILE'"); got != warnings {
 				t.Fatalf("%d warnings name load, want %d", got, warnings)
 			}
+			if warnings > 0 {
+				wantFinding(t, h.Member, finding.CodeEntriesDropped, "has another layout")
+			}
 		}
 		h.Up()
 		want(0)
@@ -157,5 +160,10 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 		h.Member.ReplaceMap(mapwatch.Shape{ValueBytes: 24})
 		h.Up()
 		want(2)
+		line := `{"key":"0000000000000001","value":"` + strings.Repeat("00", 24) + `"}`
+		if _, err := h.Load(t.Context(), "flows", strings.NewReader(line), node.LoadOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		wantFinding(t, h.Member, finding.CodeEntriesDropped, "")
 	})
 }

@@ -25,6 +25,13 @@ func (n *Node) postOptionConflicts(maps []MapConfig) {
 	n.board.Replace(finding.CodeOptionConflict, "", audit.Options(maps))
 }
 
+// reportDropped reports that a map starts without the entries that this host had. A load ends the
+// finding.
+func reportDropped(board *finding.Board, mapName, why, remedy string, attributes ...any) {
+	f := finding.Finding{Map: mapName, Evidence: "map " + mapName + ": " + why, Remedy: remedy}
+	board.Report(finding.CodeEntriesDropped.With(f), attributes...)
+}
+
 // postAmbiguities posts the kinds of writes in a map that the agent cannot recognize.
 func postAmbiguities(board *finding.Board, b *binding) {
 	var list finding.List

@@ -119,3 +119,20 @@ func TestListingOfUnfilledMapWarns(t *testing.T) {
 		wantWarning(false)
 	})
 }
+
+func TestAbsentMapHasItsCode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)
+		h.Config.Maps = append(slices.Clone(h.Config.Maps), node.MapConfig{Name: "late", Target: "/sys/fs/bpf/late"})
+		h.Up()
+		nodetest.Pass(5 * time.Second)
+		var s overview.Status
+		if err := json.Unmarshal(get(h.Member, "/v1/status").Body.Bytes(), &s); err != nil {
+			t.Fatal(err)
+		}
+		about := slices.DeleteFunc(s.Findings, func(f finding.Shown) bool { return f.Map != "late" })
+		if len(about) != 1 || about[0].Code != "map-absent" || !strings.Contains(about[0].Remedy, "nothing is at /sys/fs/bpf/late") {
+			t.Errorf("the findings about the map are %+v", about)
+		}
+	})
+}

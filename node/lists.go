@@ -60,6 +60,7 @@ func (f *listWarnings) noteLoad(b *feature.Map, now time.Time, refused bool) {
 	} else {
 		l.loaded = true
 		f.board.Clear(finding.CodeLoadRefused, b.Name)
+		f.board.Clear(finding.CodeEntriesDropped, b.Name)
 		f.board.Clear(finding.CodeMissedRenewals, b.Name)
 	}
 	f.maps[b] = l

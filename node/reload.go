@@ -379,7 +379,7 @@ func (bd *binder) forget(ctx context.Context, b *binding) {
 	}
 	replaced := b.next != nil && b.next.Shape().ID != b.Shape.ID // If only the fields have changed, the kernel map keeps its elements.
 	if wanted && replaced && !option.Converts(c.MapOptions) {
-		bd.log.Warn("map has another layout: it starts without its entries", "map", b.Name, "why", b.gone, "remedy", layoutRemedy(b.Name))
+		reportDropped(bd.board, b.Name, "the map has another layout: it starts without its entries", layoutRemedy(b.Name), "why", b.gone)
 	}
 	switch {
 	case wanted && b.next != nil && b.SameMap(c):

@@ -175,11 +175,16 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			wait(finding.CodeAttaching, "", finding.Attaching)
 		}
 		for _, a := range n.maps.absent {
-			if !errors.Is(a.why, mapwatch.ErrNotFound) && !inGrace(a.Name) {
+			if errors.Is(a.why, mapwatch.ErrNotFound) {
+				f.Absent = append(f.Absent, a.Name)
+			} else if !inGrace(a.Name) {
 				f.Readiness[a.Name] = finding.NotReady | finding.BlocksRollout
 			}
 		}
 		for _, b := range n.maps.all {
+			if errors.Is(b.gone, mapwatch.ErrNotFound) {
+				f.Absent = append(f.Absent, b.Name)
+			}
 			if n.patterns.hasEnded(b.Name) || inGrace(b.Name) && b.Stage != feature.Live {
 				continue
 			}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestEnvironmentWins: the log says in one line which settings of the file do not count, because a
@@ -80,4 +81,23 @@ func TestEnvironmentWarnings(t *testing.T) {
 	if _, err := parseAgent([]string{"--map", "/sys/fs/bpf/flows"}, config.Environment{"MAPGOSSIP_KEY_RING": "x", "MAPGOSSIP_SERVICE_HOST": "x"}); err != nil {
 		t.Errorf("unknown variables are refused: %v", err)
 	}
+}
+
+// TestEnvironmentMistakeInStatus checks that status names each mistyped variable without its value,
+// and is silent about the variables that Kubernetes sets for a service.
+func TestEnvironmentMistakeInStatus(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	pin := need.BPFFS(t) + "/flows"
+	pinMap(t, pin, 8)
+	env := []string{"MAPGOSSIP_KEY_RING=secret", "MAPGOSSIP_JOIN=# secret", "MAPGOSSIP_SERVICE_HOST=10.0.0.1"}
+	p := startAgentIn(t, env, "a", "--capture", "scan", "--map", pin)
+	p.wantReady(t)
+	out := p.run(t, "status").stdout
+	for text, want := range map[string]int{"MAPGOSSIP_KEY_RING is ignored": 1, "MAPGOSSIP_JOIN: the comment": 1, "secret": 0, "SERVICE_HOST": 0} {
+		if strings.Count(out, text) != want {
+			t.Errorf("status does not have %q %d times:\n%s", text, want, out)
+		}
+	}
+	p.WaitLog(t, "code=environment-mistake")
 }

@@ -117,6 +117,9 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 	p := startAgent(t, "a", "--map", pin)
 	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
 	p.WaitLog(t, "file modes are overridden")
+	if out := p.run(t, "status").stdout; strings.Count(out, "file modes are overridden for "+pin) != 1 {
+		t.Errorf("status does not name the pin once:\n%s", out)
+	}
 	p.WaitLog(t, "CAP_DAC_OVERRIDE CAP_PERFMON")
 	if err := os.Remove(pin); err != nil {
 		t.Fatal(err)

@@ -95,9 +95,9 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	addr, from := n.Address()
 	log.Info("agent starts", "node", o.Config.Node, "cluster", o.Config.Cluster, "version", o.Config.Version,
 		"bind", o.Config.Bind, "address", addr, "address_from", from, "encrypted", len(o.Config.Keyring) > 0, "http", o.HTTP, "metrics", o.Metrics)
-	manager, flushManager := newNotifier(log)
+	manager, flushManager := newNotifier(log, board)
 	defer flushManager()
-	events := newEventRunner(o.OnEvent, log)
+	events := newEventRunner(o.OnEvent, log, board)
 	defer events.start()()
 	manager.align, manager.relaxed = n.UntilBeat, events.hasNoProgram
 	defer manager.watch(ctx, func(poll context.Context) (node.Status, error) {

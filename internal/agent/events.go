@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -56,6 +57,7 @@ func (e event) names() (names []string) {
 // event at a time, in order.
 type eventRunner struct {
 	log   *slog.Logger
+	board *finding.Board
 	queue chan event
 	disk  stall.Gate // disk limits the wait for the disk that holds the program.
 
@@ -65,8 +67,8 @@ type eventRunner struct {
 	fit     bool
 }
 
-func newEventRunner(program string, log *slog.Logger) *eventRunner {
-	return &eventRunner{program: program, log: log, queue: make(chan event, maxEvents), state: make(map[string]string)}
+func newEventRunner(program string, log *slog.Logger, board *finding.Board) *eventRunner {
+	return &eventRunner{program: program, log: log, board: board, queue: make(chan event, maxEvents), state: make(map[string]string)}
 }
 
 // setProgram replaces the --on-event program, also for the events that are already queued.
@@ -183,13 +185,16 @@ func (e *eventRunner) run(ctx context.Context) {
 			if program == "" {
 				continue
 			}
-			log := e.log.With("program", program, "event", what.Event, "members", strings.Join(what.names(), " "))
+			about := []any{"program", program, "event", what.Event, "members", strings.Join(what.names(), " ")}
+			failed := finding.CodeEventProgram.With(finding.Finding{Evidence: "the program of --on-event failed",
+				Remedy: "fix the program; the agent's log has its error and its output"})
 			if err := e.preload(ctx, program); err != nil {
-				log.Warn("the program of --on-event failed", "error", err)
+				e.board.Report(failed, append(about, "error", err)...)
 			} else if output, err := runEvent(ctx, program, what, eventTimeout); err != nil {
-				log.Warn("the program of --on-event failed", "error", err, "output", output)
+				e.board.Report(failed, append(about, "error", err, "output", output)...)
 			} else {
-				log.Debug("event told")
+				e.board.Clear(finding.CodeEventProgram, "")
+				e.log.Debug("event told", about...)
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/poll"
@@ -33,7 +34,7 @@ func (e *eventRunner) told() (lines []string) {
 }
 
 func TestEvents(t *testing.T) {
-	e := newEventRunner("/bin/true", slog.New(slog.DiscardHandler))
+	e := newEventRunner("/bin/true", slog.New(slog.DiscardHandler), nil)
 	is := func(fit bool, members ...string) node.Status { // Each member is written as NODE:STATE.
 		s := fake.Well()
 		s.Ready, s.Members = fit, s.Members[:1]
@@ -80,6 +81,26 @@ func TestEvents(t *testing.T) {
 	}
 	if e.observe(is(!fit, many...)); len(e.told()) != 2 {
 		t.Error("the members do not fit on two command lines")
+	}
+}
+
+func TestFailingEventProgramIsFinding(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	board := finding.NewBoard(log)
+	e := newEventRunner("", log, board)
+	defer e.start()()
+	for _, step := range []struct {
+		exit     string
+		findings int
+	}{{"1", 1}, {"0", 0}} {
+		e.setProgram(writeFile(t, "#!/bin/sh\nexit "+step.exit, 0o700))
+		e.queue <- event{Event: "fit"}
+		poll.Eventually(t, patience, "the board follows exit code "+step.exit, func() error {
+			if list := board.Current(); len(list) != step.findings {
+				return fmt.Errorf("the board has %q", list.Lines())
+			}
+			return nil
+		})
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -27,6 +28,7 @@ type notifier struct {
 	send     func(state string) error
 	watchdog time.Duration // watchdog is how long the manager tolerates silence before it kills the agent, or 0.
 	log      *slog.Logger
+	board    *finding.Board
 
 	// align, if not nil, adjusts a pause to end at the node's next periodic wakeup, so that an idle process
 	// wakes less often.
@@ -38,10 +40,9 @@ type notifier struct {
 
 	// mu guards the fields below. It is held during a reload, so that no message comes between RELOADING and
 	// READY.
-	mu     sync.Mutex
-	ready  bool
-	last   string // last is the most recently sent status line.
-	broken bool   // broken means that the last send failed, so further failures are not logged.
+	mu    sync.Mutex
+	ready bool
+	last  string // last is the most recently sent status line.
 }
 
 // notifySocket sends each Write to the service manager. It blocks while the manager's queue is full.
@@ -54,15 +55,16 @@ func (notifySocket) Write(state []byte) (int, error) {
 
 // newNotifier returns a notifier for the service manager that started the process. Messages are queued
 // while the manager stalls. Call flush before the process exits.
-func newNotifier(log *slog.Logger) (s *notifier, flush func()) {
+func newNotifier(log *slog.Logger, board *finding.Board) (s *notifier, flush func()) {
 	socket := stall.NewWriter(notifySocket{})
-	s = &notifier{log: log, send: func(state string) error {
+	s = &notifier{log: log, board: board, send: func(state string) error {
 		_, err := socket.Write([]byte(state))
 		return err
 	}}
 	var err error
 	if s.watchdog, err = daemon.SdWatchdogEnabled(false); err != nil {
-		log.Warn("cannot feed the service manager's watchdog", "error", err)
+		f := finding.Finding{Evidence: "cannot feed the service manager's watchdog", Remedy: "correct WATCHDOG_USEC and WATCHDOG_PID, and restart the agent"}
+		board.Set(finding.CodeWatchdog.With(f), "error", err)
 	}
 	return s, socket.Flush
 }
@@ -181,10 +183,12 @@ func (s *notifier) reloading(reload func()) {
 
 func (s *notifier) sendLocked(states ...string) {
 	err := s.send(strings.Join(states, "\n"))
-	if err != nil && !s.broken {
-		s.log.Warn("cannot report to the service manager", "error", err)
+	if err == nil {
+		s.board.Clear(finding.CodeServiceManager, "")
+		return
 	}
-	s.broken = err != nil
+	f := finding.Finding{Evidence: "cannot report to the service manager", Remedy: "check that the agent can write to the socket in NOTIFY_SOCKET"}
+	s.board.Set(finding.CodeServiceManager.With(f), "error", err)
 }
 
 // statusLine returns the line that 'systemctl status' shows.

@@ -16,7 +16,7 @@ func TestPollsAreRarerInLargeCluster(t *testing.T) {
 		{160, "", 20 * time.Second, 5 * time.Second},
 		{160, "/bin/true", 0, notifyInterval},
 	} {
-		s := notifier{watchdog: c.watchdog, relaxed: newEventRunner(c.onEvent, nil).hasNoProgram}
+		s := notifier{watchdog: c.watchdog, relaxed: newEventRunner(c.onEvent, nil, nil).hasNoProgram}
 		if got := s.stretch(notifyInterval, c.members); got != c.want {
 			t.Errorf("%+v: the pause is %v", c, got)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -65,7 +66,7 @@ func (n *moodyNode) be(silent bool, status node.Status) {
 func TestSupervisor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &manager{}
-		s := &notifier{send: m.send, watchdog: 8 * time.Second, log: slog.New(slog.DiscardHandler)}
+		s := &notifier{send: m.send, watchdog: 8 * time.Second, board: finding.NewBoard(slog.New(slog.DiscardHandler))}
 		want := func(what string, after time.Duration, told ...string) {
 			t.Helper()
 			time.Sleep(after) // The time is virtual (synctest).
@@ -107,7 +108,7 @@ func TestSupervisorThatIsDeaf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged transcript
 		m := &manager{err: errors.New("connection refused")}
-		s := &notifier{send: m.send, log: slog.New(slog.NewTextHandler(&logged, nil)), watchdog: time.Second}
+		s := &notifier{send: m.send, board: finding.NewBoard(slog.New(slog.NewTextHandler(&logged, nil))), watchdog: time.Second}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		end := s.watch(ctx, (&moodyNode{}).poll)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -211,7 +212,7 @@ func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 // dropPrivileges permanently drops, in all threads, every capability that d does not require, and returns
 // the dropped capabilities. Call it after node.New and after binding the listeners, because both may need
 // more.
-func dropPrivileges(d requirements, log *slog.Logger) (dropped []cap.Value, err error) {
+func dropPrivileges(d requirements, log *slog.Logger, board *finding.Board) (dropped []cap.Value, err error) {
 	kept := d.kept(hasCapability)
 	for v := range cap.MaxBits() {
 		if hasCapability(v) && !slices.Contains(kept, v) {
@@ -229,8 +230,9 @@ func dropPrivileges(d requirements, log *slog.Logger) (dropped []cap.Value, err 
 	slices.Sort(names)
 	log.Info("capabilities dropped", "kept", strings.Join(names, " "))
 	if override {
-		log.Warn("file modes are overridden: give these files to this user, so that CAP_DAC_OVERRIDE can be dropped",
-			"files", strings.Join(d.inaccessible, " "), "uid", os.Geteuid())
+		f := finding.Finding{Evidence: "file modes are overridden for " + strings.Join(d.inaccessible, ", "),
+			Remedy: "give these files to the agent's user and restart the agent, so that CAP_DAC_OVERRIDE can be dropped"}
+		board.Set(finding.CodeFileModes.With(f), "files", strings.Join(d.inaccessible, " "), "uid", os.Geteuid())
 	}
 	return dropped, nil
 }
@@ -275,7 +277,7 @@ func (r *reloader) dropPrivileges(ctx context.Context, stateOpened <-chan struct
 		if err != nil {
 			return fmt.Errorf("find out which capabilities to keep: %w", err)
 		}
-		r.dropped, err = dropPrivileges(d, r.log)
+		r.dropped, err = dropPrivileges(d, r.log, r.board)
 		return err
 	}
 	select {
@@ -283,14 +285,17 @@ func (r *reloader) dropPrivileges(ctx context.Context, stateOpened <-chan struct
 		return drop()
 	default:
 	}
-	r.log.Warn("the agent keeps its capabilities until the disk of the state directory answers")
+	kept := finding.Finding{Evidence: "the agent keeps its capabilities until the disk of the state directory answers"}
+	r.board.Set(finding.CodeCapabilitiesKept.With(kept))
 	go func() {
 		select {
 		case <-ctx.Done():
 		case <-stateOpened:
 			if err := drop(); err != nil {
-				r.log.Error("the agent still has all capabilities: restart it", "error", err)
+				failed := finding.Finding{Evidence: "the agent still has all capabilities", Remedy: "restart it"}
+				r.board.Set(finding.CodeCapabilitiesNotDropped.With(failed), "error", err)
 			}
+			r.board.Clear(finding.CodeCapabilitiesKept, "")
 		}
 	}()
 	return nil

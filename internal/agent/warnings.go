@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -32,12 +33,18 @@ func checkOperators(board *finding.Board, o config.Options) {
 	board.Replace(finding.CodeUnknownOperator, "", list)
 }
 
-// checkEnvironment posts the settings of the environment that override those of the file. The
-// probable mistakes are only logged, because they can quote a variable's value.
+// checkEnvironment posts the probable mistakes in the environment, and the settings that override
+// those of the file.
 func checkEnvironment(board *finding.Board, log *slog.Logger, source *config.Source, file string) {
+	var mistakes finding.List
 	for _, warning := range source.Warnings() {
-		log.Warn(warning.Error())
+		if errors.Is(warning, config.ErrForeignVariables) {
+			log.Warn(warning.Error())
+			continue
+		}
+		mistakes = append(mistakes, finding.Finding{Evidence: warning.Error()})
 	}
+	board.Replace(finding.CodeEnvironmentMistake, "", mistakes)
 	all, inFile := source.Overrides()
 	if len(inFile) > 0 {
 		f := finding.Finding{Evidence: "the environment overrides settings of the configuration file (" + strings.Join(inFile, ", ") + ")",

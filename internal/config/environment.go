@@ -52,10 +52,10 @@ func (c *Source) readEnvironment() {
 		bare := strings.TrimSpace(value)
 		switch {
 		case comment != "" && !isList: // The value stays whole, because an existing state directory may have # in its path.
-			c.warn("%s: the comment %q is part of the value: move the comment to a line of its own, or give --%s if the # is meant", name, strings.TrimSpace(comment), f.Name)
+			c.warn("%s: the comment after the # is part of the value: move the comment to a line of its own, or give --%s if the # is meant", name, f.Name)
 		case comment != "":
 			value = strings.TrimSuffix(value, comment)
-			c.warn("%s: the comment %q is ignored: move it to a line of its own", name, strings.TrimSpace(comment))
+			c.warn("%s: the comment after the # is ignored: move it to a line of its own", name)
 		case len(bare) > 1 && (bare[0] == '"' || bare[0] == '\'') && bare[len(bare)-1] == bare[0]:
 			c.warn("%s: the quotes are part of the value, as docker --env-file leaves them: remove them", name)
 		case bare != value && !isList:
@@ -99,11 +99,16 @@ func (c *Source) warnUnknownVariables() {
 		}
 	}
 	if len(unknown) > 0 {
-		c.warn("these variables are ignored, because they are no setting of the agent: %s; 'mapgossip agent --help' lists the settings", strings.Join(unknown, ", "))
+		c.warn("%w: %s; 'mapgossip agent --help' lists the settings", ErrForeignVariables, strings.Join(unknown, ", "))
 	}
 }
 
-// warn records a probable mistake that does not prevent the agent from starting.
+// ErrForeignVariables marks the warning about variables that have the agent's prefix, but resemble no
+// setting. They need not be a mistake: Kubernetes sets such variables for a service named mapgossip.
+var ErrForeignVariables = errors.New("these variables are ignored, because they are no setting of the agent")
+
+// warn records a probable mistake that does not prevent the agent from starting. The text must not
+// quote a value, because the status shows it.
 func (c *Source) warn(format string, args ...any) {
 	c.warnings = append(c.warnings, fmt.Errorf(format, args...))
 }

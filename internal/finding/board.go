@@ -64,7 +64,7 @@ func (b *Board) Set(f Finding, attributes ...any) {
 		b.byMap[f.Map] = append(b.byMap[f.Map], posting{Finding: f, order: old.order})
 		return
 	}
-	b.post(posting{Finding: f}, attributes)
+	b.post(f.Map, posting{Finding: f}, attributes)
 }
 
 // Report logs an event with the attributes, and shows it for an hour, in place of any finding with
@@ -77,7 +77,7 @@ func (b *Board) Report(f Finding, attributes ...any) {
 		b.byMap[f.Map] = append(b.byMap[f.Map], old)
 		return
 	}
-	b.post(posting{Finding: f, eventAt: time.Now()}, attributes)
+	b.post(f.Map, posting{Finding: f, eventAt: time.Now()}, attributes)
 }
 
 // Extend is Report for a later part of an event: it logs only that part, and shows the whole.
@@ -91,7 +91,8 @@ func (b *Board) Extend(part, whole Finding, attributes ...any) {
 }
 
 // Replace makes list the conditions with this code about one map, or about the host if mapName is
-// "". It gives the findings that code and map, and logs those whose text is new.
+// "". It gives the findings that code, and that map unless they name one. It logs those whose text
+// is new.
 func (b *Board) Replace(code Code, mapName string, list List) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,9 +109,9 @@ func (b *Board) Replace(code Code, mapName string, list List) {
 	})
 	for _, f := range list {
 		f.code = code
-		f.Map = mapName
+		f.Map = cmp.Or(f.Map, mapName)
 		if !slices.Contains(kept, f.String()) {
-			b.post(posting{Finding: f}, nil)
+			b.post(mapName, posting{Finding: f}, nil)
 		}
 	}
 }
@@ -222,10 +223,10 @@ func (b *Board) remove(mapName string, drop func(posting) bool) {
 	}
 }
 
-func (b *Board) post(p posting, attributes []any) {
+func (b *Board) post(mapName string, p posting, attributes []any) {
 	b.posted++
 	p.order = b.posted
-	b.byMap[p.Map] = append(b.byMap[p.Map], p)
+	b.byMap[mapName] = append(b.byMap[mapName], p)
 	if !CodeOf(p.Finding).is(quiet) {
 		b.write(p.Finding, attributes)
 	}
@@ -239,5 +240,9 @@ func (b *Board) write(f Finding, attributes []any) {
 	if f.Member != "" {
 		about = append(about, "member", f.Member)
 	}
-	b.log.Warn(f.String(), slices.Concat(about, attributes, []any{"code", string(CodeOf(f))})...)
+	write := b.log.Warn
+	if f.code.is(grave) {
+		write = b.log.Error
+	}
+	write(f.String(), slices.Concat(about, attributes, []any{"code", string(CodeOf(f))})...)
 }

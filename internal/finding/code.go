@@ -19,33 +19,45 @@ const (
 	quiet
 	// waiting findings are reasons in Status.NotReady.
 	waiting
+	// grave findings are logged as errors.
+	grave
 )
 
 // These are the codes of the findings that parts of the agent put on the Board.
 const (
-	CodeAmbiguousWrites   Code = "ambiguous-writes"
-	CodeConfigFile        Code = "config-file"
-	CodeCounterFell       Code = "counter-fell"
-	CodeDuplicateName     Code = "duplicate-name"
-	CodeEnumRenumbered    Code = "enum-renumbered"
-	CodeEnvironment       Code = "environment"
-	CodeFirstRead         Code = "first-read"
-	CodeForgottenDeletes  Code = "forgotten-deletes"
-	CodeKeyringNotApplied Code = "keyring-not-applied"
-	CodeKeyringReadable   Code = "keyring-readable"
-	CodeKeyringUnusable   Code = "keyring-unusable"
-	CodeKeysReleased      Code = "keys-released"
-	CodeLoadRefused       Code = "load-refused"
-	CodeMemoryLimit       Code = "memory-limit"
-	CodeMissedRenewals    Code = "missed-renewals"
-	CodeOpenAccess        Code = "open-access"
-	CodeOptionConflict    Code = "option-conflict"
-	CodePinnedHooks       Code = "pinned-hooks"
-	CodeProgramGone       Code = "program-gone"
-	CodePurge             Code = "purge"
-	CodeTimerIgnored      Code = "timer-ignored"
-	CodeTombstonesDropped Code = "tombstones-dropped"
-	CodeUnknownOperator   Code = "unknown-operator"
+	CodeAmbiguousWrites        Code = "ambiguous-writes"
+	CodeCapabilitiesKept       Code = "capabilities-kept"
+	CodeCapabilitiesNotDropped Code = "capabilities-not-dropped"
+	CodeConfigFile             Code = "config-file"
+	CodeCounterFell            Code = "counter-fell"
+	CodeDuplicateName          Code = "duplicate-name"
+	CodeEndpointFailed         Code = "endpoint-failed"
+	CodeEntriesDropped         Code = "entries-dropped"
+	CodeEnumRenumbered         Code = "enum-renumbered"
+	CodeEnvironment            Code = "environment"
+	CodeEnvironmentMistake     Code = "environment-mistake"
+	CodeEventProgram           Code = "event-program"
+	CodeFileModes              Code = "file-modes"
+	CodeFirstRead              Code = "first-read"
+	CodeForgottenDeletes       Code = "forgotten-deletes"
+	CodeKeyringNotApplied      Code = "keyring-not-applied"
+	CodeKeyringReadable        Code = "keyring-readable"
+	CodeKeyringUnusable        Code = "keyring-unusable"
+	CodeKeysReleased           Code = "keys-released"
+	CodeLoadRefused            Code = "load-refused"
+	CodeMemoryLimit            Code = "memory-limit"
+	CodeMissedRenewals         Code = "missed-renewals"
+	CodeOpenAccess             Code = "open-access"
+	CodeOptionConflict         Code = "option-conflict"
+	CodePinnedHooks            Code = "pinned-hooks"
+	CodeProgramGone            Code = "program-gone"
+	CodePurge                  Code = "purge"
+	CodeRenumberingFailed      Code = "renumbering-failed"
+	CodeServiceManager         Code = "service-manager"
+	CodeTimerIgnored           Code = "timer-ignored"
+	CodeTombstonesDropped      Code = "tombstones-dropped"
+	CodeUnknownOperator        Code = "unknown-operator"
+	CodeWatchdog               Code = "watchdog"
 )
 
 // These are the codes of the conditions that a member waits for before it is ready.
@@ -69,6 +81,7 @@ const (
 	codeFutureEntries   Code = "future-entries"
 	codeHandover        Code = "handover"
 	codeLayout          Code = "layout"
+	codeMapAbsent       Code = "map-absent"
 	codeMapAlone        Code = "map-alone"
 	codeMapError        Code = "map-error"
 	codeMapFull         Code = "map-full"
@@ -101,36 +114,46 @@ const (
 // These are the codes of the audit's findings, see CodeOf.
 const (
 	codeAudit        Code = "audit"
-	codeMissingField Code = "missing-field"
+	CodeMissingField Code = "missing-field"
 	codeQuestion     Code = "question"
 	codeUnsharedMap  Code = "unshared-map"
 	codeUnusedMap    Code = "unused-map"
 )
 
 var codeTraits = map[Code]trait{
-	CodeAmbiguousWrites:   harmless,
-	CodeConfigFile:        plain,
-	CodeCounterFell:       harmless,
-	CodeDuplicateName:     quiet,
-	CodeEnumRenumbered:    harmless,
-	CodeEnvironment:       harmless,
-	CodeFirstRead:         harmless,
-	CodeForgottenDeletes:  plain,
-	CodeKeyringNotApplied: plain,
-	CodeKeyringReadable:   harmless,
-	CodeKeyringUnusable:   plain,
-	CodeKeysReleased:      harmless,
-	CodeLoadRefused:       quiet,
-	CodeMemoryLimit:       plain,
-	CodeMissedRenewals:    harmless,
-	CodeOpenAccess:        harmless | quiet,
-	CodeOptionConflict:    harmless,
-	CodePinnedHooks:       plain,
-	CodeProgramGone:       plain,
-	CodePurge:             plain,
-	CodeTimerIgnored:      harmless,
-	CodeTombstonesDropped: plain,
-	CodeUnknownOperator:   plain,
+	CodeAmbiguousWrites:        harmless,
+	CodeCapabilitiesKept:       plain,
+	CodeCapabilitiesNotDropped: grave,
+	CodeConfigFile:             plain,
+	CodeCounterFell:            harmless,
+	CodeDuplicateName:          quiet,
+	CodeEndpointFailed:         grave,
+	CodeEntriesDropped:         harmless,
+	CodeEnumRenumbered:         harmless,
+	CodeEnvironment:            harmless,
+	CodeEnvironmentMistake:     plain,
+	CodeEventProgram:           plain,
+	CodeFileModes:              harmless,
+	CodeFirstRead:              harmless,
+	CodeForgottenDeletes:       plain,
+	CodeKeyringNotApplied:      plain,
+	CodeKeyringReadable:        harmless,
+	CodeKeyringUnusable:        plain,
+	CodeKeysReleased:           harmless,
+	CodeLoadRefused:            quiet,
+	CodeMemoryLimit:            plain,
+	CodeMissedRenewals:         harmless,
+	CodeOpenAccess:             harmless | quiet,
+	CodeOptionConflict:         harmless,
+	CodePinnedHooks:            plain,
+	CodeProgramGone:            plain,
+	CodePurge:                  plain,
+	CodeRenumberingFailed:      grave,
+	CodeServiceManager:         plain,
+	CodeTimerIgnored:           harmless,
+	CodeTombstonesDropped:      plain,
+	CodeUnknownOperator:        plain,
+	CodeWatchdog:               plain,
 
 	CodeAttaching: quiet | waiting,
 	CodeNotFilled: quiet | waiting,
@@ -148,6 +171,7 @@ var codeTraits = map[Code]trait{
 	codeFutureEntries:   quiet,
 	codeHandover:        quiet,
 	codeLayout:          quiet,
+	codeMapAbsent:       quiet,
 	codeMapAlone:        quiet,
 	codeMapError:        quiet,
 	codeMapFull:         plain,
@@ -177,7 +201,7 @@ var codeTraits = map[Code]trait{
 	codeUnfit:           quiet,
 
 	codeAudit:        harmless,
-	codeMissingField: quiet,
+	CodeMissingField: quiet,
 	codeQuestion:     harmless | quiet,
 	codeUnsharedMap:  harmless,
 	codeUnusedMap:    harmless,
@@ -207,7 +231,7 @@ func CodeOf(f Finding) Code {
 	case f.code != "":
 		return f.code
 	case f.Kind == MissingField:
-		return codeMissingField
+		return CodeMissingField
 	case f.Kind == Question:
 		return codeQuestion
 	case f.Kind == UnsharedMap:

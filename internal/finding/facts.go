@@ -32,6 +32,7 @@ type Facts struct {
 	Err        error    // Err says why the event loop has not answered.
 	Waits      List     // Waits says what the member still needs to complete its initial sync.
 	Audited    List     // Audited has the findings behind the lines of Status.Unshared, as far as they are known.
+	Absent     []string // Absent names the maps whose error is that nothing is at the target.
 	Reloading  []string // Reloading names the maps that a ready member still binds or fills after a reload.
 	OwnSplits  []string // OwnSplits are the items of Status.Splits that a seed of this host causes.
 	ClockFault string   // ClockFault says how this host's clock disagrees with most others.
@@ -170,13 +171,15 @@ func (c *collector) localMap(m status.MapStatus) {
 	}
 	switch {
 	case m.Error != "":
+		code := codeMapError
 		remedy := "fix the error above; the other members go on without this one"
-		if isAbsent(m) {
+		if slices.Contains(c.Absent, m.Name) {
+			code = codeMapAbsent
 			remedy = "nothing is at " + m.Target + ": start the program that makes it, or fix the agent's --map; the agent finds it within a second"
 		} else if m.PendingApply > 0 {
 			remedy = "fix the error above; every second the agent retries the writes that failed"
 		}
-		c.add(Finding{code: codeMapError, textOnly: true, Map: m.Name, Kind: MapFault, Severity: Unhealthy | severity, Evidence: subject + ": " + m.Error, Remedy: subject + ": " + remedy})
+		c.add(Finding{code: code, textOnly: true, Map: m.Name, Kind: MapFault, Severity: Unhealthy | severity, Evidence: subject + ": " + m.Error, Remedy: subject + ": " + remedy})
 	case !m.Bound:
 		c.add(Finding{code: CodeNotReady, textOnly: true, Map: m.Name, Kind: Agent, Severity: severity, Evidence: subject + ": not read yet"})
 	case isFull(m):

@@ -64,6 +64,11 @@ func OfStatus(s status.Status, now time.Time, known ...Finding) List {
 	for _, reason := range s.NotReady {
 		facts.Waits = append(facts.Waits, waitOf(reason, s, known))
 	}
+	for _, m := range s.Maps {
+		if isAbsent(m, known) {
+			facts.Absent = append(facts.Absent, m.Name)
+		}
+	}
 	for _, f := range known {
 		if f.code == codeClockDisagrees && slices.Contains(s.Unhealthy, f.Evidence) {
 			facts.ClockFault = f.Evidence
@@ -114,7 +119,14 @@ func olderWait(reason string, s status.Status) Finding {
 	return f
 }
 
-// isAbsent reports whether nothing is at a map's target. A status has only the text of the error.
-func isAbsent(m status.MapStatus) bool {
+// isAbsent reports whether nothing is at a map's target. An agent of release 0.7.0 or older
+// says so only in the text of the error.
+func isAbsent(m status.MapStatus, known List) bool {
+	for _, f := range known {
+		isMapFault := f.code == codeMapAbsent || f.code == codeMapError
+		if isMapFault && f.Evidence == "map "+m.Name+": "+m.Error {
+			return f.code == codeMapAbsent
+		}
+	}
 	return !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error())
 }
