@@ -64,7 +64,7 @@ func (s *sampling) judge(_ context.Context, b *feature.Map, _ int64) {
 	}
 	advice, isNew := s.monitor(b).Tick(b.MapConfig, b.Shape, func() *advisor.Sampler { return s.newSampler(b) })
 	if isNew {
-		s.log.Warn(advice.String(), "map", b.Name)
+		s.log.Warn(advice.String(), "map", b.Name, "code", string(finding.CodeOf(advice)))
 	}
 }
 
@@ -146,5 +146,6 @@ func (s *sampling) decide(b *feature.Map, missing []schema.Field) {
 }
 
 func (s *sampling) warn(b *feature.Map) {
-	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", s.missing(b), "todo", "mapgossip suggest "+b.Target)
+	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", s.missing(b), "todo", "mapgossip suggest "+b.Target,
+		"code", string(finding.CodeMissingField))
 }

@@ -83,6 +83,7 @@ func TestUndeclaredCounter(t *testing.T) {
 					if got := adviceOn(t, h); len(got) != 1 || !strings.Contains(got[0], counterChoice) {
 						t.Errorf("host %d advises %q", i, got)
 					}
+					wantFinding(t, h.Member, "question", counterChoice)
 				}
 				hosts[0].Reconfigure(t, func(config *node.Config) { config.Maps[0].Fields = "value[8:16]: same" })
 				nodetest.Pass(10 * time.Second)

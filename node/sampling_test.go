@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -48,6 +49,9 @@ func TestNeedsFields(t *testing.T) {
 				nodetest.Pass(advisor.SampledScans * node.DefaultScanInterval)
 				if s := h.MapStatus(t); s.NeedsFields != c.want {
 					t.Errorf("it seems to need %q, want %q", s.NeedsFields, c.want)
+				}
+				if c.want != "" {
+					wantFinding(t, h.Member, finding.CodeMissingField, c.want)
 				}
 				h.Reconfigure(t, func(config *node.Config) { config.Maps[0].Fields = nodetest.ConntrackFields })
 				if s := h.MapStatus(t); s.NeedsFields != "" {

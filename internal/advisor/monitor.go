@@ -163,10 +163,19 @@ func (m *Monitor) overrules(f schema.Field) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return sample.Overlap(m.types, schema.Field{Name: name, Kind: schema.Same}, f) })
 }
 
+// proposes reports whether MissingBeside has a field for the bytes of a configuration line.
+func (m *Monitor) proposes(line string) bool {
+	fields, _ := schema.ParseFields(line) // Other lines are no fields.
+	return len(fields) == 1 && slices.ContainsFunc(m.missing, func(f schema.Field) bool { return f.Name == fields[0].Name && !m.overrules(f) })
+}
+
 // Revise returns the findings of an audit with the advice that follows from the map's purpose. It
-// drops the findings about this map that the advice overrules. An audit that has read the programs
-// knows more than the changes show, so its question stands.
+// drops the findings about this map that the advice overrules, or that MissingBeside already names. An
+// audit that has read the programs knows more than the changes show, so its question stands.
 func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.Shape) finding.List {
+	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
+		return f.Map == c.Name && f.Kind == finding.MissingField && m.proposes(f.Setting)
+	})
 	advice, has := PurposeFinding(m.judgement, c, shape)
 	if !has {
 		return list
