@@ -15,11 +15,14 @@ type fitness struct {
 	Node   string   `json:"node"`
 	Fit    bool     `json:"fit"`     // this host could carry the traffic of another one now
 	WhyNot []string `json:"why_not"` // empty if it is fit
+
+	findings []finding.Shown
 }
 
 func fitnessOf(a api.Answer[api.Status], demand finding.Demand) fitness {
-	fit, reasons := demand.MetBy(a.Value.Status, finding.Known(findingsOf(a)))
-	return fitness{a.Value.Node, fit, reasons}
+	findings := findingsOf(a)
+	fit, reasons := demand.MetBy(a.Value.Status, finding.Known(findings))
+	return fitness{a.Value.Node, fit, reasons, findings}
 }
 
 // runSelf prints whether this host is fit to take over. It fails if not, with --wait only
@@ -53,7 +56,7 @@ func runSelf(ctx context.Context, c *call) error {
 			return
 		}
 		fmt.Fprintf(c.stdout, "%s: %s is not fit to take over\n", c.bad("no"), f.Node)
-		for _, text := range grouped(f.WhyNot) {
+		for _, text := range joinMaps(mapLines(f.WhyNot, f.findings)) {
 			fmt.Fprintf(c.stdout, "  - %s\n", text)
 		}
 	}); err != nil || f.Fit {

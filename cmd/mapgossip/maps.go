@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
@@ -29,8 +28,8 @@ func writeMaps(w io.Writer, maps []node.MapStatus, p palette) {
 		})
 	}
 	t.write(w, "")
-	for _, text := range roleWords(maps) {
-		fmt.Fprintln(w, strings.TrimPrefix(text, "map "))
+	for _, role := range roleWords(maps) {
+		fmt.Fprintf(w, "%s: %s\n", role.mapName, role.text)
 	}
 	for _, m := range maps {
 		if m.Error != "" {

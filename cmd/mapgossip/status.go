@@ -94,14 +94,15 @@ func (c *call) statusDetail() detail {
 
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,
 // then its reasons, then what to do.
-func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, with detail, p palette) {
+func writeStatus(w io.Writer, s api.Status, filling []mapLine, now time.Time, with detail, p palette) {
 	fmt.Fprintf(w, "%s of cluster %s, version %s, up %s\n\n", s.Node, s.Cluster, cmp.Or(s.Version, "unknown"), api.Rounded(max(0, now.Sub(s.Started)).Truncate(time.Second)))
 	line := func(label, text string) { fmt.Fprintf(w, "%-8s  %s\n", label, text) }
-	more := func(texts []string) {
-		for _, text := range grouped(texts) {
+	list := func(lines []mapLine) {
+		for _, text := range joinMaps(lines) {
 			line("", "- "+text)
 		}
 	}
+	more := func(texts []string) { list(mapLines(texts, with.findings)) }
 	verdict := syncVerdict(s.Status, now)
 	switch shortage := memberShortage(s.Members, with.leastMembers); {
 	case shortage != "" && s.InSync:
@@ -126,7 +127,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 		line("ready", p.yesNo(s.Ready))
 	}
 	more(s.NotReady)
-	more(filling)
+	list(filling)
 	if len(s.Conflicts) > 0 {
 		line("conflict", p.bad(s.Conflicts[0]))
 		for _, c := range s.Conflicts[1:] {
@@ -151,7 +152,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	if missed := missedRuns(s.Maps); missed > 0 {
 		more([]string{fmt.Sprintf("the kernel skipped the hooks at %s since the start; scans found what changed", phrase.Agree(missed, "change", "changes"))})
 	}
-	more(others)
+	list(others)
 	if s.Address != "" { // agents of earlier versions do not say it
 		line("address", s.Address+" ("+s.AddressFrom+")")
 	}
@@ -161,7 +162,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 		line("traffic", p.doubt("not encrypted"))
 	}
 
-	for i, text := range grouped(roleWords(s.Maps)) {
+	for i, text := range joinMaps(roleWords(s.Maps)) {
 		if i == 0 {
 			line("role", text)
 		} else {
@@ -197,7 +198,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	}
 	if len(advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))
-		for _, text := range grouped(advice) {
+		for _, text := range joinMaps(mapLines(advice, with.findings)) {
 			fmt.Fprintf(w, "  - %s\n", text)
 		}
 	}
@@ -224,35 +225,6 @@ func onlyWide(maps []node.MapStatus, findings []finding.Shown) (lines []string) 
 	for _, m := range maps {
 		if m.MissesRenewals && m.Counters.Expired == 0 {
 			lines = append(lines, finding.MissedRenewals(m.Name).String())
-		}
-	}
-	return lines
-}
-
-// grouped joins lines that differ only in the map: "map a: why" and "map b: why" become
-// "maps a, b: why".
-func grouped(texts []string) (lines []string) {
-	names, order := make(map[string][]string), []string(nil)
-	for _, text := range texts {
-		name, why := "", text
-		if rest, isMap := strings.CutPrefix(text, "map "); isMap {
-			if of, what, ok := strings.Cut(rest, ": "); ok {
-				name, why = of, what
-			}
-		}
-		if _, twice := names[why]; !twice {
-			order = append(order, why)
-		}
-		names[why] = append(names[why], name)
-	}
-	for _, why := range order {
-		switch list := names[why]; {
-		case list[0] == "":
-			lines = append(lines, why)
-		case len(list) == 1:
-			lines = append(lines, "map "+list[0]+": "+why)
-		default:
-			lines = append(lines, "maps "+strings.Join(list, ", ")+": "+why)
 		}
 	}
 	return lines
@@ -299,16 +271,16 @@ func writeMapStates(w io.Writer, maps []node.MapStatus, now time.Time, wide bool
 }
 
 // roleWords say which role each map has that can have one.
-func roleWords(maps []node.MapStatus) (texts []string) {
+func roleWords(maps []node.MapStatus) (lines []mapLine) {
 	for _, m := range maps {
 		switch m.Role {
 		case node.RoleActive:
-			texts = append(texts, "map "+m.Name+": active")
+			lines = append(lines, mapLine{m.Name, "active"})
 		case node.RoleStandby:
-			texts = append(texts, fmt.Sprintf("map %s: on standby, %s ready for a takeover", m.Name, api.Count(m.Held, "element")))
+			lines = append(lines, mapLine{m.Name, "on standby, " + api.Count(m.Held, "element") + " ready for a takeover"})
 		}
 	}
-	return texts
+	return lines
 }
 
 // expectMissed returns a copy of maps in which Expected also counts the missed members that last reported the map. A missed
@@ -426,7 +398,7 @@ const fillTimeout = 5 * time.Second
 
 // filling says for each map how many of the entries that other members have are here,
 // while this member is not ready. It returns nothing if no member answers.
-func filling(ctx context.Context, agent api.Client, s node.Status) []string {
+func filling(ctx context.Context, agent api.Client, s node.Status) []mapLine {
 	others := slices.DeleteFunc(slices.Clone(s.Members), func(m node.Member) bool { return m.Self || m.State != "alive" })
 	if s.Ready || len(others) == 0 {
 		return nil
@@ -446,7 +418,7 @@ func filling(ctx context.Context, agent api.Client, s node.Status) []string {
 	return fillWords(s.Maps, a.Value.Members)
 }
 
-func fillWords(maps []node.MapStatus, views []node.View) (texts []string) {
+func fillWords(maps []node.MapStatus, views []node.View) (lines []mapLine) {
 	most := make(map[string]int)
 	for _, v := range views {
 		for _, m := range v.Maps {
@@ -457,15 +429,15 @@ func fillWords(maps []node.MapStatus, views []node.View) (texts []string) {
 	}
 	for _, m := range maps {
 		if m.Entries < most[m.Name] {
-			texts = append(texts, fmt.Sprintf("map %s: filling: %s", m.Name, share(int64(m.Entries), int64(most[m.Name]))))
+			lines = append(lines, mapLine{m.Name, "filling: " + share(int64(m.Entries), int64(most[m.Name]))})
 		}
 	}
-	return texts
+	return lines
 }
 
 // captureWords describe how changes are captured, and which maps are captured in another
 // way. They leave out a reason that the screen has already, and unless wide, its details.
-func captureWords(s node.Status, wide bool) (best string, others []string) {
+func captureWords(s node.Status, wide bool) (best string, others []mapLine) {
 	above := strings.Join(slices.Concat(s.NotReady, s.Unhealthy), "\n")
 	why := func(mode, reason string) string {
 		if reason != "" && strings.Contains(above, reason) {
@@ -490,10 +462,10 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 	above += "\n" + s.CaptureReason
 	for _, m := range s.Maps {
 		if m.Capture != "" && m.Capture != s.Capture {
-			others = append(others, fmt.Sprintf("map %s: %s%s", m.Name, m.Capture, why(m.Capture, m.CaptureReason)))
+			others = append(others, mapLine{m.Name, m.Capture + why(m.Capture, m.CaptureReason)})
 		}
 		if m.LocalReason != "" {
-			others = append(others, fmt.Sprintf("map %s: while the agent writes an element, changes of its local fields can get lost%s", m.Name, phrase.Because(m.LocalReason)))
+			others = append(others, mapLine{m.Name, "while the agent writes an element, changes of its local fields can get lost" + phrase.Because(m.LocalReason)})
 		}
 	}
 	return best, others
