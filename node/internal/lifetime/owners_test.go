@@ -314,8 +314,8 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 		nodetest.Pass(5 * time.Second)
 		a.Packet(t, 1)
 		nodetest.Pass(time.Second)
-		cleanUp(5, "") // A few deletes are not reported, since a cleanup may run a little earlier than the owner's.
-		cleanUp(10, "name the time of the last packet")
+		cleanUp(1, "'mapgossip delete flows KEY'") // Without idle-timeout, it may be an operator's delete.
+		cleanUp(14, "name the time of the last packet")
 		a.Agent.Down(true)
 		cleanUp(15, "'mapgossip remove n1'")
 		if err := b.Remove(t.Context(), "n1"); err != nil {
