@@ -1,23 +1,37 @@
 package convert
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
+// declared is the type of a value with its Layout.Fields.
+type declared struct {
+	value  *layout.Layout
+	fields string
+}
+
+// nameOf returns the path of the member that a field occupies. Without such a member, it returns text,
+// which describes the field by its bytes.
+func (d declared) nameOf(text string) string {
+	at, bytes := schema.BytesOf(text)
+	return cmp.Or(member{Layout: d.value}.pathTo("value", 8*at, 8*bytes), text)
+}
+
 // pairFields checks that the declared fields have followed their members, and returns Plan.columns.
-// from and to are Layout.Fields.
-func (p *pairing) pairFields(from, to string) (columns []int, err error) {
-	was, is := schema.Describe(from), schema.Describe(to)
+func (p *pairing) pairFields(from, to declared) (columns []int, err error) {
+	was, is := schema.Describe(from.fields), schema.Describe(to.fields)
 	if len(was.Translated) != len(is.Translated) {
 		return nil, errors.New("a translated field, such as a time, was added or removed")
 	}
 	for i, field := range was.Translated {
 		if schema.Relocate(field, p.moved) != is.Translated[i] {
-			return nil, fmt.Errorf("the field %s has changed its size, its declaration, or its order among the translated fields", field)
+			return nil, fmt.Errorf("the field %s has changed its size, its declaration, or its order among the translated fields", from.nameOf(field))
 		}
 	}
 	moved := make([]string, len(was.Counters))
@@ -25,7 +39,7 @@ func (p *pairing) pairFields(from, to string) (columns []int, err error) {
 		moved[i] = schema.Relocate(c.Text, p.moved)
 		isCounter := slices.ContainsFunc(is.Counters, func(o schema.DescribedCounter) bool { return o.Text == moved[i] })
 		if !isCounter && p.reads(c.At, c.Bytes) {
-			return nil, fmt.Errorf("the counter %s has another size or declaration, or is no counter now", c.Text)
+			return nil, fmt.Errorf("the counter %s has another size or declaration, or is no counter now", from.nameOf(c.Text))
 		}
 	}
 	inOrder := len(was.Counters) == len(is.Counters)
@@ -33,7 +47,7 @@ func (p *pairing) pairFields(from, to string) (columns []int, err error) {
 	for i, c := range is.Counters {
 		column := slices.Index(moved, c.Text)
 		if column < 0 && !p.isAdded(c.At, c.Bytes) {
-			return nil, fmt.Errorf("the counter %s is an old member that was no counter", c.Text)
+			return nil, fmt.Errorf("the counter %s is an old member that was no counter", to.nameOf(c.Text))
 		}
 		columns = append(columns, column)
 		inOrder = inOrder && column == i

@@ -38,6 +38,31 @@ func (m member) members() (all []member) {
 	return all
 }
 
+// pathTo returns the path of the innermost part of m that has exactly the given bits, or "". path is
+// the path of m.
+func (m member) pathTo(path string, offset, bits int) string {
+	if bits <= 0 || offset < m.offset || offset >= m.offset+m.bits() {
+		return ""
+	}
+	switch {
+	case isAggregate(m.Layout):
+		for _, inner := range m.members() {
+			if found := inner.pathTo(path+"."+inner.name, offset, bits); found != "" {
+				return found
+			}
+		}
+	case m.Kind == layout.Array && m.Element.Bytes > 0:
+		i := (offset - m.offset) / (8 * m.Element.Bytes)
+		if found := m.element(i).pathTo(fmt.Sprintf("%s[%d]", path, i), offset, bits); found != "" {
+			return found
+		}
+	}
+	if offset == m.offset && bits == m.bits() {
+		return path
+	}
+	return ""
+}
+
 // hasContent is false for padding, and for the kernel's own data, such as a lock.
 func (m member) hasContent() bool { return m.Kind != layout.Kernel && !outline.IsPadding(m.name) }
 

@@ -52,7 +52,7 @@ func Compile(from, to Layout) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	columns, err := value.pairFields(from.Fields, to.Fields)
+	columns, err := value.pairFields(declared{&was.Value, from.Fields}, declared{&is.Value, to.Fields})
 	if err != nil {
 		return nil, err
 	}

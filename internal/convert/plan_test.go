@@ -160,6 +160,7 @@ func TestRefusedLayouts(t *testing.T) {
 	lru := of("a b")
 	lru.MapType = "lru_hash"
 	short := record(field("a", unsigned(4)))
+	nested := record(field("a", unsigned(8)), field("legs", array(wide("m n"), 2)))
 	for _, c := range []struct {
 		from, to Layout
 		want     string
@@ -173,11 +174,14 @@ func TestRefusedLayouts(t *testing.T) {
 		{of("a"), of("a b", "value.b: time"), "was added or removed"},
 		{of("a b", "value.a: time"), of("a b c", "value.b: time"), "has changed"},
 		{of("a b", "value.a: time", "value.b: time"), of("b a c", "value.a: time", "value.b: time"), "its order"},
-		{layoutOf(t, short, "value.a: interface"), of("a", "value.a: interface"), "its size"},
+		{layoutOf(t, short, "value.a: interface"), of("a", "value.a: interface"), "the field value.a has changed its size"},
 		{of("a b c", "value.a: time when b=1"), of("a b c d", "value.a: time when c=1"), "its declaration"},
-		{of("a"), of("a b", "value.a: count"), "was no counter"},
+		{of("a"), of("b a", "value.a: count"), "the counter value.a is an old member that was no counter"},
 		{of("a", "value.a: count"), of("a b"), "is no counter now"},
-		{layoutOf(t, short, "value.a: count"), of("a", "value.a: count"), "another size"},
+		{layoutOf(t, short, "value.a: count"), of("b a", "value.a: count"), "the counter value.a has another size"},
+		{layoutOf(t, nested, "value.legs[1].n: count"), layoutOf(t, nested), "the counter value.legs[1].n has"},
+		{layoutOf(t, unsigned(4), "value: count"), layoutOf(t, unsigned(8), "value: count"), "the counter value has"},
+		{of("a", "value[4:8]: count"), of("a b"), "the counter value[4:8] count has"},
 		{of("a t", "value.a: count since t"), of("a b t", "value.a: count since t", "value.b: count since t"), "with since"},
 	} {
 		if _, err := Compile(c.from, c.to); err == nil || !strings.Contains(err.Error(), c.want) {

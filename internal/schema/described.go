@@ -35,6 +35,12 @@ func Describe(described string) (d Described) {
 	return d
 }
 
+// BytesOf returns the bytes of the value that a field of a Described occupies. A field of the key has none.
+func BytesOf(text string) (at, bytes int) {
+	from, to, _ := valueField(text)
+	return from, to - from
+}
+
 // valueRange matches the bytes of the value that a field occupies, tests, or takes a time from.
 var valueRange = regexp.MustCompile(`(value|since )\[(\d+):(\d+)\]`)
 
