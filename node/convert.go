@@ -157,7 +157,7 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 
 // refuse leaves b empty, as it would be without the option, and unfit if entries are missing therefore.
 func (cv *converter) refuse(b *binding, f *formerMap, why error) {
-	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", why, "remedy", layoutRemedy(b.Name))
+	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", why, "remedy", b.refusalRemedy())
 	entries, _ := f.store.Len()
 	if f.Counts != nil {
 		shares, _ := f.Counts.store.Len()

@@ -2,10 +2,12 @@ package node
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/convert"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // While the members have different layouts of a map with the option convert, each side keeps its
@@ -108,7 +110,7 @@ func (pr *progress) incompleteWait(b *binding) string {
 	if pr.cluster.Layouts(b.Name) == nil && !pr.awaitsOtherSide(b, pr.clock.now()) {
 		return ""
 	}
-	return fmt.Sprintf("only members with another layout have its entries: give one of them this layout, or run 'mapgossip load %s FILE' here with a dump of theirs", b.Name)
+	return fmt.Sprintf("only members with another layout have its entries: give one of them this layout, or run '%s' here with a dump of theirs", b.loadCommand())
 }
 
 // unconverted returns the error of a map whose entries are missing after a refusal, or "".
@@ -116,7 +118,23 @@ func (b *binding) unconverted() string {
 	if b.sides.Refusal == "" || b.State.IsComplete() {
 		return ""
 	}
-	return fmt.Sprintf("the entries of the former layout were not converted, because %s: %s", b.sides.Refusal, layoutRemedy(b.Name))
+	return fmt.Sprintf("the entries of the former layout were not converted, because %s: %s", b.sides.Refusal, b.refusalRemedy())
+}
+
+// refusalRemedy says how the entries get into b after a refusal. Any refusal can hide a rename.
+func (b *binding) refusalRemedy() string {
+	return fmt.Sprintf("unless a member with the new layout has the entries, run 'mapgossip dump %s -o json' on a host with the old layout, or take a backup; "+
+		"if a struct member was renamed, first rename it in that file, because members are matched by name; then run '%s' here", b.Name, b.loadCommand())
+}
+
+// loadCommand returns the command that restores b from a dump, with the sums if a load can set them.
+func (b *binding) loadCommand() string {
+	counters := schema.Describe(b.fields).Counters
+	hasWindows := slices.ContainsFunc(counters, func(c schema.DescribedCounter) bool { return c.Since })
+	if len(counters) == 0 || hasWindows {
+		return fmt.Sprintf("mapgossip load %s FILE", b.Name)
+	}
+	return fmt.Sprintf("mapgossip load %s FILE --counters", b.Name)
 }
 
 // promiseNow advances this member's watermark of a map that gets another layout, so that the members

@@ -463,6 +463,43 @@ func TestConvertRefusal(t *testing.T) {
 	})
 }
 
+// TestConvertRemedy checks that the advice after a refusal loses no member and no sum.
+func TestConvertRemedy(t *testing.T) {
+	for fields, command := range map[string]string{
+		"":                             "'mapgossip load flows FILE'",
+		"value.hits: count":            "'mapgossip load flows FILE --counters'",
+		"value.hits: count since from": "'mapgossip load flows FILE'",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := prepareConverting(nodetest.New(t, 1, nodetest.LAN), 0, "tenant hits from", declares(fields))
+			h.Up()
+			nodetest.Pass(noticed)
+			h.setTenant(1, 7)
+			nodetest.Pass(noticed)
+			h.upgrade("customer hits from port")
+			nodetest.WantFit(t, h.Host, "if a struct member was renamed, first rename it in that file")
+			nodetest.WantFit(t, h.Host, command)
+		})
+	}
+}
+
+// TestConvertRefusesGlobals checks that the refusal of a data section does not blame missing types.
+func TestConvertRefusesGlobals(t *testing.T) {
+	for name, value := range map[string]layout.Layout{"variables": wideStruct("hits"), "lb.bss": {}} {
+		synctest.Test(t, func(t *testing.T) {
+			shape := mapwatch.Shape{Name: name, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 8, MaxEntries: 1}
+			c, kernel, m := nodetest.New(t, 1, nodetest.LAN).Prepare(0, shape)
+			defer kernel.Close()
+			defer c.Transport.Shutdown()
+			m.SetLayouts(layout.Layout{}, value)
+			c.Maps[0].Convert = "on"
+			if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "not for global variables") {
+				t.Errorf("%s: got %v, want a refusal of global variables", name, err)
+			}
+		})
+	}
+}
+
 // TestConvertNeedsEarlierOption checks that the option does not convert what no hold has protected.
 func TestConvertNeedsEarlierOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
