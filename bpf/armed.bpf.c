@@ -61,17 +61,24 @@ struct {
 } hashes SEC(".maps");
 
 volatile __u32 listed;
+volatile __u32 missing_left; /* how many more elements without a timer a run may list */
 
 /* A bpf_timer begins with the address of its bpf_hrtimer, or NULL before bpf_timer_init. */
-static __always_inline bool is_stopped(const char *value)
+static __always_inline bool is_left_out(const char *value)
 {
 	struct bpf_hrtimer *owner = NULL;
 	struct hrtimer___queued *newer;
 	struct hrtimer *timer;
 	__u8 queued = 1;
 
-	if (bpf_probe_read_kernel(&owner, sizeof(owner), value + timer_at) || !owner)
+	if (bpf_probe_read_kernel(&owner, sizeof(owner), value + timer_at))
 		return false;
+	if (!owner) {
+		if (!missing_left)
+			return true;
+		missing_left--;
+		return false;
+	}
 	timer = &owner->timer;
 	newer = (void *)timer;
 	if (bpf_core_field_exists(newer->is_queued))
@@ -84,7 +91,7 @@ static long visit(void *map, const __u8 *key, const char *value, void *unused)
 	__u64 hash = 0xcbf29ce484222325ULL, *place; /* FNV-1a */
 	__u32 i, index = listed;
 
-	if (is_stopped(value))
+	if (is_left_out(value))
 		return 0;
 	place = bpf_map_lookup_elem(&hashes, &index);
 	if (!place)

@@ -16,12 +16,13 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	armedMapHashes     = "hashes"
-	armedMapTarget     = "target"
-	armedProgListArmed = "list_armed"
-	armedVarKeyBytes   = "key_bytes"
-	armedVarListed     = "listed"
-	armedVarTimerAt    = "timer_at"
+	armedMapHashes      = "hashes"
+	armedMapTarget      = "target"
+	armedProgListArmed  = "list_armed"
+	armedVarKeyBytes    = "key_bytes"
+	armedVarListed      = "listed"
+	armedVarMissingLeft = "missing_left"
+	armedVarTimerAt     = "timer_at"
 )
 
 // loadArmed returns the embedded CollectionSpec for armed.
@@ -81,9 +82,10 @@ type armedMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type armedVariableSpecs struct {
-	KeyBytes *ebpf.VariableSpec `ebpf:"key_bytes"`
-	Listed   *ebpf.VariableSpec `ebpf:"listed"`
-	TimerAt  *ebpf.VariableSpec `ebpf:"timer_at"`
+	KeyBytes    *ebpf.VariableSpec `ebpf:"key_bytes"`
+	Listed      *ebpf.VariableSpec `ebpf:"listed"`
+	MissingLeft *ebpf.VariableSpec `ebpf:"missing_left"`
+	TimerAt     *ebpf.VariableSpec `ebpf:"timer_at"`
 }
 
 // armedObjects contains all objects after they have been loaded into the kernel.
@@ -121,9 +123,10 @@ func (m *armedMaps) Close() error {
 //
 // It can be passed to loadArmedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type armedVariables struct {
-	KeyBytes *ebpf.Variable `ebpf:"key_bytes"`
-	Listed   *ebpf.Variable `ebpf:"listed"`
-	TimerAt  *ebpf.Variable `ebpf:"timer_at"`
+	KeyBytes    *ebpf.Variable `ebpf:"key_bytes"`
+	Listed      *ebpf.Variable `ebpf:"listed"`
+	MissingLeft *ebpf.Variable `ebpf:"missing_left"`
+	TimerAt     *ebpf.Variable `ebpf:"timer_at"`
 }
 
 // armedPrograms contains all programs after they have been loaded into the kernel.

@@ -134,6 +134,9 @@ func (t *hostTimers) command(c timerCommand, keys [][]byte, ran func(i int)) err
 		}
 		for i := range some {
 			running, err := t.result(i)
+			if err == unix.ENOMEM && t.armed != nil {
+				t.armed.refused.Store(true)
+			}
 			if refused = cmp.Or(err, refused); running && ran != nil {
 				ran(from + i)
 			}

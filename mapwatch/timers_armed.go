@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cilium/ebpf"
 
@@ -17,13 +18,19 @@ import (
 // ABI with bpf/armed.bpf.c.
 const armedKeyBytes = 512 // KEY_LIMIT
 
+// fewMissing is how many elements without a timer are listed after the kernel had no memory for one.
+const fewMissing = 16
+
 // armedList runs the program of bpf/armed.bpf.c. It has a mutex of its own, so that a run delays no
 // command of the timers.
 type armedList struct {
+	refused atomic.Bool // The kernel has had no memory for a timer since the last read.
+
 	mu      sync.Mutex
 	closed  bool
 	objects armedObjects
 	memory  *ebpf.Memory // of the map hashes
+	missing uint32       // how many elements without a timer the last read could list
 }
 
 func openArmed(m *hostMap, timerAt int) (*armedList, error) {
@@ -45,7 +52,7 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	spec.Maps[armedMapHashes].MaxEntries = uint32(s.MaxEntries)
 	target.Type, target.Flags = m.m.Type(), m.m.Flags()
 	target.KeySize, target.ValueSize, target.MaxEntries = uint32(s.KeyBytes), uint32(s.ValueBytes), uint32(s.MaxEntries)
-	l := new(armedList)
+	l := &armedList{missing: uint32(s.MaxEntries)}
 	if err := spec.LoadAndAssign(&l.objects, sys.LoadOptions(sys.BTFCache(), map[string]*ebpf.Map{armedMapTarget: m.m})); err != nil {
 		return nil, err
 	}
@@ -58,7 +65,8 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 
 // Armed reads the whole map, and returns a function that is false for the keys whose timers were
 // stopped. Running marks each element that it is asked about as used in an LRU map, and Armed marks
-// none. Armed returns nil if this kernel does not allow the program.
+// none. While the kernel has no memory for timers, the function is also false for most keys without
+// a timer. Armed returns nil if this kernel does not allow the program.
 //
 // HAZARD: the read is one system call. A kernel without preemption runs no other task on that CPU
 // meanwhile.
@@ -87,6 +95,9 @@ func (l *armedList) read() ([]uint64, error) {
 	if l.closed {
 		return nil, ErrGone
 	}
+	if err := l.limitMissing(); err != nil {
+		return nil, err
+	}
 	listed, err := l.objects.ListArmed.Run(&ebpf.RunOptions{})
 	if err != nil || listed == 0 {
 		return nil, err
@@ -97,6 +108,19 @@ func (l *armedList) read() ([]uint64, error) {
 	}
 	_, err = binary.Decode(list, binary.NativeEndian, hashes)
 	return hashes, err
+}
+
+// limitMissing sets how many elements without a timer the next run lists. Running gives such an
+// element its timer. If that failed in each scan, idle elements would stay marked as used, and the
+// kernel would evict live ones. So the limit falls after a refusal, and doubles while there is none.
+func (l *armedList) limitMissing() error {
+	all := uint64(l.objects.Hashes.MaxEntries())
+	l.missing = uint32(min(2*uint64(l.missing), all))
+	refused := l.refused.Swap(false)
+	if refused {
+		l.missing = fewMissing
+	}
+	return l.objects.MissingLeft.Set(l.missing)
 }
 
 // Close implements Timers.
