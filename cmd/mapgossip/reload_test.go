@@ -83,7 +83,7 @@ func TestReload(t *testing.T) {
 	a.wantStatus(t, "is as before", func(s node.Status) bool { return s.Ready && len(s.Maps) == 1 && s.Maps[0].Error == "" })
 
 	a.reload(t, file, text+"  - target: "+dir+"/acl\njoin: ["+other.bind+"]\nlog-level: debug\nforget-after: 30h\nmetrics: 127.0.0.1:0\nmax-clock-skew: 5000ms\n", reloaded)
-	a.WaitLog(t, `settings="forget-after, metrics"`)
+	a.WaitLog(t, "a reload cannot apply (forget-after, metrics)")
 	a.wantConfigAdvice(t, "(forget-after, metrics): restart")
 	a.WaitLog(t, "level=DEBUG")
 	for _, m := range []*ebpf.Map{flows, theirACL} {
