@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -117,7 +118,9 @@ func TestGuides(t *testing.T) {
 	loader, next := buildCopy(t)
 
 	const guide, quotas = "docs/your-program.md", "docs/quotas.md"
-	maps := blocks(t, guide, "c", 1)[0]
+	maps := blocks(t, guide, "c", 2)[0]
+	// The timed bans are a map of their own, which the tests of the command put cover.
+	commands := slices.DeleteFunc(blocks(t, guide, "sh", 8), func(block string) bool { return strings.Contains(block, "put bans") })
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
 	refused := strings.Replace(grown, "__u32 priority;", "__u32 zone; __u32 port;", 1)
 
@@ -128,7 +131,7 @@ func TestGuides(t *testing.T) {
 		"alone-embedded": {"test/manual/quota/testdata/alone.sh", agent, loader, "embedded"},
 		"grow-agent":     {"test/manual/quota/testdata/grow.sh", agent, loader, next, "agent"},
 		"grow-embedded":  {"test/manual/quota/testdata/grow.sh", agent, loader, next, "embedded"},
-		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown), compile(t, refused)}, blocks(t, guide, "sh", 7)...),
+		"program":        append([]string{"test/manual/quota/testdata/program.sh", agent, compile(t, maps), compile(t, grown), compile(t, refused)}, commands...),
 		"quotas":         {"test/manual/quota/testdata/quotas.sh", agent, loader, blocks(t, quotas, "yaml", 2)[0], blocks(t, quotas, "sh", 1)[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
