@@ -60,8 +60,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "an emptied replaced map is believed",
 		file:  "../../node/disk.go",
-		old:   "same := b.Kernel != nil && was.ID == b.Shape.ID && was.Boot != \"\"",
-		new:   "same := b.Kernel != nil && was.Boot != \"\"",
+		old:   "same := b.hasKernelMap(was.kernelMap(), d.boot())",
+		new:   "same := b.hasKernelMap(kernelMapID{was.Boot, b.Shape.ID}, d.boot())",
 		story: "map-replaced-while-the-agent-is-down.txt",
 		rule:  "invented",
 	},
@@ -147,7 +147,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the next run does not know where the kernel held something older",
-		file:  "../../node/reconcile/restart.go",
+		file:  "../../node/reconcile/standing.go",
 		old:   "u != nil && u.older != nil {",
 		new:   "false && u.older != nil {",
 		story: "killed-before-the-older-content-was-replaced.txt",
