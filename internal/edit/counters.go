@@ -61,14 +61,17 @@ func (m *Map) checkCounters() error {
 }
 
 // noteIgnored records a warning if the write ignores a nonzero counter of a value. Omitted fields are
-// zero, too, so a zero counts only in a value of all zeros, which is what people type for a reset.
+// zero, too, so a zero counts only in a value of all zeros, which is what people type for a reset,
+// unless its text has named only other members.
 func (l *list) noteIgnored(value []byte, line int) {
 	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 {
 		return
 	}
-	if i := noticedCounter(l.counters, value); i >= 0 {
-		l.warnOfCounter(l.counters[i], value, line)
+	i := noticedCounter(l.counters, value)
+	if i < 0 || (l.omitsCounters && l.counters[i].Load(value) == 0) {
+		return
 	}
+	l.warnOfCounter(l.counters[i], value, line)
 }
 
 // noticedCounter returns the index of the counter that noteIgnored warns of, or -1.
@@ -80,13 +83,16 @@ func noticedCounter(counters []schema.Counter, value []byte) int {
 }
 
 // noteNamed records a warning if a text sets a counter to zero beside other members, which
-// noteIgnored cannot see. value is the parsed text.
+// noteIgnored cannot see, and tells noteIgnored if the text omits all counters. value is the parsed
+// text.
 func (l *list) noteNamed(text string, value []byte) {
 	if l.setsCounters || len(l.counters) == 0 {
 		return
 	}
-	if i := namedCounter(l.counters, text, value, &l.format.Value); i >= 0 {
-		l.warnOfCounter(l.counters[i], value, 0)
+	first, byName := firstNamed(l.counters, text, value, &l.format.Value)
+	l.omitsCounters = byName && first < 0
+	if first >= 0 && noticedCounter(l.counters, value) < 0 {
+		l.warnOfCounter(l.counters[first], value, 0)
 	}
 }
 
@@ -101,23 +107,24 @@ func NamedCounter(fields, text string, value []byte, by *layout.Layout) (subject
 			windows = windows || c.Since
 		}
 	}
-	i := namedCounter(counters, text, value, by)
-	if i < 0 {
+	i, _ := firstNamed(counters, text, value, by)
+	if i < 0 || noticedCounter(counters, value) >= 0 {
 		return "", ""
 	}
 	return counterSubject(counters[i], value, by), whyIgnored(windows)
 }
 
-// namedCounter returns the index of the counter that noteNamed warns of, or -1. Hex names no member.
-func namedCounter(counters []schema.Counter, text string, value []byte, by *layout.Layout) int {
-	if noticedCounter(counters, value) >= 0 || !strings.ContainsAny(text, "={[") {
-		return -1
+// firstNamed returns the index of the first counter that a text names, or -1. byName is false for a
+// text that names no members, such as hex.
+func firstNamed(counters []schema.Counter, text string, value []byte, by *layout.Layout) (index int, byName bool) {
+	if !strings.ContainsAny(text, "={[") {
+		return -1, false
 	}
 	given := keytext.Given(text, by)
 	if len(given) != len(value) {
-		return -1
+		return -1, false
 	}
-	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(given) != 0 })
+	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(given) != 0 }), true
 }
 
 func (l *list) warnOfCounter(c schema.Counter, value []byte, line int) {

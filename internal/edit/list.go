@@ -48,8 +48,9 @@ type list struct {
 	doubts          doubts
 	unexplained     map[int]time.Time // unexplained has the input of checkExpires, by the key's index.
 
-	counters     []schema.Counter
-	setsCounters bool // setsCounters is Options.Counters.
+	counters      []schema.Counter
+	setsCounters  bool // setsCounters is Options.Counters.
+	omitsCounters bool // omitsCounters means that the latest value has named members, but no counter.
 
 	timed keytext.Timed // timed is the latest value that had times in words.
 

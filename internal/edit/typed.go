@@ -120,6 +120,7 @@ func (r *typedReader) valueIn(e *inspect.TypedEntry) ([]byte, error) {
 	given, err := r.types.ParseValue(e.Value)
 	switch {
 	case err != nil || given.Bytes != nil:
+		r.omitsCounters = false
 		return given.Bytes, err
 	case given.Text != "":
 		return r.value(given.Text)
