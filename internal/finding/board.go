@@ -146,11 +146,12 @@ func (b *Board) BeforeList(check func()) {
 }
 
 // Observe takes the findings that the agent has derived for a status. It logs those that begin, and
-// keeps those that OfStatus could not derive from the status.
+// keeps those that OfStatus could not derive from the status. It skips those that the board has.
 func (b *Board) Observe(derived List) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
+	derived = derived.where(func(f Finding) bool { return !b.repeats(f) })
 	b.observed = derived.where(func(f Finding) bool { return f.textOnly })
 	for _, f := range derived {
 		isPosted := f.field != nil
@@ -202,6 +203,11 @@ func (b *Board) Fill(s *status.MapStatus) {
 			p.field(s)
 		}
 	}
+}
+
+// repeats reports whether f is a posted conflict of options, which the audit finds again.
+func (b *Board) repeats(f Finding) bool {
+	return slices.ContainsFunc(b.byMap[""], func(p posting) bool { return p.code == CodeOptionConflict && p.String() == f.String() })
 }
 
 // take removes the posting with the subject of f, and returns it, or else the zero posting.

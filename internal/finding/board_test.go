@@ -136,3 +136,20 @@ func TestReferenceListsAllCodes(t *testing.T) {
 		}
 	}
 }
+
+// The audit repeats the conflicts of options, because the released Status.Unshared has them.
+func TestPostedFindingThatAuditRepeatsAppearsOnce(t *testing.T) {
+	b, want := loggedBoard(t)
+	conflict := Finding{Map: "m", Kind: Expiry, Evidence: "map m: counting does not renew an entry"}
+	b.Replace(CodeOptionConflict, "", List{conflict})
+	s := status.Status{Ready: true, InSync: true, Unshared: []string{conflict.String()}}
+	b.Observe(Of(Facts{Status: s, Audited: List{conflict}}))
+	want("an audit", 1, 1)
+	if advice := Advice(s, time.Time{}, b.List()...); !slices.Equal(advice, s.Unshared) {
+		t.Errorf("the advice is %q", advice)
+	}
+	shown := Show(OfStatus(s, time.Time{}, b.List()...))
+	if len(shown) != 1 || shown[0].Code != CodeOptionConflict || shown[0].Map != "m" {
+		t.Errorf("the findings are %+v", shown)
+	}
+}

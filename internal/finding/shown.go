@@ -73,7 +73,8 @@ func OfStatus(s status.Status, now time.Time, known ...Finding) List {
 		if f.code == codeClockDisagrees && slices.Contains(s.Unhealthy, f.Evidence) {
 			facts.ClockFault = f.Evidence
 		}
-		if f.textOnly && slices.Contains(s.Unshared, f.String()) {
+		mayBeAudited := f.textOnly || f.code == CodeOptionConflict
+		if mayBeAudited && slices.Contains(s.Unshared, f.String()) {
 			facts.Audited = append(facts.Audited, f)
 		}
 	}
