@@ -32,10 +32,11 @@ func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
 	numbers := slices.DeleteFunc(words("value", w.Value), func(of word) bool {
 		return of.number.Kind != layout.Int || isTime(of) || slices.Contains(declared[of.at:][:of.bytes], true)
 	})
-	counters := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
+	wide := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
 		isUntypedPair := of.bytes == 8 && !w.Value.Layout.Known()
-		return of.shared || of.bytes < 4 || of.at%of.bytes != 0 || isUntypedPair || slices.Contains(taken[of.at:][:of.bytes], true)
+		return of.shared || of.bytes < 4 || of.at%of.bytes != 0 || isUntypedPair
 	})
+	counters := slices.DeleteFunc(slices.Clone(wide), func(of word) bool { return slices.Contains(taken[of.at:][:of.bytes], true) })
 	namesTokens := func(of word) bool { return HasWord(memberName(of.name), "tokens") }
 
 	// All counters of a map must name the same start of their window, so the first time that fits is
@@ -54,6 +55,14 @@ func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
 	littleTraffic := changes == 0 || elements < FewElements
 	if reset := namesOf(counters, w.isReset); len(reset) > 0 && len(times) > 0 && littleTraffic {
 		return Limit{Purpose: Windows, Numbers: reset[:1], Times: starts[:1]}
+	}
+	// A window may outlast the sampling. Its counter then grows while its start stays, unlike tokens.
+	// Its bytes may be taken, because the samples alone show a plain counter.
+	for _, start := range times {
+		rising := namesOf(wide, func(of word) bool { return w.isReset(of) && w.risesBeside(of, start) })
+		if len(rising) > 0 {
+			return Limit{Purpose: Windows, Numbers: rising[:1], Times: []string{start.name}}
+		}
 	}
 	// The tokens of a client below its limit are the same in each sample, so the code comes first.
 	if tokens := namesOf(numbers, func(of word) bool { return w.mayBeTokens(of, times) }); len(tokens) > 0 {
@@ -101,6 +110,12 @@ func (w *Watched) countsSince(of, start word) bool {
 	}
 	same, next := w.movesBeside(of, start)
 	return !w.NoCounts && same.fell == 0 && min(same.grew, next.fell) >= enough
+}
+
+// risesBeside reports whether a number grows mostly while start stays the same, and never falls then.
+func (w *Watched) risesBeside(of, start word) bool {
+	same, next := w.movesBeside(of, start)
+	return !w.NoCounts && same.fell == 0 && same.grew > next.grew
 }
 
 // Fields returns the fields that the limit needs. They take the place of Time fields for l.Times.

@@ -92,3 +92,43 @@ func TestAdviseFewClients(t *testing.T) {
 		}
 	}
 }
+
+// TestJudgeLongWindow covers a window that outlasts the sampling, so that no reset is seen. Traffic
+// must not turn it into a token bucket, whose time moves with its number.
+func TestJudgeLongWindow(t *testing.T) {
+	const clients = 7
+	start, counter := code.Member{Bytes: 8}, code.Member{At: 8, Bytes: 8}
+	typed := layout.Layout{Kind: layout.Struct, Type: "struct client", Bytes: 16, Fields: []layout.Field{
+		{Name: "start", Layout: number("__u64", 8)}, {Name: "packets", Offset: 64, Layout: number("__u64", 8)}}}
+	for name, c := range map[string]struct {
+		reads  int
+		moving int // moving is the number of clients whose time changes with each packet.
+		want   Purpose
+	}{
+		"one read":     {reads: 1, want: Windows},
+		"with traffic": {reads: 12, want: Windows},
+		"refills":      {reads: 12, moving: clients, want: TokenBuckets},
+	} {
+		w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 16, Layout: typed}, Uses: []code.Use{
+			{Member: start, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}, {Member: start, Does: code.ComparesClock, Unit: code.Unit{By: 1}},
+			{Member: counter, Does: code.Adds, InPlace: true}, {Member: counter, Does: code.StoresOther, InPlace: true}, {Member: counter, Does: code.Reads}}}
+		for read := range c.reads {
+			now := time.Hour + time.Duration(read)*700*time.Millisecond
+			var keys, values []byte
+			for i := range clients {
+				since := time.Hour
+				if i < c.moving {
+					since = now
+				}
+				keys = binary.NativeEndian.AppendUint32(keys, uint32(i*i))
+				values = binary.NativeEndian.AppendUint64(values, uint64(since)-uint64(i+1)*1234)
+				values = binary.NativeEndian.AppendUint64(values, uint64(1+2*read))
+			}
+			w.Add(keys, values, clients, now, now+time.Microsecond, busyHost())
+			w.EndRead(true)
+		}
+		if got := Judge(w, Subject{Name: "rate_limit", CodeRead: true}); got.Purpose != c.want {
+			t.Errorf("%s: %+v, want the purpose %d", name, got, c.want)
+		}
+	}
+}
