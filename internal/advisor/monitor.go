@@ -160,7 +160,33 @@ func (m *Monitor) overrules(f schema.Field) bool {
 	if j.Limit.Sure {
 		names = append(names, j.Limit.Times...)
 	}
-	return slices.ContainsFunc(names, func(name string) bool { return sample.Overlap(m.types, schema.Field{Name: name, Kind: schema.Same}, f) })
+	overlaps := func(name string) bool { return sample.Overlap(m.types, schema.Field{Name: name, Kind: schema.Same}, f) }
+	return m.mayStartWindow(f) || slices.ContainsFunc(names, overlaps)
+}
+
+// mayStartWindow reports whether f is a Time field for what may be the start of a window. A map
+// cannot have it together with "count since", so one question must offer both as alternatives.
+func (m *Monitor) mayStartWindow(f schema.Field) bool {
+	j := m.judgement
+	asksWindow := j.OfClients && j.Start != "" && j.Limit.Purpose == sample.Connections
+	return asksWindow && f.Kind == schema.Time && sample.Overlap(m.types, schema.Field{Name: j.Start, Kind: schema.Same}, f)
+}
+
+// otherwiseTime returns the sentence that replaces the advice for a possible start of a window, or
+// "" if neither the scans nor the findings have such advice.
+func (m *Monitor) otherwiseTime(list finding.List) string {
+	fields := slices.Clone(m.missing)
+	for _, f := range list.OfKind(finding.MissingField) {
+		advised, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
+		if f.Severity != finding.Harmful {
+			fields = append(fields, advised...)
+		}
+	}
+	at := slices.IndexFunc(fields, m.mayStartWindow)
+	if at < 0 {
+		return ""
+	}
+	return ". Only if " + m.judgement.Start + " is a timestamp that starts no window, add " + sample.Quote(fields[at])
 }
 
 // proposes reports whether MissingBeside has a field for the bytes of a configuration line.
@@ -180,15 +206,21 @@ func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.S
 	if !has {
 		return list
 	}
+	otherwise := m.otherwiseTime(list.OfMap(c.Name))
 	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
 		fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
-		isOverruled := f.Kind == finding.MissingField && slices.ContainsFunc(fields, m.overrules)
+		// An audit is not sure of a time if the code shows that it may start a window.
+		isSureTime := f.Severity == finding.Harmful && slices.ContainsFunc(fields, m.mayStartWindow)
+		isOverruled := f.Kind == finding.MissingField && !isSureTime && slices.ContainsFunc(fields, m.overrules)
 		return f.Map == c.Name && (isOverruled || (f.Kind == finding.Question && m.judgement.Limit.Sure))
 	})
-	if len(list.OfMap(c.Name).OfKind(finding.Question)) > 0 {
-		return list
+	at := slices.IndexFunc(list, func(f finding.Finding) bool { return f.Map == c.Name && f.Kind == finding.Question })
+	if at < 0 {
+		at = len(list)
+		list = append(list, advice)
 	}
-	return append(list, advice)
+	list[at].Remedy += otherwise
+	return list
 }
 
 // Lend returns the Sampler of the earlier scans, or nil if the scan needs a new one.

@@ -85,7 +85,7 @@ func counterChoice(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape)
 		remedy = fmt.Sprintf("write %s for each host's own count; 'count up', for the cluster's sum, needs a single hash map or array", own)
 	case j.Start != "":
 		window := sample.Limit{Purpose: sample.Windows, Numbers: names[:1], Times: []string{j.Start}}
-		remedy = fmt.Sprintf("if a rate limit resets it with each new %s, write %s. Otherwise %s", j.Start, sample.Quote(window.Fields()...), remedy)
+		remedy = fmt.Sprintf("if a rate limit resets it with each new %[1]s, write %[2]s, and no field for %[1]s. Otherwise %[3]s", j.Start, sample.Quote(window.Fields()...), remedy)
 	}
 	if len(names) > 1 {
 		remedy += ", and choose likewise for each counter"

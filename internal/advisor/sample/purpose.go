@@ -38,6 +38,8 @@ type Judgement struct {
 	Purpose Purpose
 	// Sure is false if the evidence fits another purpose too, so the user must be asked.
 	Sure bool
+	// OfClients is true if the map seems to filter by client, unlike a table of connections.
+	OfClients bool
 	// Limit is the rate limit that the value may hold. A map of connections can have one, too.
 	Limit Limit
 	// Counters names the numbers that programs only raise. For a Quota, programs decide by them.
@@ -66,6 +68,7 @@ func Judge(w *Watched, s Subject) (j Judgement) {
 	}
 	starts := slices.DeleteFunc(slices.Clone(times), w.isBanEnd)
 	ofClients := w.isOfClients(s)
+	j.OfClients = ofClients
 	j.Limit = w.findLimit(starts, w.covered(j.Advice.Fields), w.declared(s.Fields))
 	if j.Limit.Purpose == TokenBuckets {
 		// The lines for a bucket make its timestamps local, which would cost connections their failover.
