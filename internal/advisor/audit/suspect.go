@@ -47,6 +47,10 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	if sample.OnlyNearClock(f) {
 		found.Remedy = "look it up in the program's source, and add " + sample.EitherAnswer(f)
 	}
+	if sample.LacksUnit(f) {
+		found.Remedy = fmt.Sprintf("look it up in the program's source. For a time of the monotonic clock, add the kind time with its unit, "+
+			"such as '%[1]s: time s' for seconds. Otherwise add '%[1]s: same'", f.Name)
+	}
 	if answers == nil {
 		found.Setting, found.Answers, found.Cause = "", nil, ""
 		found.Remedy = "its values do not show whether it is a timestamp, so " + found.Remedy

@@ -4,10 +4,12 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -116,5 +118,20 @@ func TestOneLineConfirmsAll(t *testing.T) {
 		if list := compareWith(t, here, there); len(list) != want || want > 0 && list[0].Answers[0] != line {
 			t.Errorf("with %q: %+v", added, list)
 		}
+	}
+}
+
+// TestTimeByNameAlone covers a member of an empty map that is too short for nanoseconds. The remedy
+// must not be just the kind same, which would leave a timestamp untranslated.
+func TestTimeByNameAlone(t *testing.T) {
+	a, s := withMembers(time.Hour, "n")
+	short := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}
+	a.flows.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Struct, Type: "struct ban", Bytes: 8,
+		Fields: []layout.Field{{Name: "since", Layout: short}, {Name: "seconds", Offset: 32, Layout: short}}})
+	s, _ = OfAgent(a, s.NewView, a.configured, a.maps)
+	r, err := Run(t.Context(), s)
+	offersTime := func(f finding.Finding) bool { return strings.Contains(f.Remedy, "'value.since: time s'") }
+	if err != nil || !slices.ContainsFunc(r.Findings, offersTime) {
+		t.Errorf("got %v and %v, want an offer of the kind time", r.Findings, err)
 	}
 }

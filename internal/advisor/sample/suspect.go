@@ -416,10 +416,16 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	case named && len(w.Uses) > 0:
 		// The name alone suggests a time. That matters only if the code was read, because otherwise
 		// all bytes are in question anyway.
-		return as(schema.Time, "", "its name says that it is a time")
+		return as(schema.Time, "", onlyNamed)
 	}
 	return nil
 }
+
+const onlyNamed = "its name says that it is a time"
+
+// LacksUnit reports whether only its name suggests that a number is a time, and it is too short for
+// nanoseconds. Its kind is then Same, because no unit is known.
+func LacksUnit(f Advised) bool { return f.Kind == schema.Same && f.Reason == onlyNamed }
 
 // OnlySmall reports whether the only evidence for an Interface field is that its values are indexes
 // of this host. Most hosts have the indexes 1 to 3, and most lists have such numbers.
