@@ -296,7 +296,7 @@ func (cl *cluster) decide(r *run) verdict {
 func (cl *cluster) decideWarnings(r *run) verdict {
 	var logged string
 	for line := range strings.Lines(cl.hosts[b].agent.Log.String()) {
-		if strings.Contains(line, "level=WARN") && strings.HasSuffix(line, " map="+r.name+"\n") {
+		if strings.Contains(line, "level=WARN") && strings.Contains(line, " map="+r.name+" ") {
 			logged += line
 		}
 	}
