@@ -180,8 +180,9 @@ func (x *countsFeature) exchange(c *counts) {
 			} else if _, resolvable := errors.AsType[*mapwatch.TallyMismatch](op.Err); op.Err != nil && !resolvable {
 				c.err = op.Err
 			}
+			onlyAgent := c.sums.NoneNew(op) && !how.ReceiveOnly
 			sent := c.sums.Exchanged(op, &how, wall)
-			if slot, known := b.State.Store.Find(op.Key); known && (c.sums.NoneOwn(op) && !how.ReceiveOnly || !sent) {
+			if slot, known := b.State.Store.Find(op.Key); known && (onlyAgent || !sent) {
 				b.State.Conns.Uses.Altered(slot)
 			}
 		}

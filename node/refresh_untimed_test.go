@@ -48,3 +48,36 @@ func TestLateRefreshLosesToLaterWrite(t *testing.T) {
 		}
 	})
 }
+
+// TestOtherHostsCountsAreNoUse checks that the counts which the agent adds to an element do not make
+// its host the owner, although that host has counted in the element before.
+func TestOtherHostsCountsAreNoUse(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		var hosts [2]*nodetest.Host
+		for i := range hosts {
+			h := prepareCounting(r, i, mapwatch.TypeHash)
+			mode(&h.Config)
+			m := &h.Config.Maps[0]
+			m.Fields, m.IdleTimeout = "value[0:8]: count\nvalue[8:12]: local", 2*time.Hour
+			h.Up()
+			hosts[i] = h
+		}
+		nodetest.Pass(5 * time.Second)
+		if err := hosts[0].Map.Write(countedKey(1), counted(1, 1500, 7), 0); err != nil {
+			t.Fatal(err)
+		}
+		for turn := range 6 {
+			h := hosts[turn%2]
+			for range 10 + turn {
+				count(t, h, 1)
+				nodetest.Pass(time.Second)
+			}
+			nodetest.Pass(time.Minute)
+			e, _ := h.Binding("flows").State.Store.Get(countedKey(1))
+			if e.Version.Member != h.Config.Node {
+				t.Fatalf("%s has had the last packets, but %s owns the connection", h.Config.Node, e.Version.Member)
+			}
+		}
+	})
+}

@@ -131,10 +131,13 @@ func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
 	return op
 }
 
-// NoneOwn reports whether programs of this host have counted nothing in an element, so that only
-// the agent can have changed its counters.
-func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
-	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
+// NoneNew reports whether programs of this host have counted nothing in an element beyond their
+// published share, so that only the agent can have changed its counters. Call it before Exchanged.
+func (c *Counts) NoneNew(op mapwatch.TallyOp) bool {
+	if op.Err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(op.Own, isCounted) || slices.Equal(op.Own, c.totals(op.Key, c.author))
 }
 
 func isCounted(n uint64) bool { return n != 0 }
