@@ -95,7 +95,8 @@ func TestFloodDeletesNothing(t *testing.T) {
 		},
 		"during the first scan after a restart": func(t *testing.T, p floodedPair) {
 			p.flooded.Down(false)
-			p.duringNextScan(func() { p.flood(t) })
+			stopped := p.flooded.Member // Up replaces the Member while the first scan runs.
+			p.duringNextScan(func() { writeKeys(t, stopped, 10_000, 10_000+floodedSlots, 1) })
 			p.flooded.Up()
 		},
 		"between a scan and its lookups": func(t *testing.T, p floodedPair) {
