@@ -91,9 +91,15 @@ func (f filter) send(client uint32, protocol byte, packets uint32) bool {
 	packet := make([]byte, 64)
 	packet[23] = protocol
 	copy(packet[26:], address(client))
-	verdict, err := f.program.Run(&ebpf.RunOptions{Data: packet, Repeat: packets})
-	if err != nil {
-		f.t.Errorf("%s: %v", f.pin, err)
+	// A run with Repeat begins again after a signal, and would send too many packets.
+	var verdict uint32
+	for range packets {
+		var err error
+		verdict, err = f.program.Run(&ebpf.RunOptions{Data: packet})
+		if err != nil {
+			f.t.Errorf("%s: %v", f.pin, err)
+			return false
+		}
 	}
 	return verdict == xdpPass
 }
