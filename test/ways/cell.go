@@ -42,7 +42,6 @@ type Cell struct {
 	Way     string  `json:"way"`               // Way.Name; empty for a type that is refused
 	Preempt string  `json:"preempt,omitempty"` // the kernel's preemption, if it makes a difference
 	Outcome Outcome `json:"outcome"`
-	WithinS int     `json:"within_s,omitempty"` // Scanned: the default interval of scans for such a map
 	Reason  string  `json:"reason,omitempty"`
 	TookMS  int64   `json:"took_ms,omitempty"` // from the end of the way until the other member had the change
 }
@@ -67,20 +66,12 @@ func (r Report) label() string {
 	return label
 }
 
-// short returns the outcome in the words of the table.
-func (c Cell) short() string {
-	if c.WithinS > 0 {
-		return fmt.Sprintf("%s within %d s", c.Outcome, c.WithinS)
-	}
-	return string(c.Outcome)
-}
-
 // text returns the outcome and the reason.
 func (c Cell) text() string {
 	if c.Reason == "" {
-		return c.short()
+		return string(c.Outcome)
 	}
-	return c.short() + ": " + c.Reason
+	return string(c.Outcome) + ": " + c.Reason
 }
 
 // NewReport makes a report from the cells of each kind of preemption, in that

@@ -9,14 +9,14 @@ import (
 )
 
 func TestReadCells(t *testing.T) {
-	cells, err := ReadCells(strings.NewReader(`{"type":"hash","way":"for each","outcome":"found by scan","within_s":30,"took_ms":7}
+	cells, err := ReadCells(strings.NewReader(`{"type":"hash","way":"for each","outcome":"found by scan","took_ms":7}
 {"type":"queue","outcome":"refused","reason":"its elements have no keys"}
 `))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []Cell{
-		{Type: "hash", Way: "for each", Outcome: Scanned, WithinS: 30, TookMS: 7},
+		{Type: "hash", Way: "for each", Outcome: Scanned, TookMS: 7},
 		{Type: "queue", Outcome: Refused, Reason: "its elements have no keys"},
 	}
 	if !slices.Equal(cells, want) {
@@ -31,7 +31,7 @@ func TestReadCells(t *testing.T) {
 
 func TestCompare(t *testing.T) {
 	was := []Cell{
-		{Type: "hash", Way: "for each", Outcome: Scanned, WithinS: 30},
+		{Type: "hash", Way: "for each", Outcome: Scanned},
 		{Type: "hash", Way: "syscall update", Outcome: Captured},
 		{Type: "array", Way: "syscall delete", Outcome: Refused, Reason: "EINVAL"},
 		{Type: "queue", Outcome: Refused, Reason: "its elements have no keys"},
@@ -43,7 +43,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("the same, in another order and time: %q", d)
 	}
 	got := []Cell{
-		{Type: "hash", Way: "for each", Outcome: Scanned, WithinS: 30},
+		{Type: "hash", Way: "for each", Outcome: Scanned},
 		{Type: "hash", Way: "syscall update", Outcome: Captured, Preempt: "full"},
 		{Type: "array", Way: "syscall delete", Outcome: Refused, Reason: "EPERM"},
 	}
@@ -62,21 +62,21 @@ func TestCompare(t *testing.T) {
 // the order of the table.
 func TestNewReport(t *testing.T) {
 	none := []Cell{
-		{Type: "array", Way: "for each", Outcome: Scanned, WithinS: 30, TookMS: 1700},
+		{Type: "array", Way: "for each", Outcome: Scanned, TookMS: 1700},
 		{Type: "hash", Way: "syscall delete", Outcome: Captured, TookMS: 3},
 		{Type: "hash", Way: "syscall update", Outcome: Captured, TookMS: 3},
 	}
 	full := []Cell{
 		{Type: "hash", Way: "syscall update", Outcome: Captured, TookMS: 4},
-		{Type: "hash", Way: "syscall delete", Outcome: Scanned, WithinS: 1, TookMS: 900},
-		{Type: "array", Way: "for each", Outcome: Scanned, WithinS: 30, TookMS: 1900},
+		{Type: "hash", Way: "syscall delete", Outcome: Scanned, TookMS: 900},
+		{Type: "array", Way: "for each", Outcome: Scanned, TookMS: 1900},
 	}
 	r := NewReport("6.1", "6.1.0-50-cloud-amd64", []string{"none", "full"}, [][]Cell{none, full})
 	want := []Cell{
 		{Type: "hash", Way: "syscall update", Outcome: Captured},
-		{Type: "hash", Way: "syscall delete", Outcome: Scanned, WithinS: 1, Preempt: "full"},
+		{Type: "hash", Way: "syscall delete", Outcome: Scanned, Preempt: "full"},
 		{Type: "hash", Way: "syscall delete", Outcome: Captured, Preempt: "none"},
-		{Type: "array", Way: "for each", Outcome: Scanned, WithinS: 30},
+		{Type: "array", Way: "for each", Outcome: Scanned},
 	}
 	if !slices.Equal(r.Cells, want) || r.SlowestScanMS != 1900 || r.label() != "6.1" {
 		t.Errorf("got %+v", r)
@@ -92,7 +92,7 @@ func TestOnly(t *testing.T) {
 	same := Cell{Type: "hash", Way: "syscall update", Outcome: Captured}
 	runs := [][]Cell{
 		{same, {Type: "hash", Way: "syscall delete", Outcome: Captured}},
-		{same, {Type: "hash", Way: "syscall delete", Outcome: Scanned, WithinS: 30}},
+		{same, {Type: "hash", Way: "syscall delete", Outcome: Scanned}},
 	}
 	both := NewReport("6.1", "", kinds, runs)
 	for i, kind := range kinds {

@@ -268,10 +268,6 @@ func (p *pair) judge(c *trial) {
 		c.unknown("%v", err)
 	case p.interval != rarely: // second round: no hook reported it in the first one
 		c.finish(Scanned, "")
-		c.got.WithinS = int(node.DefaultScanInterval / time.Second)
-		if ours.Capture == string(mapwatch.ModeScan) {
-			c.got.WithinS = 1
-		}
 	default:
 		c.attribute(ours, control)
 	}
@@ -282,7 +278,6 @@ func (c *trial) attribute(ours, control node.MapStatus) {
 	switch {
 	case ours.Counters.Scans == c.before && c.Type.isPerCPU() && ours.Counters.SettleStamps > c.inPlace:
 		c.finish(Scanned, "") // the Node looks for changes in place
-		c.got.WithinS = 1
 	case ours.Counters.Scans == c.before && ours.Counters.SettleStamps > c.inPlace:
 		c.tainted = true // a scan is counted only when it ends
 	case ours.Counters.Scans == c.before:

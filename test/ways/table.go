@@ -159,20 +159,20 @@ func (t *table) note(text string) int {
 // the others.
 func (t *table) summary(c column, w Way) string {
 	var all []seen
-	count := make(map[string]int)
+	count := make(map[Outcome]int)
 	for _, s := range t.rows[w.Name] {
 		if c.has(s.Type) {
 			all = append(all, s)
-			count[s.short()]++
+			count[s.Outcome]++
 		}
 	}
 	if len(all) == 0 {
 		return "?"
 	}
-	usual := all[0].short()
+	usual := all[0].Outcome
 	for _, s := range all { // the first one if several are equally frequent
-		if count[s.short()] > count[usual] {
-			usual = s.short()
+		if count[s.Outcome] > count[usual] {
+			usual = s.Outcome
 		}
 	}
 	var numbers []string
@@ -184,13 +184,13 @@ func (t *table) summary(c column, w Way) string {
 	}
 	for _, s := range all {
 		text := s.text()
-		if text == usual || done[text] {
+		if text == string(usual) || done[text] {
 			continue
 		}
 		done[text] = true
 		where := c.where(all, func(o seen) bool { return o.text() == text })
 		switch {
-		case s.short() != usual:
+		case s.Outcome != usual:
 			add(upper(where) + ": " + text)
 		case where == "":
 			add(upper(s.Reason))
@@ -201,9 +201,9 @@ func (t *table) summary(c column, w Way) string {
 		}
 	}
 	if len(numbers) == 0 {
-		return usual
+		return string(usual)
 	}
-	return usual + " <sup>" + strings.Join(numbers, ", ") + "</sup>"
+	return string(usual) + " <sup>" + strings.Join(numbers, ", ") + "</sup>"
 }
 
 func upper(s string) string {
@@ -221,8 +221,8 @@ func (t *table) legend() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "- **%s**: a hook sees the change, and the agent sends it at once.\n", Captured)
-	fmt.Fprintf(&b, "- **%s**: a hook sees that something changed, and a scan starts within a second.\n", Triggered)
-	fmt.Fprintf(&b, "- **%s**: no hook can see the change. The next scan finds it (`--scan-interval`; with 1 s, it took %.1f s at most).\n", Scanned, float64(slowest)/1000)
+	fmt.Fprintf(&b, "- **%s**: a hook sees that something changed, and the agent starts a scan.\n", Triggered)
+	fmt.Fprintf(&b, "- **%s**: no hook reports the change, and a scan finds it. In the emulated hosts, with `--scan-interval 1s`, the slowest such change took %.1f s.\n", Scanned, float64(slowest)/1000)
 	if t.has(Evicted) {
 		fmt.Fprintf(&b, "- **%s**: without hooks, a scan cannot tell a delete from an eviction. It assumes an eviction, which stays local.\n", Evicted)
 	}

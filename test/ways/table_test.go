@@ -9,17 +9,13 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write testdata/golden.md")
+var update = flag.Bool("update", false, "write testdata/golden.md, and the tables of the stored reports")
 
 // TestMarkdown: a cell has the result of most kernels and types, and notes have
 // the others.
 func TestMarkdown(t *testing.T) {
 	cell := func(mapType, way string, outcome Outcome, reason string) Cell {
-		c := Cell{Type: mapType, Way: way, Outcome: outcome, Reason: reason}
-		if outcome == Scanned {
-			c.WithinS = 30
-		}
-		return c
+		return Cell{Type: mapType, Way: way, Outcome: outcome, Reason: reason}
 	}
 	var old, young []Cell
 	for _, mapType := range Types() {
@@ -37,7 +33,7 @@ func TestMarkdown(t *testing.T) {
 			}
 			old = append(old, c)
 			if mapType.Name == "lpm_trie" && c.Outcome == Captured {
-				c.Outcome, c.WithinS = Scanned, 1
+				c.Outcome = Scanned
 			}
 			young = append(young, c)
 		}
@@ -68,6 +64,11 @@ func TestMarkdown(t *testing.T) {
 // for all tested kernels. No cell is unknown or missing.
 func TestTablesAreCurrent(t *testing.T) {
 	root := filepath.Join("..", "..")
+	if *update {
+		if err := WriteTables(root); err != nil {
+			t.Fatal(err)
+		}
+	}
 	outdated, err := Outdated(root)
 	if err != nil {
 		t.Fatal(err)
