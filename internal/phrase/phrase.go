@@ -36,6 +36,9 @@ func List(items []string, separator string) string {
 func Similar(text string, candidates []string) string {
 	best, found := min(2, (len(text)+1)/3), ""
 	for _, c := range candidates {
+		if max(len(text)-len(c), len(c)-len(text)) > best { // The distance is at least that difference.
+			continue
+		}
 		if d := distance(text, c); d <= best && (found == "" || d < best) {
 			best, found = d, c
 		}
@@ -46,12 +49,11 @@ func Similar(text string, candidates []string) string {
 // distance counts the letters to insert, delete, replace or swap with a neighbour to turn
 // a into b (optimal string alignment).
 func distance(a, b string) int {
-	before, row := make([]int, len(b)+1), make([]int, len(b)+1)
+	before, row, next := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := 1; i <= len(a); i++ {
-		next := make([]int, len(b)+1)
 		next[0] = i
 		for j := 1; j <= len(b); j++ {
 			cost := 1
@@ -63,7 +65,7 @@ func distance(a, b string) int {
 				next[j] = min(next[j], before[j-2]+1)
 			}
 		}
-		before, row = row, next
+		before, row, next = row, next, before
 	}
 	return row[len(b)]
 }
