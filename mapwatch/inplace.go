@@ -64,7 +64,7 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
-	spec, err := loadInplace()
+	spec, err := sys.ReadObject(_InplaceBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}

@@ -73,7 +73,7 @@ func openLookups(m *hostMap) (*operations, error) {
 	if s.Type != TypeHash || s.ValueBytes > operationValueBytes {
 		return nil, ErrUnsupported
 	}
-	spec, err := loadLookup()
+	spec, err := sys.ReadObject(_LookupBytes)
 	if err != nil {
 		return nil, err
 	}

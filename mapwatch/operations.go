@@ -39,7 +39,7 @@ type operations struct {
 // other maps of spec.
 func openOperations(m *hostMap, spec *ebpf.CollectionSpec, program string, opBytes int, more map[string]*ebpf.Map) (*operations, error) {
 	s := m.shape
-	spec = spec.Copy()
+	spec = sys.CopySettings(spec)
 	spec.Programs = map[string]*ebpf.ProgramSpec{program: spec.Programs[program]}
 	ops, target := spec.Maps[inplaceMapOps], spec.Maps[inplaceMapTarget]
 	ops.ValueSize, ops.MaxEntries = uint32(opBytes), uint32(max(operationsAtOnce, s.CPUs))

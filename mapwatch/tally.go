@@ -70,7 +70,7 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
-	spec, err := loadTally()
+	spec, err := sys.ReadObject(_TallyBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}

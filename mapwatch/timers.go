@@ -64,7 +64,7 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
-	spec, err := loadTimers()
+	spec, err := sys.ReadObject(_TimersBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}

@@ -37,7 +37,7 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
-	spec, err := loadArmed()
+	spec, err := sys.ReadObject(_ArmedBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -74,7 +74,7 @@ func typesByProgram(m *ebpf.Map) (*btf.Spec, error) {
 	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
-	spec, err := loadTypereader()
+	spec, err := sys.ReadObject(_TypereaderBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/capture"
 )
 
@@ -35,6 +36,7 @@ func (h *Host) Watch(maps []Map, options Options) (Watch, error) {
 	if err != nil {
 		return nil, err
 	}
+	defer parsecache.Hold()() // The capture may try several modes.
 	w, whyScan, err := h.capture.Watch(shapes, options)
 	if err != nil {
 		return nil, err

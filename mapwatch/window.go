@@ -53,7 +53,7 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
-	spec, err := loadWindow()
+	spec, err := sys.ReadObject(_WindowBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}

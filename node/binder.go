@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/outline"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -205,6 +206,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 		bd.ignoreReplaced()
 		return
 	}
+	defer parsecache.Hold()() // Many maps may load the same programs.
 	if targets := bd.patterns.expand(bd.maps.configured, bd.maps.kernelMaps()); !slices.EqualFunc(targets, bd.maps.targets, option.Parsed.Equal) {
 		bd.setTargets(ctx, targets)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
@@ -89,6 +90,9 @@ type Node struct {
 	followers *followers
 	handover  *handover
 
+	// endStart releases the kernel's types and our BPF objects, which a start parses only once.
+	endStart func()
+
 	begun   atomic.Bool   // Run or Close was called
 	retired atomic.Bool   // Retire was called
 	closing atomic.Bool   // close was called
@@ -116,6 +120,7 @@ func New(config Config) (_ *Node, err error) {
 	}
 	n := &Node{config: config, log: config.Logger, kernel: config.Kernel,
 		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
+	n.endStart = parsecache.Hold()
 	n.given.Store(given)
 	n.searchable = inspect.NewSearchable(func(mapName string) inspect.Source { return source{n, mapName} })
 	if n.log == nil {
@@ -268,6 +273,7 @@ func (n *Node) run(ctx context.Context) error {
 
 // importMaps reads the kernel maps that are there at the start.
 func (n *Node) importMaps(ctx context.Context) error {
+	defer n.endStart() // The first scans load the last programs of a start.
 	if err := n.capture.awaitReplay(ctx); err != nil {
 		return err
 	}
@@ -339,6 +345,7 @@ func (n *Node) close(began time.Time) error {
 		return nil
 	}
 	defer close(n.closed)
+	n.endStart()
 	var errs []error
 	if n.begun.CompareAndSwap(false, true) {
 		n.loop.Abandon()

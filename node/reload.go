@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -35,6 +36,7 @@ var errRemoved = errors.New("the map was taken out of the configuration")
 // Reload blocks until Run has begun, while it scans the maps whose options change, and while the kernel attaches
 // the capture. If ctx ends before, it returns the cause and changes nothing.
 func (n *Node) Reload(ctx context.Context, c Config) error {
+	defer parsecache.Hold()() // Many maps may load the same programs.
 	given := c
 	c.Maps = option.ReadProfiles(c.Maps)
 	if err := c.Validate(); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/fanout"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -69,6 +70,7 @@ func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 		return
 	}
 	defer kernel.Close()
+	defer parsecache.Hold()() // Reading the types of each map may take a program.
 	config, errConfig := agent.Config(ctx)
 	bound, errMaps := agent.Maps(ctx)
 	if errConfig != nil || errMaps != nil {

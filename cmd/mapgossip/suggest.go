@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -87,6 +88,7 @@ func runSuggest(ctx context.Context, c *call) error {
 		return err
 	}
 	defer kernel.Close()
+	defer parsecache.Hold()() // Reading the types of each map may take a program.
 	targets := c.flags.Args()
 	if program := c.Text("program"); program != "" {
 		uses, err := kernel.MapsOf(program)

@@ -17,6 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -68,8 +69,10 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer leave()
 	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.
 	memory := &memoryWatch{limit: memoryLimit(os.DirFS("/")), board: early}
+	release := parsecache.Hold() // Both steps open the maps, and the Node then holds the cache itself.
 	memory.checkTargets(o.Config)
 	n, err := node.New(o.Config)
+	release()
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ type capture struct {
 // capturePlan describes a capture on this kernel before it is loaded.
 type capturePlan struct {
 	mode      bpfmap.Mode
-	spec      *ebpf.CollectionSpec // spec contains the programs for all map types.
+	spec      *ebpf.CollectionSpec // spec contains the programs for all map types, which other plans share.
 	cache     *btf.Cache
 	kernel    *btf.Spec
 	variables ksyms
@@ -74,7 +74,7 @@ func (h *Host) planCapture(mode bpfmap.Mode, shapes []bpfmap.Shape, ringBytes in
 		return nil, err
 	}
 	p.guarded = hasRecursionGuard(p.kernel)
-	if p.spec, err = loadCapture(); err != nil {
+	if p.spec, err = sys.ReadObject(_CaptureBytes); err != nil {
 		return nil, fmt.Errorf("read the capture object: %w", err)
 	}
 	if pinnable {
@@ -139,7 +139,7 @@ func (p *capturePlan) only(mapType string) *capturePlan {
 }
 
 func (p *capturePlan) load() (*capture, error) {
-	spec := p.spec.Copy()
+	spec := sys.CopySettings(p.spec)
 	if err := p.selectPrograms(spec, p.kernel, p.mode, p.guarded); err != nil {
 		return nil, err
 	}

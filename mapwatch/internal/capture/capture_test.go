@@ -7,15 +7,18 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 	"github.com/mapgossip/mapgossip/test/need"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
@@ -122,5 +125,50 @@ func TestLoadReadsNoModuleTypes(t *testing.T) {
 		c.Close()
 	} else if strings.Contains(err.Error(), module) {
 		t.Error(err)
+	}
+}
+
+// TestPlansShareOneParse checks that a second mode or Watch finds the types and the object parsed, and
+// unchanged by the first load.
+func TestPlansShareOneParse(t *testing.T) {
+	need.Root(t)
+	need.BPF(t)
+	defer parsecache.Hold()()
+	plan := func(pinnable bool) *capturePlan {
+		p, err := new(Host).planCapture(bpfmap.ModeFexit, nil, 1<<20, pinnable)
+		if errors.Is(err, bpfmap.ErrUnsupported) {
+			need.Skip(t, err.Error())
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	first := plan(true)
+	if c, err := first.load(); err == nil { // A refused load rewrites its programs, too.
+		c.Close()
+	}
+	runtime.GC()
+	second := plan(false)
+	if second.kernel != first.kernel {
+		t.Error("the kernel's types were parsed again")
+	}
+	if second.spec.Maps[ledgerMap] != nil {
+		t.Error("the second plan has the ledger of the first")
+	}
+	fresh, err := loadCapture()
+	if err != nil {
+		t.Fatal(err)
+	}
+	same := func(a, b asm.Instruction) bool {
+		return a.Src == b.Src && a.Constant == b.Constant && a.Reference() == b.Reference()
+	}
+	for name, want := range fresh.Programs {
+		got := second.spec.Programs[name]
+		if got != first.spec.Programs[name] {
+			t.Fatalf("program %s was parsed or copied again", name)
+		}
+		if !slices.EqualFunc(got.Instructions, want.Instructions, same) {
+			t.Errorf("a load has changed the shared program %s", name)
+		}
 	}
 }

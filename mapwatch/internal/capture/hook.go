@@ -196,7 +196,7 @@ func (r *coverage) findFunctions(kernel *btf.Spec) {
 	}
 }
 
-// selectPrograms removes from spec all programs but those of one mode for the
+// selectPrograms replaces the programs of spec by copies of those of one mode for the
 // hooked types. It leaves out programs whose function the kernel lacks.
 func (r *coverage) selectPrograms(spec *ebpf.CollectionSpec, kernel *btf.Spec, mode bpfmap.Mode, catchers bool) error {
 	selected := make(map[string]*ebpf.ProgramSpec)
@@ -210,9 +210,11 @@ func (r *coverage) selectPrograms(spec *ebpf.CollectionSpec, kernel *btf.Spec, m
 			names = append(names, catcher)
 		}
 		for _, name := range names {
-			if selected[name] = spec.Programs[name]; selected[name] == nil {
+			program := spec.Programs[name]
+			if program == nil {
 				return fmt.Errorf("select capture programs: the object has no program %s", name)
 			}
+			selected[name] = program.Copy()
 		}
 	}
 	spec.Programs = selected

@@ -230,7 +230,7 @@ func (p *pins) pinAll(c *capture, set string) error {
 // takeOver opens the capture that an earlier watch pinned for this plan. The programs stay attached
 // throughout.
 func (p *capturePlan) takeOver(pins *pins, set string) (_ *capture, err error) {
-	spec := p.spec.Copy()
+	spec := sys.CopySettings(p.spec)
 	if err := sizeCapture(spec, p.shapes, p.ringBytes); err != nil {
 		return nil, err
 	}

@@ -23,8 +23,8 @@ type Host struct {
 	Writer Writer
 	// Warn, unless nil, logs a warning with attributes as log/slog takes them.
 	Warn func(message string, attributes ...any)
-	// KernelBTF, unless nil, replaces sys.BTFCache. Tests set it, because emulated loads outlast
-	// that cache.
+	// KernelBTF, unless nil, replaces sys.BTFCache. Tests set it to parse the types once for
+	// all their Hosts.
 	KernelBTF *btf.Cache
 }
 
@@ -99,6 +99,9 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	}
 	if risk, risky := errors.AsType[deadlockRisk](fexitErr); risky {
 		return fallBackToScan(risk.Error(), p)
+	}
+	if errors.Is(fexitErr, bpfmap.ErrPermission) { // Both modes need the same privileges.
+		return fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
 	}
 	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects
 	// only fexit.
