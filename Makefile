@@ -213,7 +213,7 @@ test-bench: # each benchmark once, and a small table of figures
 	$(GOTEST) -tags guest -exec '$(GO) run $(CURDIR)/test/cmd/labrun -kernel 6.12 --' \
 		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch/internal/capture
 	$(GOTEST) -tags lab -run '^$$' -bench . -benchtime 1x ./test/lab
-	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|restart|churn|numbers|katran|differ|members)$$'
+	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|restart|churn|numbers|katran|differ|busymap|members)$$'
 
 # Pinned, so that a new check breaks nothing by itself.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2

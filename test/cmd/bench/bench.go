@@ -226,6 +226,11 @@ func (f *flow) start(writer, reader AgentArgs) error {
 	return f.awaitSync()
 }
 
+// stopAgents makes both agents leave. Their processes stay.
+func (f *flow) stopAgents() error {
+	return errors.Join(f.writer.call("Agent.Stop", None{}, &None{}), f.reader.call("Agent.Stop", None{}, &None{}))
+}
+
 // twoAgents measures two agents. Afterwards both have the same entries.
 func (b *bench) twoAgents(create func(entries uint64) (*flow, error)) (*flow, error) {
 	f, err := create(b.entries)

@@ -3,12 +3,16 @@
 package main
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -36,8 +40,9 @@ func driven(n, keys uint64) (k key, v value) {
 
 // kernelMap is a hash map. Other processes of this program open it by its ID.
 type kernelMap struct {
-	m  *ebpf.Map
-	id uint32
+	m    *ebpf.Map
+	id   uint32
+	path string // path is empty unless the map is pinned.
 }
 
 func newKernelMap(entries uint64) (*kernelMap, error) {
@@ -56,10 +61,28 @@ func newKernelMap(entries uint64) (*kernelMap, error) {
 		m.Close()
 		return nil, errors.New("read the ID of a map: this kernel does not tell it")
 	}
-	return &kernelMap{m, uint32(id)}, nil
+	return &kernelMap{m: m, id: uint32(id)}, nil
 }
 
-func (k *kernelMap) target() string { return fmt.Sprintf("id:%d", k.id) }
+func (k *kernelMap) target() string { return cmp.Or(k.path, fmt.Sprintf("id:%d", k.id)) }
+
+// pin pins the map in a folder, and makes the pin its target.
+func (k *kernelMap) pin(folder string) error {
+	k.path = filepath.Join(folder, fmt.Sprint("map", k.id))
+	return k.m.Pin(k.path)
+}
+
+// mountBPFFS mounts a BPF file system at a new folder. Maps with counters need one, because the agents
+// pin their notes beside the maps.
+func mountBPFFS(folder string) (unmount func() error, err error) {
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return nil, err
+	}
+	if err := unix.Mount("bpf", folder, "bpf", 0, ""); err != nil {
+		return nil, fmt.Errorf("mount a BPF file system: %w", err)
+	}
+	return func() error { return unix.Unmount(folder, unix.MNT_DETACH) }, nil
+}
 
 func (k *kernelMap) close() error {
 	if k == nil {

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/test/agenttest"
@@ -92,14 +90,11 @@ func withPrograms(ctx context.Context, use func(folder string, programs [2]strin
 // counting runs two agents of a program in a new folder, and measures the second of two passes. After
 // the first pass, each client has counts of both hosts. It fails unless all sums end exact.
 func counting(program, folder string, clients uint32) (c countingCost, err error) {
-	bpffs := filepath.Join(folder, "bpf") // The agents pin their notes beside the maps.
-	if err := os.MkdirAll(bpffs, 0o700); err != nil {
+	unmount, err := mountBPFFS(filepath.Join(folder, "bpf"))
+	if err != nil {
 		return c, err
 	}
-	if err := unix.Mount("bpf", bpffs, "bpf", 0, ""); err != nil {
-		return c, fmt.Errorf("mount a BPF file system: %w", err)
-	}
-	defer func() { err = errors.Join(err, unix.Unmount(bpffs, unix.MNT_DETACH)) }()
+	defer func() { err = errors.Join(err, unmount()) }()
 	var hosts [2]countingHost
 	for i := range hosts {
 		defer hosts[i].close()
@@ -140,7 +135,7 @@ func countOnce(hosts []countingHost, clients uint32) (c countingCost, err error)
 	for tick, client, began := uint64(1), uint32(0), now(); tick <= ticks && err == nil; tick++ {
 		for ; uint64(client)*ticks < uint64(clients)*tick; client++ {
 			for _, h := range hosts {
-				if err := h.packet(client); err != nil {
+				if err := h.program.packet(client); err != nil {
 					return c, err
 				}
 			}
@@ -156,7 +151,7 @@ func countOnce(hosts []countingHost, clients uint32) (c countingCost, err error)
 // countingHost is a map with a counter for each client, the program that counts in it, and its agent.
 type countingHost struct {
 	counters *ebpf.Map
-	program  *ebpf.Program
+	program  packetProgram
 	agent    *exec.Cmd
 }
 
@@ -173,22 +168,8 @@ func (h *countingHost) start(program, folder, address string, clients uint32) (e
 	if _, err := h.counters.BatchUpdate(keys, make([]uint64, clients), nil); err != nil {
 		return fmt.Errorf("fill a map: %w", err)
 	}
-	// Only a program can add atomically, as it must while the agent adds the other host's counts.
-	if h.program, err = ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "GPL", Instructions: asm.Instructions{
-		asm.Mov.Reg(asm.R6, asm.R1),
-		asm.LoadAbs(0, asm.Word),
-		asm.StoreMem(asm.RFP, -4, asm.R0, asm.Word),
-		asm.LoadMapPtr(asm.R1, h.counters.FD()),
-		asm.Mov.Reg(asm.R2, asm.RFP),
-		asm.Add.Imm(asm.R2, -4),
-		asm.FnMapLookupElem.Call(),
-		asm.JEq.Imm(asm.R0, 0, "done"),
-		asm.Mov.Imm(asm.R1, 1),
-		asm.StoreXAdd(asm.R0, asm.R1, asm.DWord),
-		asm.Mov.Imm(asm.R0, 0).WithSymbol("done"),
-		asm.Return(),
-	}}); err != nil {
-		return fmt.Errorf("load the counting program: %w", err)
+	if h.program, err = newPacketProgram(h.counters, addOne(0)); err != nil {
+		return err
 	}
 	pin := filepath.Join(folder, "bpf", strings.ReplaceAll(address, ".", "_")) // A pin's name cannot have a dot.
 	config, keyring := filepath.Join(folder, address+".yaml"), filepath.Join(folder, address+".keyring")
@@ -213,13 +194,6 @@ func (h *countingHost) close() {
 	}
 	h.program.Close()
 	h.counters.Close()
-}
-
-// packet has the program count one packet of a client.
-func (h *countingHost) packet(client uint32) error {
-	const ethernetBytes = 14 // A socket filter sees what follows this header.
-	_, err := h.program.Run(&ebpf.RunOptions{Data: binary.BigEndian.AppendUint32(make([]byte, ethernetBytes, ethernetBytes+4), client)})
-	return err
 }
 
 // allHave reports whether the counter of each client has that sum.

@@ -54,6 +54,7 @@ func rows() []row {
 		{"idle", idleRow},
 		{"refresh", refreshRow},
 		{"inplace", inPlaceRow},
+		{"busymap", busyMapRow},
 		{"counters", countersRow},
 		{"maps", mapsRow},
 		{"packets", packetsRow},
