@@ -3,8 +3,9 @@
 //
 // It builds test/cmd/bench of both trees, runs the chosen rows of each in turns, and prints each
 // ratio to its yardstick with the spread over the turns. Each tree is measured by its own
-// benchmark, so a row is comparable only while its method stays. Run it as root, from the top of
-// the source tree, on an otherwise idle machine.
+// benchmark, so a row is comparable only while its method stays. If the earlier commit lacks a
+// chosen row, it is measured by this tree's benchmark instead. Run the command as root, from the top
+// of the source tree, on an otherwise idle machine.
 package main
 
 import (
@@ -17,6 +18,9 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/mapgossip/mapgossip/test/upgrade"
@@ -41,6 +45,10 @@ func run(ctx context.Context, base, rows string, turns int) error {
 	if turns < 2 {
 		return fmt.Errorf("-turns %d shows no spread: give at least 2", turns)
 	}
+	chosen, err := regexp.Compile(rows)
+	if err != nil {
+		return fmt.Errorf("flag -run: %w", err)
+	}
 	dir, err := os.MkdirTemp("", "mapgossip-compare-")
 	if err != nil {
 		return err
@@ -54,9 +62,12 @@ func run(ctx context.Context, base, rows string, turns int) error {
 		return err
 	}
 	for _, t := range trees {
-		if err := command(ctx, t.source, "go", "build", "-buildvcs=false", "-o", t.program, "./test/cmd/bench").Run(); err != nil {
-			return fmt.Errorf("build the benchmark of %s: %w", t.name, err)
+		if err := t.build(ctx); err != nil {
+			return err
 		}
+	}
+	if err := lendBenchmark(ctx, trees[0], trees[1], chosen); err != nil {
+		return err
 	}
 	var failures []error
 	for turn := range turns {
@@ -76,6 +87,53 @@ func run(ctx context.Context, base, rows string, turns int) error {
 type tree struct {
 	name, source, program string
 	ratios                ratios
+}
+
+// benchFolder is the source of the benchmark in each tree.
+const benchFolder = "test/cmd/bench"
+
+func (t *tree) build(ctx context.Context) error {
+	if err := command(ctx, t.source, "go", "build", "-buildvcs=false", "-o", t.program, "./"+benchFolder).Run(); err != nil {
+		return fmt.Errorf("build the benchmark of %s: %w", t.name, err)
+	}
+	return nil
+}
+
+// rows returns the names of the benchmark's rows.
+func (t *tree) rows(ctx context.Context) ([]string, error) {
+	names, err := command(ctx, t.source, t.program, "-list").Output()
+	if err != nil {
+		return nil, fmt.Errorf("list the rows of %s: %w", t.name, err)
+	}
+	return strings.Fields(string(names)), nil
+}
+
+// lendBenchmark builds base again with the benchmark of this tree, if its own lacks a chosen row.
+func lendBenchmark(ctx context.Context, base, this *tree, chosen *regexp.Regexp) error {
+	old, err := base.rows(ctx)
+	if err != nil {
+		return err
+	}
+	rows, err := this.rows(ctx)
+	if err != nil {
+		return err
+	}
+	missing := slices.DeleteFunc(rows, func(row string) bool { return !chosen.MatchString(row) || slices.Contains(old, row) })
+	if len(missing) == 0 {
+		return nil
+	}
+	fmt.Fprintf(os.Stderr, "%s lacks the rows %v, and is measured by this tree's benchmark\n", base.name, missing)
+	folder := filepath.Join(base.source, benchFolder)
+	if err := os.RemoveAll(folder); err != nil {
+		return err
+	}
+	if err := os.CopyFS(folder, os.DirFS(filepath.Join(this.source, benchFolder))); err != nil {
+		return fmt.Errorf("copy the benchmark: %w", err)
+	}
+	if err := base.build(ctx); err != nil {
+		return fmt.Errorf("%w; choose a later commit, or leave out the rows %v", err, missing)
+	}
+	return nil
 }
 
 // measure runs the benchmark once, and shows its table on stderr. It keeps the ratios of a run in
