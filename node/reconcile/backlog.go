@@ -42,7 +42,8 @@ type Backlog struct {
 // clear forgets all entries, but not what the disk says about them.
 func (b *Backlog) clear() {
 	*b.keys = keyTable{saved: b.keys.saved}
-	b.writes, b.retries = crdt.Queue{}, crdt.Queue{}
+	b.writes = crdt.Queue{}
+	b.retries = crdt.Queue{}
 }
 
 // write queues a waiting entry for the kernel map. Every write passes through here. A drop, the
@@ -77,7 +78,8 @@ func (b *Backlog) writeFresh(slot crdt.Slot, prior fingerprint) {
 // inserted a new connection with that key unnoticed, a lookup comes first, and Map.Confirm cancels
 // the write if the lookup finds an element.
 func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {
-	if b.write(slot); b.conns.mayBeTaken(slot) {
+	b.write(slot)
+	if b.conns.mayBeTaken(slot) {
 		b.out.Lookup = append(b.out.Lookup, slot)
 	}
 }
@@ -91,11 +93,14 @@ func (b *Backlog) inserts(slot crdt.Slot) bool {
 
 // take appends at most limit queued writes to ops, each key once.
 func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
-	b.writing, b.second = b.writing[:0], b.second[:0]
+	b.writing = b.writing[:0]
+	b.second = b.second[:0]
 	add := func(slot crdt.Slot, e *crdt.Entry) {
 		ops = append(ops, mapwatch.Op{})
 		op := &ops[len(ops)-1] // Filling an Op in place is faster than copying one.
-		op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
+		op.Key = e.Key
+		op.Value = e.Value
+		op.Delete = e.Deleted
 		b.writing = append(b.writing, slot)
 	}
 	// A batch system call takes only updates or only deletes, so the writes are grouped by kind.

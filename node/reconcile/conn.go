@@ -38,8 +38,14 @@ type Conns struct {
 
 // attach initializes the fields of Conns, and gives each one pointers to the state of m that it needs.
 func (cs *Conns) attach(m *Map) {
-	o, store, keys, values := &m.options, m.Store, &m.keys, &m.Values
-	cs.m, cs.Preexisting, cs.Stale, cs.Deadlines = m, Preexisting{m: m}, Stale{m: m}, Deadlines{m: m}
+	o := &m.options
+	store := m.Store
+	keys := &m.keys
+	values := &m.Values
+	cs.m = m
+	cs.Preexisting = Preexisting{m: m}
+	cs.Stale = Stale{m: m}
+	cs.Deadlines = Deadlines{m: m}
 	cs.Activity = Activity{options: o, values: values}
 	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity, member: m.member}
 	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, preexisting: &cs.Preexisting, member: m.member}
@@ -188,7 +194,8 @@ func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp,
 		// and must win. The change is therefore dated just after the entry: two logical steps, so
 		// that it does not tie with a tombstone. This is not done with Options.Expire, under which
 		// such an old version would expire the entry.
-		made, after = 0, after.Next()
+		made = 0
+		after = after.Next()
 	}
 	if m.options.Refresh > 0 && kernel.Present {
 		// The lookup may be much later than the change, and its value then has the time of a later
@@ -284,7 +291,8 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 	}
 	in.mustWrite = m.options.movesTimers() && cs.losesTimer(*cur, *e, now)
 	if e.Deleted && (m.options.ages() || cs.Owners.isAbsent(e.Version.Member)) {
-		if in.how, in.held = cs.classifyDelete(slot, *cur, *e, now); in.how == endElsewhere {
+		in.how, in.held = cs.classifyDelete(slot, *cur, *e, now)
+		if in.how == endElsewhere {
 			cs.LastLookups.replacing(slot, *cur, *e, now)
 		}
 		in.savesOlder = in.held != 0 && m.options.endsByOthers()
@@ -301,7 +309,9 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 		cs.Preexisting.adding(*e)
 	}
 	if !isPreexisting(e.Version) && e.Version.Member != m.member {
-		if m.Standby.hadActive, cs.Preexisting.othersWrite = true, true; !same {
+		m.Standby.hadActive = true
+		cs.Preexisting.othersWrite = true
+		if !same {
 			// The earlier value may have been due for deletion as a dependent without a parent. A
 			// new value cancels that.
 			m.keys.reset(strandedAt, slot)
@@ -324,7 +334,8 @@ func (cs *Conns) receivedPlain(e *crdt.Entry, known bool) {
 		cs.Preexisting.adding(*e)
 	}
 	if !isPreexisting(e.Version) {
-		cs.m.Standby.hadActive, cs.Preexisting.othersWrite = true, true
+		cs.m.Standby.hadActive = true
+		cs.Preexisting.othersWrite = true
 	}
 }
 
@@ -567,7 +578,9 @@ func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 // caller has already emptied the Backlog of queued writes. This method is needed even in a map
 // without options.
 func (cs *Conns) rebound() {
-	cs.Preexisting.recalled, cs.DeletedDependents.elements, cs.Stale.resumed = nil, nil, false
+	cs.Preexisting.recalled = nil
+	cs.DeletedDependents.elements = nil
+	cs.Stale.resumed = false
 	cs.Deadlines.clear()
 	cs.LastLookups.clear()
 	cs.Uses.firstWatermark = 0

@@ -147,11 +147,13 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 			s.changes = make(map[crdt.Slot]changes)
 		}
 		c := changes{s.changes[slot].count + 1, cmp.Or(s.changes[slot].since, now)}
-		if s.changes[slot] = c; c.count < activityChanges || time.Duration(now-c.since) < s.options.Expire/renewalsPerExpire {
+		s.changes[slot] = c
+		if c.count < activityChanges || time.Duration(now-c.since) < s.options.Expire/renewalsPerExpire {
 			return
 		}
 	}
-	s.last, s.changes = now, nil
+	s.last = now
+	s.changes = nil
 }
 
 // undeclared reports whether the elements are connections, and the configuration gives the agent no

@@ -140,7 +140,8 @@ func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 // evicted notes that the kernel has evicted an element. A later sweep over all connections may
 // restore the element, or delete its entry if no parent is left.
 func (d *Deadlines) evicted(slot crdt.Slot) {
-	d.crowded, d.scans = true, 0
+	d.crowded = true
+	d.scans = 0
 	d.checkOrphan(slot)
 }
 
@@ -154,7 +155,8 @@ func (d *Deadlines) admit(slot crdt.Slot) {
 	delete(d.deferred, slot)
 	m.keys.wait(slot, absence)
 	m.keys.unset(slot, flagEvicted)
-	if m.Backlog.write(slot); m.Backlog.inserts(slot) && !m.array {
+	m.Backlog.write(slot)
+	if m.Backlog.inserts(slot) && !m.array {
 		if d.admitted == nil {
 			d.admitted = make(map[crdt.Slot]bool)
 		}
@@ -180,7 +182,8 @@ func (d *Deadlines) protect() {
 // entry's connection has expired, or a new connection has taken one of its dependents.
 func (d *Deadlines) lapse(slot crdt.Slot) {
 	m := d.m
-	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
+	delete(d.deferred, slot)
+	if m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
 		return
 	}
 	m.keys.synced(slot)

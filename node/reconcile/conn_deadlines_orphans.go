@@ -108,7 +108,8 @@ func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
 // kernel map, where a new connection may have the key by now. Each tombstone is only just newer
 // than its entry, so any later write wins over it.
 func (d *Deadlines) endOrphans(now int64) {
-	m, ended := d.m, 0
+	m := d.m
+	ended := 0
 	for slot := range m.keys.all() {
 		if !d.isLostOrphan(slot) {
 			continue

@@ -69,7 +69,8 @@ func (r *Restorer) connection(root part) []part {
 // Deadlines.isExpired.
 func isLive(parts []part, wall int64) bool {
 	return slices.ContainsFunc(parts, func(p part) bool {
-		e, d := p.entry(), &p.m.Conns.Deadlines
+		e := p.entry()
+		d := &p.m.Conns.Deadlines
 		return d.of(e) != 0 && !d.isExpired(e, wall)
 	})
 }
@@ -79,7 +80,8 @@ func isLive(parts []part, wall int64) bool {
 // of which a kernel map lacks an entry. The present is now in boot time, and wall in wall time.
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Conns.Deadlines.Of != nil; slot++ {
-		parts, mark := r.connection(part{m, slot}), expiredAt
+		parts := r.connection(part{m, slot})
+		mark := expiredAt
 		if slices.ContainsFunc(parts, func(p part) bool { return p.m.Conns.Deadlines.of(p.entry()) >= wall }) {
 			mark = neededAt
 		}
@@ -91,7 +93,8 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 		}
 		for _, p := range parts {
 			p.m.keys.reset(orphanedAt, p.slot)
-			if p.m.keys.advance(mark, p.slot, now); live && mark == expiredAt {
+			p.m.keys.advance(mark, p.slot, now)
+			if live && mark == expiredAt {
 				p.m.keys.advance(graceAt, p.slot, now)
 			}
 		}
@@ -124,7 +127,8 @@ func (r *Restorer) Step(wall, now int64) (wrote bool) {
 // step queues the write of the next missing entry of one connection, dependents first, and reports
 // whether it did.
 func (r *Restorer) step(next restoration, wall, now int64) bool {
-	root, parts := next.root, r.connection(next.root)
+	root := next.root
+	parts := r.connection(next.root)
 	if len(parts) == 0 {
 		return false
 	}
@@ -157,7 +161,8 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 	if last < 0 {
 		return false
 	}
-	if parts[last].m.Conns.Deadlines.admit(parts[last].slot); last > 0 {
+	parts[last].m.Conns.Deadlines.admit(parts[last].slot)
+	if last > 0 {
 		r.queue = append(r.queue, restoration{root, last})
 	}
 	return true
@@ -169,7 +174,8 @@ func (r *Restorer) step(next restoration, wall, now int64) bool {
 // only a reuse after that version counts. kernel is what the dependent's element holds, and booted
 // is the wall time of the host's boot.
 func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
-	m, e := p.m, p.entry()
+	m := p.m
+	e := p.entry()
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {
 		return false
 	}

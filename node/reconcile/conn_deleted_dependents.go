@@ -97,8 +97,10 @@ func (r *DeletedDependents) deleted(slot crdt.Slot, key []byte, at int64) {
 	if !has {
 		return
 	}
-	e.at, r.latest = at, at
-	if r.elements[slot] = e; e.wanted {
+	e.at = at
+	r.latest = at
+	r.elements[slot] = e
+	if e.wanted {
 		r.unsettled.add(key, at)
 	}
 }
@@ -111,7 +113,8 @@ func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 		return
 	}
 	e.wanted = true
-	if r.elements[slot] = e; e.at != 0 {
+	r.elements[slot] = e
+	if e.at != 0 {
 		r.unsettled.add(key, now)
 	}
 }
@@ -119,7 +122,8 @@ func (r *DeletedDependents) want(slot crdt.Slot, key []byte, now int64) {
 // restoreDependent writes a deleted dependent again if a connection of this host needs it. A lookup
 // has just shown that the kernel map lacks the key.
 func (cs *Conns) restoreDependent(slot crdt.Slot, now int64) {
-	m, e := cs.m, cs.DeletedDependents.elements[slot]
+	m := cs.m
+	e := cs.DeletedDependents.elements[slot]
 	if !e.wanted || e.at == 0 || m.Standby.now {
 		return
 	}

@@ -65,7 +65,9 @@ func (q *lastLookupQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < 
 // popTo removes the oldest key from the queue, and appends it to keys if it still waits for its lookup.
 func (q *lastLookupQueue) popTo(keys []string) []string {
 	k := q.keys[0]
-	if q.keys[0], q.keys = (lastLookupKey{}), q.keys[1:]; k.u.parked {
+	q.keys[0] = lastLookupKey{}
+	q.keys = q.keys[1:]
+	if k.u.parked {
 		return append(keys, k.key)
 	}
 	return keys
@@ -73,7 +75,10 @@ func (q *lastLookupQueue) popTo(keys []string) []string {
 
 // clear forgets all waiting elements.
 func (e *LastLookups) clear() {
-	e.all, e.released, e.budget, e.hurried = lastLookupQueue{}, lastLookupQueue{}, 0, false
+	e.all = lastLookupQueue{}
+	e.released = lastLookupQueue{}
+	e.budget = 0
+	e.hurried = false
 }
 
 // add queues a key whose entry has just been deleted, and that has no other lookup pending. The
@@ -127,7 +132,9 @@ func (e *LastLookups) parentDeleted(key []byte, now int64) {
 // about to be published again (see Unsettled.Reviving). The argument scanned is the boot time up to
 // which scans have shown all uses of parents.
 func (e *LastLookups) ParentsKnown(scanned, now int64) {
-	e.all.until, e.released.until = scanned-parentDelay, now // A parent's tombstone can come a little after that of its dependent.
+	// A parent's tombstone can come a little after that of its dependent.
+	e.all.until = scanned - parentDelay
+	e.released.until = now
 }
 
 // Hurry stops all dependents from waiting for their parents before they are deleted, because the
@@ -155,9 +162,11 @@ func (e *LastLookups) take(limit int) (keys []string) {
 	for len(keys) < limit {
 		switch {
 		case e.budget > 0 && e.released.due():
-			keys, e.budget = e.released.popTo(keys), e.budget-1
+			keys = e.released.popTo(keys)
+			e.budget--
 		case e.budget > 0 && e.all.due():
-			keys, e.budget = e.all.popTo(keys), e.budget-1
+			keys = e.all.popTo(keys)
+			e.budget--
 		case len(e.all.keys) > 0 && !e.mayWait(e.unsettled.parked-len(keys)):
 			keys = e.all.popTo(keys)
 		default:
@@ -243,7 +252,8 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 	// A standby may delay the write of cur until a takeover. The element then has an older value, whose
 	// difference from cur would be mistaken for a use. Such an element is deleted without a lookup.
 	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
-		if held = m.keys.moved(slot); held == 0 {
+		held = m.keys.moved(slot)
+		if held == 0 {
 			held = m.Values.heldFingerprint(contentOf(cur))
 		}
 		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) {
@@ -266,7 +276,8 @@ func (cs *Conns) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how 
 	m.keys.unset(slot, flagWrite) // A queued write is obsolete, because the key's entry is deleted.
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
-	u.held, u.endedAt = held, now
+	u.held = held
+	u.endedAt = now
 	switch kept := m.keys.last(parentUsedAt, slot); {
 	case how == endUnclear:
 		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
@@ -287,7 +298,8 @@ const spared = absence
 // park adds a key to the keys that need a lookup, but schedules none. LastLookups decides when the
 // key is looked up.
 func (s *Unsettled) park(key string, u *unsettledKey) {
-	s.keys[key], u.parked = u, true
+	s.keys[key] = u
+	u.parked = true
 	s.parked++
 }
 
@@ -296,7 +308,8 @@ func (s *Unsettled) park(key string, u *unsettledKey) {
 func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
 	// The lookup may already be scheduled for a later time. Clearing the flag lets it be scheduled
 	// for now.
-	u.held, u.scheduled = spared, false
+	u.held = spared
+	u.scheduled = false
 	s.schedule(string(key), u, now)
 	s.spared = append(s.spared, string(key))
 }

@@ -89,7 +89,8 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 		}
 		return 0, false
 	}
-	here, often := by.Member == m.member, cmp.Or(m.options.Expire/renewalsPerExpire, m.options.Kept)
+	here := by.Member == m.member
+	often := cmp.Or(m.options.Expire/renewalsPerExpire, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
 	m.keys.advance(parentUsedAt, slot, usedAt)
 	cs.Deadlines.kept(slot, now)
@@ -109,7 +110,8 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	written := madeAt(e.Version)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
-	old, found := time.Duration(since-written) >= often, isPreexisting(e.Version)
+	old := time.Duration(since-written) >= often
+	found := isPreexisting(e.Version)
 	if !here && m.options.Expire == 0 {
 		// Without expiry by age, another host's use needs no renewal here. A renewal would also
 		// harm: the owner's delete is dated just after the version that the owner knows, and would

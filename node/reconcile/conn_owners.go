@@ -62,7 +62,8 @@ func (o *Owners) Presence(member string) Presence {
 	}
 	p, known := o.known[member]
 	if !known {
-		if p = o.ask(member); o.known == nil {
+		p = o.ask(member)
+		if o.known == nil {
 			o.known = make(map[string]Presence)
 		}
 		o.known[member] = p
@@ -158,7 +159,8 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 // came more than Options.IdleTimeout after e, and the element has been idle for less than
 // Options.IdleTimeout. wall is the present wall time.
 func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
-	packet, timeout := o.values.latest(found.Value), o.options.IdleTimeout
+	packet := o.values.latest(found.Value)
+	timeout := o.options.IdleTimeout
 	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
 }
 

@@ -262,7 +262,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	case !here && (!f.Changing() || m.keys.waits(slot)):
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // The value is all zeros, as in most elements of an array, so nothing is lost.
-		if m.keys.setAlsoPreexisting(slot, false); here {
+		m.keys.setAlsoPreexisting(slot, false)
+		if here {
 			f.count(cur, e)
 		}
 		return false
@@ -279,7 +280,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		return true
 	}
 	e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
-	d.rival, d.from = e, from
+	d.rival = e
+	d.from = from
 	if f.disputes == nil {
 		f.disputes = make(map[crdt.Slot]dispute)
 	}
@@ -350,13 +352,15 @@ func (f *Preexisting) next(v crdt.Version) crdt.Version {
 
 // publish gives cur the version v, and sends it to all members.
 func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
-	m, adopted := f.m, cur.Version.Member != f.m.member
+	m := f.m
+	adopted := cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // The only error is a wrong size, and cur comes from the store.
 		m.FirstRead.prevailed(slot, cur)
 		// If the element was replicated from another host, its timer is stopped. As the new owner,
 		// this host must start it.
-		if m.changed(slot, ""); adopted && m.options.movesTimers() {
+		m.changed(slot, "")
+		if adopted && m.options.movesTimers() {
 			m.out.used(slot, true)
 		}
 	}
@@ -380,7 +384,8 @@ func (f *Preexisting) Undecided() bool { return f.Watching() > 0 || f.m.Conns.St
 // whose programs have changed any of the maps that all members replicate. Resolve calls won for
 // each entry of another member that it merges.
 func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
-	m, writers := f.m, Writers{}
+	m := f.m
+	writers := Writers{}
 	writers.Add(m.Store)
 	for slot, d := range f.disputes {
 		cur, known := m.Store.At(slot)
@@ -451,7 +456,8 @@ func (f *Preexisting) breakTie(cur crdt.Entry) int {
 // be chance, or stem from a field that is wrongly taken for a time. Waiting helps, because each of
 // the two connections gets a packet or times out within Options.IdleTimeout.
 func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
-	m, timeout := f.m, f.m.options.IdleTimeout
+	m := f.m
+	timeout := f.m.options.IdleTimeout
 	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
 	switch {
 	case by == byContent && writers[m.member] && !writers[d.rival.Version.Member] && fuller(cur.Value, d.rival.Value, false) < 0:
@@ -526,7 +532,8 @@ func (f *Preexisting) importElement(key []byte, kernel Content) {
 	m.FirstRead.imported(slot, e)
 	f.imported = true
 	m.Conns.Stale.had(slot, f.watched)
-	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
+	m.out.Save = append(m.out.Save, slot)
+	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}

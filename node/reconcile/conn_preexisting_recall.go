@@ -28,7 +28,8 @@ type recalled struct {
 // element keeps its age in the new store. The kernel map must be the same. Call Recall before the
 // first scan. It does not retain the memory of e.
 func (f *Preexisting) Recall(e crdt.Entry) {
-	o, own := &f.m.options, e.Version.Member == f.m.member
+	o := &f.m.options
+	own := e.Version.Member == f.m.member
 	switch {
 	case isPreexisting(e.Version):
 	// Of other members' entries, remember only the tombstones whose keys the agent has deleted from

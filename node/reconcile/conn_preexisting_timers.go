@@ -20,7 +20,8 @@ import (
 // that does not matter, because the element is not pre-existing.
 func (f *Preexisting) NoteStopped(key []byte, now int64) bool {
 	slot, known := f.m.Store.Find(key)
-	if known = known && isPreexisting(f.m.Store.VersionAt(slot)); known {
+	known = known && isPreexisting(f.m.Store.VersionAt(slot))
+	if known {
 		f.m.keys.advance(stoppedCopyAt, slot, now)
 	}
 	return known
@@ -86,6 +87,7 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 // element whose timer the agent has stopped. setLapse sets the time at which that begins. After a
 // restart, it begins Options.Timer after the first scan.
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
-	o, keys := &f.m.options, &f.m.keys
+	o := &f.m.options
+	keys := &f.m.keys
 	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))
 }

@@ -73,7 +73,8 @@ type Evidence struct {
 // Add adds the evidence of one map. scanned is the boot time at which the map's latest complete
 // scan began.
 func (e *Evidence) Add(m *Map, scanned, now int64) {
-	l, seen := &m.Conns.Stale, quiet
+	l := &m.Conns.Stale
+	seen := quiet
 	if m.Conns.Preexisting.Observed(scanned) && m.restored == nil && !m.unbound {
 		e.observed = append(e.observed, m)
 	} else if l.Undecided() && !m.unbound {
@@ -231,7 +232,8 @@ func (l *Stale) decide(evidence *Evidence, writers Writers, now int64) {
 	m := l.m
 	// A standby counts as having no traffic even if packets reach it before its takeover, because
 	// the takeover must write all entries.
-	if l.traffic = evidence.traffic; m.Standby.Idle() {
+	l.traffic = evidence.traffic
+	if m.Standby.Idle() {
 		l.traffic = quiet
 	}
 	if l.writers == nil {

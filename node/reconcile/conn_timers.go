@@ -53,7 +53,8 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isPreexisting(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
+	by = crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}
+	if isPreexisting(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
 		by.Time.Logical = preexistingFrom
 	}
 	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
@@ -124,7 +125,8 @@ func (cs *Conns) claim(slot crdt.Slot, wall, now int64) bool {
 // already have elements, from a handover or from the time when this host was last active. Their
 // timers have missed the packets on the other host, and would delete live connections.
 func RestartTimers(m *Map, _ Links) *Transfer {
-	t, s := &Transfer{m: m}, &m.Standby
+	t := &Transfer{m: m}
+	s := &m.Standby
 	if !m.options.adoptsTimers() || m.options.IdleTimeout == 0 {
 		return t
 	}

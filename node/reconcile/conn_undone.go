@@ -41,14 +41,16 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 		return
 	}
 	if u.options.IdleTimeout == 0 {
-		u.latest.slot, u.latest.at = slot, now
+		u.latest.slot = slot
+		u.latest.at = now
 		return
 	}
 	c, counted := u.deletes[slot]
 	if !counted {
 		full := len(u.deletes) >= undoneElements
 		if u.deletes == nil || full && time.Duration(now-u.began) > 2*undoneDeletes*undoingLasts {
-			u.deletes, u.began = make(map[crdt.Slot]changes), now
+			u.deletes = make(map[crdt.Slot]changes)
+			u.began = now
 		} else if full {
 			return
 		}
@@ -61,7 +63,8 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	// owner's cleanup does. While the owner is alive, that is normal and is not reported.
 	early := 2 * max(u.options.Refresh, u.options.Kept/2)
 	if c.count >= undoneDeletes && (u.owners.isAbsent(u.owners.store.VersionAt(slot).Member) || time.Duration(now-c.since) > early) {
-		u.latest.slot, u.latest.at = slot, now
+		u.latest.slot = slot
+		u.latest.at = now
 	}
 }
 

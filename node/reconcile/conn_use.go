@@ -104,7 +104,8 @@ func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 // write counts as a use, because nothing else may ever show that the element belongs to this host.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	u.keys.reset(stoppedCopyAt, slot)
-	if u.keys.reset(strandedAt, slot); c.Present {
+	u.keys.reset(strandedAt, slot)
+	if c.Present {
 		u.written = max(u.written, at)
 	}
 	if u.options.Kept > 0 && c.Present && u.keys.last(parentUsedAt, slot) == 0 {
@@ -258,7 +259,8 @@ func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool 
 	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
 		return true
 	}
-	lately, last := lateRefreshes*int64(max(u.options.Refresh, u.options.Kept/2)), u.keys.last(usedHere, slot)
+	lately := lateRefreshes * int64(max(u.options.Refresh, u.options.Kept/2))
+	last := u.keys.last(usedHere, slot)
 	return lately > 0 && (now-u.watermark > lately || last != 0 && now-last < lately)
 }
 

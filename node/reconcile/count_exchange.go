@@ -109,7 +109,8 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 		c.sums[element].due = false
 		ops[i] = c.operation([]byte(element), how)
 	}
-	if c.due = c.due[len(ops):]; len(c.due) == 0 {
+	c.due = c.due[len(ops):]
+	if len(c.due) == 0 {
 		c.due = nil
 	}
 	return ops
@@ -150,7 +151,8 @@ func isCounted(n uint64) bool { return n != 0 }
 // first totals, and returns false. That ends for all elements once any held-back total changes, which
 // proves traffic.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent bool) {
-	s, sent := c.sums[string(op.Key)], true
+	s := c.sums[string(op.Key)]
+	sent = true
 	if found, is := errors.AsType[*mapwatch.TallyMismatch](op.Err); is {
 		if c.resolve(op, found, how, wall) {
 			return true
@@ -164,10 +166,12 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	published := known && !share.Deleted
 	_, named := generationOf(share.Version)
 	upgrades := published && !named && op.Mark >= markGeneration
-	switch s.unsent = nil; {
+	s.unsent = nil
+	switch {
 	case op.Err != nil || how.ReceiveOnly || how.lacksEntry(op.Key):
 	case how.Idle && !c.counting && slices.ContainsFunc(op.Own, isCounted) && !published:
-		s.unsent, sent = op.Own, false
+		s.unsent = op.Own
+		sent = false
 	case upgrades || s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author)):
 		c.put(op, how, wall)
 	}
@@ -205,7 +209,8 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		// A reset that this member has missed may have subtracted its share, which must then get
 		// the generation of that reset.
 		c.deferred[string(op.Key)] = struct{}{}
-		op.Mark, op.Rising = markReleased, 0
+		op.Mark = markReleased
+		op.Rising = 0
 		c.retries = append(c.retries, op)
 		return true
 	case element.Mark >= markGeneration && element.Mark < op.Mark:
@@ -217,7 +222,8 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 				continue
 			}
 			had := how.fit(i, element.Others[i]+op.Own[i])
-			if added[i] = found - had; how.rises(i) && found < had {
+			added[i] = found - had
+			if how.rises(i) && found < had {
 				reset = element.Found
 			}
 		}
@@ -245,7 +251,8 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		op = c.operation(op.Key, how)
 	}
 	if reset != nil {
-		if clear(added); !how.ReceiveOnly {
+		clear(added)
+		if !how.ReceiveOnly {
 			if share, known := c.entry(op.Key, c.author); known && !share.Deleted {
 				c.drop(share, true) // Set would keep a share of release 0.6.0.
 			}
@@ -257,7 +264,8 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	for i, n := range added {
 		op.Own[i] += n
 	}
-	op.Found, op.Err = element.Found, nil
+	op.Found = element.Found
+	op.Err = nil
 	c.retries = append(c.retries, op)
 	return true
 }
@@ -276,7 +284,8 @@ func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
 	}
 	// A share of 0 becomes a tombstone, so that it is collected eventually. After a delete it stays,
 	// because it may be the last entry that has the element's generation.
-	if e.Deleted = g == 0 && !slices.ContainsFunc(op.Own, isCounted); !e.Deleted {
+	e.Deleted = g == 0 && !slices.ContainsFunc(op.Own, isCounted)
+	if !e.Deleted {
 		e.Value = valueOf(op.Own)
 	}
 	c.publish(e)

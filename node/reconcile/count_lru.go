@@ -85,7 +85,8 @@ func (c *Counts) EndOrphans(how *Counting) {
 		return
 	}
 	// A share can overtake its entry. But all entries up to the floor have arrived.
-	floor, checks := how.Elements.Store.Progress().Floor(), 0
+	floor := how.Elements.Store.Progress().Floor()
+	checks := 0
 	for key := range c.Elements() {
 		element := []byte(key)
 		if how.lacksEntry(element) && c.Latest(element).Time.Wall <= floor {

@@ -78,7 +78,8 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	if len(e.Key) != len(c.key) {
 		return c.Map.Store.Merge(e) // The store refuses the entry.
 	}
-	element, isBase := elementOf(e.Key), authorOf(e.Key) == baseAuthor
+	element := elementOf(e.Key)
+	isBase := authorOf(e.Key) == baseAuthor
 	var latest generation
 	if s := c.sums[string(element)]; s != nil {
 		latest = s.generation
@@ -93,17 +94,21 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 		// After a partition, the last writer need not have the latest generation. The base keeps
 		// both, and every member derives the same entry.
 		if base, known := c.entry(element, baseAuthor); known && e.Compare(base) < 0 {
-			e.Value, e.Deleted, e.Version = slices.Clone(base.Value), base.Deleted, base.Version
+			e.Value = slices.Clone(base.Value)
+			e.Deleted = base.Deleted
+			e.Version = base.Version
 		}
 		e.Version = latest.name(e.Version)
 	} else if c.hasEnded(e, latest) {
-		e.Value, e.Deleted = nil, true
+		e.Value = nil
+		e.Deleted = true
 	}
 	slot, won, err := c.store(e)
 	if !won {
 		return slot, false, err
 	}
-	if c.sums[string(element)].generation = latest; isBase || latest > before {
+	c.sums[string(element)].generation = latest
+	if isBase || latest > before {
 		// Release 0.6.0 learns of a reset only by these tombstones.
 		ownReset := isBase && !e.Deleted && e.Version.Member == c.Map.member
 		for share := range c.entries(element) {
@@ -143,7 +148,8 @@ func (c *Counts) stamp(element []byte, a Author, wall int64) crdt.Version {
 // Set resets an element's counters to the given numbers, one for each counter, and queues the
 // element (see Due). wall is the present wall time.
 func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
-	base, v := slices.Clone(numbers), c.stamp(element, baseAuthor, wall)
+	base := slices.Clone(numbers)
+	v := c.stamp(element, baseAuthor, wall)
 	for e := range c.entries(element) {
 		if _, ends := generationOf(e.Version); !ends {
 			addNumbers(base, e.Value, -1)
@@ -177,7 +183,8 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 // tombstone. Each member that learns of the delete in time makes the same base, and a repeated call
 // begins no further generation.
 func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
-	s, own := c.sums[string(element)], deleted.Member == c.Map.member
+	s := c.sums[string(element)]
+	own := deleted.Member == c.Map.member
 	base, _ := c.entry(element, baseAuthor)
 	isNew := !base.Deleted || base.Version.Time.Wall < deleted.Time.Wall
 	if !isNew || !own && (s == nil || s.live == 0) || deleted.Time.Wall < c.Map.Stamps.Watermark() {
@@ -204,7 +211,8 @@ func (c *Counts) end(element []byte, sendOwn bool) {
 			c.drop(e, sendOwn && authorOf(e.Key) == c.author)
 		}
 	}
-	if s.unsent = nil; !s.due {
+	s.unsent = nil
+	if !s.due {
 		delete(c.sums, string(element))
 	}
 }

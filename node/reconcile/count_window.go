@@ -90,7 +90,8 @@ func (w *Window) Report(author Author, at int64, totals []uint64) {
 		w.reports = append(w.reports, next)
 		return
 	}
-	last, weights := w.reports[i], 0.0
+	last := w.reports[i]
+	weights := 0.0
 	w.reports[i] = next
 	for _, c := range w.cpus {
 		weights += c.weight
@@ -125,7 +126,8 @@ func (w *Window) growth(counter int, before, after uint64) int64 {
 // of other hosts that are proven to belong to the current window.
 func (w *Window) Prepare(ops []mapwatch.WindowOp) {
 	for cpu, c := range w.cpus {
-		ops[cpu].CPU, ops[cpu].Only = cpu, c.since
+		ops[cpu].CPU = cpu
+		ops[cpu].Only = c.since
 		copy(ops[cpu].Add, c.due)
 	}
 }
@@ -137,7 +139,8 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 		w.rate[i] *= max(0, 1-time.Duration(now-w.readAt).Seconds())
 	}
 	for cpu, op := range ops {
-		c, counted := &w.cpus[cpu], false
+		c := &w.cpus[cpu]
+		counted := false
 		same := op.Since == c.since
 		for i, count := range op.Counts {
 			// A program's non-atomic addition can undo the agent's, so a counter can fall within a
@@ -156,7 +159,8 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 			case !same:
 				by = max(by, min(count, 1))
 			}
-			if c.counts[i] = count; same {
+			c.counts[i] = count
+			if same {
 				c.counts[i] += op.Add[i]
 			}
 			w.fresh[i] += by
@@ -173,7 +177,8 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 			due = c.advance(counted) || due
 			continue
 		}
-		c.since, c.foundAt = op.Since, now
+		c.since = op.Since
+		c.foundAt = now
 		clear(c.arrived)
 		clear(c.waiting)
 		clear(c.due)
@@ -195,7 +200,8 @@ func (w *Window) weigh(cpu int, by uint64) {
 // to be added. It reports whether any counts are due.
 func (c *windowCPU) advance(counted bool) (due bool) {
 	for i := range c.due {
-		if c.due[i] = 0; counted {
+		c.due[i] = 0
+		if counted {
 			c.due[i] = uint64(c.waiting[i])
 		}
 		c.waiting[i] += c.arrived[i] - float64(c.due[i])
@@ -221,7 +227,8 @@ func (w *Window) Exchange(entry []uint64) {
 		return
 	}
 	for i, total := range w.own {
-		entry[i], entry[n+i] = total, total-min(total, uint64(math.Ceil(w.rate[i])))
+		entry[i] = total
+		entry[n+i] = total - min(total, uint64(math.Ceil(w.rate[i])))
 	}
 }
 

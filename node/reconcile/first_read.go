@@ -82,7 +82,11 @@ func (f *FirstRead) TakeReleased() (keys int, example []byte) {
 func (f *FirstRead) applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
 
 // Begin notes that the agent has opened a kernel map at the given wall time.
-func (f *FirstRead) Begin(wall int64) { f.began, f.read, f.outcome = wall, nil, Outcome{} }
+func (f *FirstRead) Begin(wall int64) {
+	f.began = wall
+	f.read = nil
+	f.outcome = Outcome{}
+}
 
 // Began returns the argument of Begin.
 func (f *FirstRead) Began() int64 { return f.began }
@@ -108,7 +112,10 @@ func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 // over, unless replaced is set: a loader has then written the elements, and the old entries win.
 func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
 	if f.applies() {
-		f.complete, f.isolated, f.earlier, f.replaced = true, true, earlier, replaced
+		f.complete = true
+		f.isolated = true
+		f.earlier = earlier
+		f.replaced = replaced
 	}
 }
 
@@ -128,7 +135,8 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 		return false
 	}
 	f.saw(slot, kernel)
-	if m.out.Save = append(m.out.Save, slot); !unchanged || m.options.Copies {
+	m.out.Save = append(m.out.Save, slot)
+	if !unchanged || m.options.Copies {
 		m.overwrite(slot, kernel, now)
 	}
 	return true
@@ -194,7 +202,8 @@ func (f *FirstRead) Conclude() Outcome {
 	}
 	outcome := f.outcome
 	f.reported = outcome.Replaced + outcome.Deleted
-	f.read, f.outcome = nil, Outcome{}
+	f.read = nil
+	f.outcome = Outcome{}
 	return outcome
 }
 
@@ -212,7 +221,8 @@ func (f *FirstRead) judge(slot crdt.Slot) {
 	if int(slot) >= len(f.read) || f.read[slot] == 0 {
 		return
 	}
-	m, read := f.m, f.read[slot]
+	m := f.m
+	read := f.read[slot]
 	f.read[slot] = 0
 	switch e, known := m.Store.At(slot); {
 	case !known || Dropped(e):
@@ -238,7 +248,8 @@ func (f *FirstRead) countAdded(e crdt.Entry) {
 	if origin := f.m.Store.Progress().Report().Origin; f.began-origin < int64(time.Second) {
 		return
 	}
-	if f.outcome.Added++; f.outcome.New == nil {
+	f.outcome.Added++
+	if f.outcome.New == nil {
 		f.outcome.New = bytes.Clone(e.Key)
 	}
 }
@@ -256,5 +267,6 @@ func (f *FirstRead) StampNew(wall, now int64) {
 			stamped++
 		}
 	}
-	f.pending, f.next = nil, 0
+	f.pending = nil
+	f.next = 0
 }

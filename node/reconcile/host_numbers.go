@@ -66,11 +66,13 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		return false
 	}
 	e, _ := m.Store.At(slot)
-	was, is := Content{true, element.Value}, Content{true, element.Now}
+	was := Content{true, element.Value}
+	is := Content{true, element.Now}
 	m.Conns.Uses.reread(slot, was, is)
 	ended := false // ended means that the entry is deleted, and that no program has used the element since.
 	if u := m.Unsettled.find(element.Key); u != nil && u.held == m.Values.heldFingerprint(was) {
-		u.held, ended = m.Values.heldFingerprint(is), true
+		u.held = m.Values.heldFingerprint(is)
+		ended = true
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
 	// During a handover to this host, the outgoing host has only transferred an entry that no
@@ -150,7 +152,8 @@ func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bo
 		return false
 	}
 	cur, _ := m.Store.At(slot)
-	before, packet := m.Values.fingerprint(contentOf(cur)), m.Values.latest(kernel.Value)
+	before := m.Values.fingerprint(contentOf(cur))
+	packet := m.Values.latest(kernel.Value)
 	if !m.Conns.Preexisting.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
 		return false
 	}

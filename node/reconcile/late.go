@@ -43,7 +43,8 @@ func (m *Map) yieldsToWrite(slot crdt.Slot, e *crdt.Entry, kernel []Content, now
 	if e.Version.Time.Wall >= m.lastRead || !m.mayHideWrite(slot) {
 		return false
 	}
-	written, older := -1, -1
+	written := -1
+	older := -1
 	for i, c := range kernel {
 		if m.Values.fingerprint(c) == m.keys.prior(slot) {
 			older = i

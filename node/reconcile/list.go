@@ -65,7 +65,8 @@ func (l *List) noteDelete(now int64) {
 	if l.deleted == 0 {
 		l.began = now
 	}
-	l.deleted, l.latest = l.deleted+1, now
+	l.deleted++
+	l.latest = now
 }
 
 // countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other
@@ -98,13 +99,15 @@ func (l *List) TakePurge(now int64) (deleted int) {
 	if time.Duration(now-l.latest) < purgePause && time.Duration(now-l.began) < purgeWindow {
 		return 0
 	}
-	if deleted, l.deleted = l.deleted, 0; deleted < minPurge {
+	deleted, l.deleted = l.deleted, 0
+	if deleted < minPurge {
 		return 0
 	}
 	remaining := 0
 	for slot := range l.store.Slots() {
 		if l.isRemote(slot) {
-			if remaining++; remaining >= deleted {
+			remaining++
+			if remaining >= deleted {
 				return 0
 			}
 		}

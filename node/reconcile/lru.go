@@ -30,7 +30,8 @@ type LRU struct {
 
 // attach makes l the LRU of m, and initializes its Cache.
 func (l *LRU) attach(m *Map) {
-	l.m, l.Cache = m, Cache{options: &m.options, store: m.Store, keys: &m.keys, capacity: &m.Capacity}
+	l.m = m
+	l.Cache = Cache{options: &m.options, store: m.Store, keys: &m.keys, capacity: &m.Capacity}
 }
 
 // changed notes that the entry in a slot is new. Call it only for an LRU map.
@@ -130,14 +131,16 @@ func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 	var value []byte
 	if slot, known := m.Store.Find(e.Key); known && !m.unbound {
 		cur, _ := m.Store.At(slot)
-		if kernel = m.keys.prior(slot); kernel == 0 {
+		kernel = m.keys.prior(slot)
+		if kernel == 0 {
 			kernel = m.Values.fingerprint(contentOf(cur))
 		}
 		if m.options.Apart && !cur.Deleted {
 			value = bytes.Clone(cur.Value)
 		}
 	}
-	if slot, won, err = m.mergeChange(e, now); !won {
+	slot, won, err = m.mergeChange(e, now)
+	if !won {
 		return slot, false, err
 	}
 	if value != nil {
@@ -155,7 +158,8 @@ func (l *LRU) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, w
 // applies to a map of any type from which a member has dropped entries.
 func (l *LRU) readmits(e crdt.Entry) bool {
 	m := l.m
-	c, t := &l.Cache, e.Version.Time
+	c := &l.Cache
+	t := e.Version.Time
 	if e.Deleted || !c.mayHaveDropped(e) || t.Wall > m.Store.Progress().Floor() {
 		return false
 	}
@@ -173,7 +177,8 @@ func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 	if l.Cache.peers.Earlier {
 		merge = m.Store.Readmit
 	}
-	if slot, won, err = merge(e); won {
+	slot, won, err = merge(e)
+	if won {
 		m.changed(slot, from)
 		m.Backlog.evict(slot)
 		m.keys.position(slot).state = staysOut

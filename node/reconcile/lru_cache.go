@@ -164,13 +164,16 @@ func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
 // SetPeers replaces what is known of the members.
 func (c *Cache) SetPeers(p Peers) {
 	if p != c.peers {
-		c.peers, c.stale = p, true
+		c.peers = p
+		c.stale = true
 	}
 }
 
 // restart notes that the order of the elements in the kernel map is unknown.
 func (c *Cache) restart() {
-	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
+	c.insertions = 0
+	c.evictedAt = 0
+	c.evictions = nil
 }
 
 // changed notes that the store has the new entry e. It counts the change towards the next ranking
@@ -203,7 +206,8 @@ func (c *Cache) vacated(slot crdt.Slot) {
 // after evictions, and forgets the time that recency has assigned to the previous entry.
 func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 	p := c.keys.position(slot)
-	p.rewrites, p.own = 0, own
+	p.rewrites = 0
+	p.own = own
 	c.newest = max(c.newest, e.Version.Time.Wall)
 	c.keys.unrank(slot)
 }
@@ -223,7 +227,8 @@ func (c *Cache) wrote(slot crdt.Slot, content Content) {
 	if p.state != written && p.state != inUse && !displacesOwn {
 		c.insertions++
 	}
-	p.at, p.state = c.insertions, written
+	p.at = c.insertions
+	p.state = written
 }
 
 // evicted notes that the kernel evicted an element.
@@ -277,7 +282,11 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 // sample records the recency of about rankSamples entries, or of all entries in a small store.
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
-	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
+	c.times = c.times[:0]
+	c.unranked = 0
+	c.values = 0
+	c.changes = 0
+	c.stale = false
 	// The step is odd, because the two entries of a connection often have adjacent slots. An even
 	// step would sample only one kind.
 	step := crdt.Slot(c.entries/rankSamples) | 1
@@ -459,7 +468,9 @@ func (l *LRU) rankAll(now int64) {
 	if cut := c.cut(m.Capacity.limit); cut != math.MinInt64 {
 		c.horizon = max(c.horizon, cut, 1)
 	}
-	surplus, renewFrom, drops := l.surplus(), c.cut(m.Capacity.limit/2), 0
+	surplus := l.surplus()
+	renewFrom := c.cut(m.Capacity.limit / 2)
+	drops := 0
 	var used []crdt.Slot
 	c.foreign = 0
 	for slot := range m.Store.Slots() {
@@ -475,7 +486,8 @@ func (l *LRU) rankAll(now int64) {
 			}
 		case e.Deleted:
 		case !c.peers.Earlier && surplus(slot, e):
-			if drops++; drops <= dropLimit {
+			drops++
+			if drops <= dropLimit {
 				l.Drop(e, now)
 			}
 		case m.keys.is(slot, flagEvicted) && !m.options.Apart:
@@ -500,7 +512,8 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	// Before the initial sync is done, the store lacks newer entries, so each entry would seem more
 	// recent than it is.
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly {
-		rank, limit := c.rank(recency), m.Capacity.limit
+		rank := c.rank(recency)
+		limit := m.Capacity.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++

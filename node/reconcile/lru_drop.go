@@ -45,7 +45,8 @@ func (c *Cache) Capacity() int { return max(c.capacity.limit, c.peers.Largest, c
 // all members send the same drop. See also Cache.Owns.
 func (l *LRU) surplus() func(crdt.Slot, crdt.Entry) bool {
 	m := l.m
-	c, capacity := &l.Cache, l.Cache.Capacity()
+	c := &l.Cache
+	capacity := l.Cache.Capacity()
 	own, others := c.lineAt(capacity+capacity/2), c.lineAt(capacity+capacity*3/4)
 	if !c.peers.Filled || m.options.Updates == FateUndo {
 		return func(crdt.Slot, crdt.Entry) bool { return false }
@@ -89,7 +90,8 @@ func (l *LRU) Drop(e crdt.Entry, now int64) {
 // retain marks its key, so that no scan takes the element for a new one.
 func (b *Backlog) retain(slot crdt.Slot) {
 	kernel := b.keys.prior(slot)
-	if b.keys.synced(slot); kernel != absence {
+	b.keys.synced(slot)
+	if kernel != absence {
 		b.keys.wait(slot, kernel)
 		b.keys.set(slot, flagEvicted)
 		b.keys.set(slot, flagRetained)
@@ -108,7 +110,8 @@ func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 // noteDrop advances the time up to which entries may have been dropped (Horizon), because the store
 // has merged the drop e.
 func (c *Cache) noteDrop(e crdt.Entry) {
-	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
+	c.horizon = max(c.horizon, e.Version.Time.Wall, 1)
+	c.dropped = max(c.dropped, madeAt(e.Version))
 	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
 }
 

@@ -18,7 +18,8 @@ import (
 // because a program may have given the key to a new connection.
 func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
 	m := l.m
-	c, o := &l.Cache, &m.options
+	c := &l.Cache
+	o := &m.options
 	switch {
 	case !c.capacity.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:

@@ -52,7 +52,8 @@ func (m *Map) EditDeletesCount() bool {
 func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
-	effect, prior := m.effect(was, c), m.Values.fingerprint(was)
+	effect := m.effect(was, c)
+	prior := m.Values.fingerprint(was)
 	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic
 	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
 	// host's clock is behind.

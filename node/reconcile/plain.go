@@ -82,7 +82,8 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	}
 	m.Counters.Local++
 	m.noteRecentRecord(slot, got, entries)
-	if m.changed(slot, ""); rewrites {
+	m.changed(slot, "")
+	if rewrites {
 		m.rewritten.add(slot)
 	}
 	m.Conns.stamped(slot, got, c.Captured)
@@ -119,7 +120,9 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	if e.Version.Member == m.member || m.inDoubt(e.Key, at) || m.Stamps.clock.Observe(e.Version.Time, wall) != nil {
 		return false
 	}
-	same, isNew, prior := e.Deleted, !e.Deleted, absence
+	same := e.Deleted
+	isNew := !e.Deleted
+	prior := absence
 	if at.Known {
 		cur, _ := m.Store.At(at.Slot)
 		order := e.Version.Time.Compare(cur.Version.Time)
@@ -129,7 +132,9 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 			return false
 		}
 		held := contentOf(cur)
-		if same, isNew = held.Equal(contentOf(*e)), isNew && cur.Deleted; order >= 0 && !same {
+		same = held.Equal(contentOf(*e))
+		isNew = isNew && cur.Deleted
+		if order >= 0 && !same {
 			prior = held.fingerprint(m.Values.seed)
 		}
 	}
@@ -139,7 +144,8 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 	}
 	m.Conns.receivedPlain(e, at.Known)
 	m.Counters.Remote++
-	if m.changed(slot, from); isNew {
+	m.changed(slot, from)
+	if isNew {
 		m.noteRecent(slot, Received)
 	}
 	if !same {

@@ -34,7 +34,8 @@ func (m *Map) differing() int { return m.Unsettled.Len() + len(m.found.reads) }
 
 // ask returns the keys for Ready.Found.
 func (f *found) ask() []string {
-	all, size := string(f.keys), len(f.keys)/len(f.reads)
+	all := string(f.keys)
+	size := len(f.keys) / len(f.reads)
 	f.asked = f.asked[:0]
 	for i := range f.reads {
 		f.asked = append(f.asked, all[i*size:][:size])
@@ -52,7 +53,8 @@ func (m *Map) ConfirmFound(lookups [][]Content, now int64, wall func(boot int64)
 		if i%PrefetchKeys == 0 {
 			m.Prefetch(len(f.asked)-i, func(j int) []byte { return f.keys[(i+j)*len(key):][:len(key)] })
 		}
-		read, kernel := &f.reads[i], lookups[i]
+		read := &f.reads[i]
+		kernel := lookups[i]
 		if len(kernel) == 1 && m.Values.fingerprint(kernel[0]) == read.content && m.Unsettled.keys[key] == nil {
 			u = unsettledKey{scan: scanDiffers, scanned: &read.scanRead, lookup: &kernel[0], lookupAt: now}
 			read.findings.add(&u)
@@ -60,9 +62,11 @@ func (m *Map) ConfirmFound(lookups [][]Content, now int64, wall func(boot int64)
 			continue
 		}
 		doubtful := m.Unsettled.add([]byte(key), now)
-		doubtful.scan, doubtful.scanned = scanDiffers, new(read.scanRead)
+		doubtful.scan = scanDiffers
+		doubtful.scanned = new(read.scanRead)
 		read.findings.add(doubtful)
 	}
 	clear(f.asked)
-	f.keys, f.reads = f.keys[:0], f.reads[:0]
+	f.keys = f.keys[:0]
+	f.reads = f.reads[:0]
 }

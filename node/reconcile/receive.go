@@ -28,7 +28,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known && joining && m.mayHaveMissedDelete(&e, from) {
 		return 0, false, crdt.ErrDeleted
 	}
-	waiting, same, prior := false, e.Deleted, absence
+	waiting := false
+	same := e.Deleted
+	prior := absence
 	isNew := !e.Deleted
 	var in arrival
 	if known {
@@ -40,7 +42,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 			return m.LRU.mergeDrop(dropOf(e), from, now)
 		}
 		in = m.Conns.replacing(slot, &cur, &e, now)
-		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
+		waiting = m.keys.waits(slot)
+		same = m.Values.holds(contentOf(cur), contentOf(e))
 		isNew = isNew && cur.Deleted
 		// The fingerprint is needed only if e wins, and the kernel map has the entry that e replaces.
 		if !waiting && e.Compare(cur) > 0 {
@@ -76,7 +79,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	} else {
 		m.Counters.Remote++
 	}
-	if m.changed(slot, from); isNew {
+	m.changed(slot, from)
+	if isNew {
 		m.noteRecent(slot, Received)
 	}
 	if in.mustWrite && same {

@@ -38,7 +38,9 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	case verdictInSync:
 		if k.holds == holdsEntry { // A program has written the same value again.
 			if r := m.keys.capture(slot, now); c.Captured >= r.captured {
-				r.captured, r.context, r.deleted = c.Captured, c.Context, false
+				r.captured = c.Captured
+				r.context = c.Context
+				r.deleted = false
 			}
 			m.Unsettled.again(c.Key, now)
 		}
@@ -145,7 +147,8 @@ func (m *Map) unsettleRecord(c *mapwatch.Change, k facts, now int64) {
 	u := m.Unsettled.add(c.Key, now)
 	switch {
 	case k.cause != byProgram:
-		u.removedBy[byKernel], u.removedBy[onStandby] = k.cause == byKernel, k.cause == onStandby
+		u.removedBy[byKernel] = k.cause == byKernel
+		u.removedBy[onStandby] = k.cause == onStandby
 		if u.lookup != nil { // The latest lookup may have preceded the removal.
 			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
 		}
@@ -223,7 +226,8 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		return 0, false
 	}
 
-	r, ours := m.keys.capture(slot, now), m.keys.recent(slot).lastApply
+	r := m.keys.capture(slot, now)
+	ours := m.keys.recent(slot).lastApply
 	if ours.applied != 0 && ours.applyEnd < m.Unsettled.watermark { // The program's write has overwritten the agent's.
 		ours.applied = 0
 		m.keys.clearApplied(slot, now)
@@ -243,7 +247,9 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		m.keys.setSince(slot, c.Captured, now)
 	}
 	if c.Captured >= r.captured {
-		r.captured, r.context, r.deleted = c.Captured, c.Context, !got.Present
+		r.captured = c.Captured
+		r.context = c.Context
+		r.deleted = !got.Present
 	}
 	switch {
 	case m.options.Copies:
@@ -261,7 +267,8 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	m.Unsettled.again(c.Key, now)
 	if unsettled {
 		u := m.Unsettled.add(c.Key, now)
-		u.removedBy[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
+		u.removedBy[byProgram] = deleted
+		u.crossed = append(u.crossed, crossed...)
 		if m.options.PerCPU { // Other CPUs may still have the earlier value.
 			u.past = append(u.past, before)
 		}

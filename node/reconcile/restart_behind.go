@@ -31,7 +31,8 @@ type undated struct {
 // the disk had stalled. Call it directly after BeginRestore.
 func (m *Map) RestoreBehind(b Behind) {
 	if r := m.restored; r.stayed() {
-		r.behind, r.staleDeletes = &b, b.TookOver
+		r.behind = &b
+		r.staleDeletes = b.TookOver
 	}
 }
 

@@ -20,7 +20,8 @@ import (
 // these records before its first scan.
 func (m *Map) ExpectReplay(now int64) bool {
 	if m.restored.stayed() {
-		m.restored.began, m.restored.written = now, make(map[crdt.Slot][]fingerprint)
+		m.restored.began = now
+		m.restored.written = make(map[crdt.Slot][]fingerprint)
 	}
 	return m.restored.stayed()
 }
@@ -37,7 +38,8 @@ func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
 // replay handles a record that the earlier run may have handled already: it merges the change if it is
 // later than the entry, and schedules a lookup of the key. The arguments are those of stampRecord.
 func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fingerprint, wall, now int64) (_ crdt.Slot, won bool) {
-	r, got := m.restored, Content{c.Kind == mapwatch.Updated, c.Value}
+	r := m.restored
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	cur, _ := m.Store.At(slot)
 	written, seen := r.written[slot]
 	if !seen {
@@ -60,7 +62,9 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	default: // If the kernel map still holds the recorded change, that change is newer than the entry, whatever the clocks say.
 		u.scanned = &scanRead{f, c.Captured}
 	}
-	r.written[slot], u.written, u.removedBy[byProgram] = written, written, !got.Present
+	r.written[slot] = written
+	u.written = written
+	u.removedBy[byProgram] = !got.Present
 	m.out.Lookup = append(m.out.Lookup, slot)
 	return slot, won
 }

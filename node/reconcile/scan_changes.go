@@ -43,7 +43,8 @@ func (r *Rechecks) touch(slot crdt.Slot) {
 }
 
 func (r *Rechecks) touchKey(key []byte) {
-	if r.tracking = r.tracking && len(r.keys) < maxRecheckBytes; r.tracking {
+	r.tracking = r.tracking && len(r.keys) < maxRecheckBytes
+	if r.tracking {
 		r.keys = append(r.keys, key...)
 	}
 }
@@ -85,7 +86,8 @@ func (m *Map) ChangeScansFindDeletes() bool {
 // then passes the changed elements and those of NextRechecks to Scanned, and the keys that have left
 // the kernel map to Vanished. It calls Scan.EndChanges before Unseen.
 func (m *Map) BeginChangeScan(now int64, findings *Findings, c ChangeScan) *Scan {
-	s, r := m.BeginScan(now, findings, false), &m.Rechecks
+	s := m.BeginScan(now, findings, false)
+	r := &m.Rechecks
 	s.partial = &partial{ChangeScan: c, blind: !m.ChangeScansFindDeletes(), expected: r.touched}
 	s.DeletesFirst = !s.partial.blind
 	// These keys may have elements that neither the store nor this scan counts.
@@ -99,22 +101,28 @@ func (m *Map) BeginChangeScan(now int64, findings *Findings, c ChangeScan) *Scan
 	if s.partial.blind {
 		r.blindAt = max(now, 1)
 	}
-	r.tracking, r.touched, r.listing, r.horizon = true, nil, s.partial.expected, c.Horizon
+	r.tracking = true
+	r.touched = nil
+	r.listing = s.partial.expected
+	r.horizon = c.Horizon
 	return s
 }
 
 // NextRechecks returns some thousand of a change scan's rechecks, end to end, and whether more follow.
 func (m *Map) NextRechecks(s *Scan) (keys []byte, more bool) {
-	p, r := s.partial, &m.Rechecks
+	p := s.partial
+	r := &m.Rechecks
 	keys, r.keys = r.keys, nil
 	for n := 0; p.listed < len(p.expected) && n < unseenKeys; p.listed++ {
 		for word := p.expected[p.listed]; word != 0; word &= word - 1 {
 			if e, known := m.Store.At(crdt.Slot(64*p.listed + bits.TrailingZeros64(word))); known {
-				keys, n = append(keys, e.Key...), n+1
+				keys = append(keys, e.Key...)
+				n++
 			}
 		}
 	}
-	if more = p.listed < len(p.expected); !more {
+	more = p.listed < len(p.expected)
+	if !more {
 		r.listing = nil
 	}
 	return keys, more

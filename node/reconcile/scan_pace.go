@@ -29,7 +29,8 @@ func (s *Scan) CaughtUp(m *Map) bool {
 	p := &s.pace
 	p.stalled++
 	if settled := int(m.Counters.Settled - p.from); settled > p.settled {
-		p.settled, p.stalled = settled, 0
+		p.settled = settled
+		p.stalled = 0
 	}
 	return !s.Ahead() || m.Unsettled.Len() <= scanAhead
 }

@@ -73,10 +73,12 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 // map is full, it leaves the rest to the next regular scan and returns false. A regular scan limits
 // its pace, and sends deletes before new keys (see Scan.DeletesFirst).
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
-	kb, vb := len(keys)/n, len(values)/n
+	kb := len(keys) / n
+	vb := len(values) / n
 	entries, _ := m.Store.Len()
 	for i := range n {
-		key, kernel := keys[i*kb:][:kb], Content{true, values[i*vb:][:vb]}
+		key := keys[i*kb:][:kb]
+		kernel := Content{true, values[i*vb:][:vb]}
 		slot, known := m.Store.Find(key)
 		if e, _ := m.Store.At(slot); known && !e.Deleted && m.keys.prior(slot) != absence {
 			continue

@@ -26,7 +26,8 @@ func (s *Standby) SetHandover(successor string, incoming bool) {
 	if successor == "" {
 		s.linkCount = linkCount{}
 	}
-	s.successor, s.incoming = successor, incoming
+	s.successor = successor
+	s.incoming = incoming
 	if successor != "" {
 		// Treat this member's entries as if they were all written on standby, because changes of
 		// such entries are still replicated.
@@ -102,7 +103,9 @@ type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 func Claim(m *Map, links Links) *Transfer {
 	count, _ := m.Standby.linkCount.begin(m, links)
 	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if m.Standby.outgoingFrom, m.Standby.steady = now, true; !m.keys.waits(slot) && !m.Conns.Owners.owns(e) {
+		m.Standby.outgoingFrom = now
+		m.Standby.steady = true
+		if !m.keys.waits(slot) && !m.Conns.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
 		}
 	}
@@ -163,7 +166,8 @@ func (t *Transfer) Step(now, wall int64) (done bool) {
 		}
 	}
 	if t.next >= m.Store.Slots() {
-		t.passes, t.next = t.passes[1:], 0
+		t.passes = t.passes[1:]
+		t.next = 0
 	}
 	return len(t.passes) == 0
 }

@@ -22,7 +22,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 // Prune returns the Transfer that deletes the connections which this host has removed, and whose ports
 // it has given to new connections. It does nothing unless this host is handing its traffic over.
 func Prune(m *Map, links Links) *Transfer {
-	t, s := &Transfer{m: m}, &m.Standby
+	t := &Transfer{m: m}
+	s := &m.Standby
 	if !s.Outgoing() {
 		return t
 	}
@@ -118,12 +119,17 @@ func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
 // kernel map lacks, because the agent may have been down during a flush. It therefore cannot show
 // that a port was reused.
 func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
-	if c.round++; c.round == 1 {
+	c.round++
+	if c.round == 1 {
 		c.kept = make(map[*Map]*dependentMap)
 	}
-	kept, round, held := c.kept, c.round, new(int)
-	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.Conns.Uses.hidesUse() || c.used != m.Conns.Uses.Latest() {
-		c.heldBefore, c.used = c.held, m.Conns.Uses.Latest()
+	kept := c.kept
+	round := c.round
+	held := new(int)
+	c.flushed = c.showsFlush()
+	if c.heldBefore == nil || !m.Conns.Uses.hidesUse() || c.used != m.Conns.Uses.Latest() {
+		c.heldBefore = c.held
+		c.used = m.Conns.Uses.Latest()
 	}
 	c.held = held
 	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {

@@ -38,7 +38,8 @@ func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 // Review returns the Transfer that collects one map's signs of whether the traffic moved to the
 // other host during the handover.
 func (u *Undo) Review(m *Map, _ Links) *Transfer {
-	t, s := &Transfer{m: m}, &m.Standby
+	t := &Transfer{m: m}
+	s := &m.Standby
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}

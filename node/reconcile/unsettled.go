@@ -135,7 +135,8 @@ type touchTimes map[int64]int
 // negative. The time 0 is ignored.
 func (t touchTimes) count(touched int64, n int) {
 	if interval := touched / touchInterval; touched != 0 {
-		if t[interval] += n; t[interval] <= 0 {
+		t[interval] += n
+		if t[interval] <= 0 {
 			delete(t, interval)
 		}
 	}
@@ -211,7 +212,10 @@ func (s *Unsettled) find(key []byte) *unsettledKey {
 
 // clear forgets all unsettled keys, without deciding anything about them.
 func (s *Unsettled) clear() {
-	s.keys, s.touches, s.lookups, s.lookedUp = make(map[string]*unsettledKey), make(touchTimes), nil, nil
+	s.keys = make(map[string]*unsettledKey)
+	s.touches = make(touchTimes)
+	s.lookups = nil
+	s.lookedUp = nil
 	s.parked = 0
 }
 
@@ -226,7 +230,8 @@ func (s *Unsettled) remove(key string, u *unsettledKey) {
 // lookup.
 func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	s.unpark(u, due)
-	u.lookup, u.due = nil, due
+	u.lookup = nil
+	u.due = due
 	if !u.scheduled {
 		u.scheduled = true
 		s.lookups.push(dueLookup{due, key})
@@ -240,7 +245,9 @@ func (s *Unsettled) again(key []byte, now int64) {
 		return
 	}
 	if u := s.find(key); u != nil {
-		u.unread, u.scanned, u.held = 0, nil, 0
+		u.unread = 0
+		u.scanned = nil
+		u.held = 0
 		clear(u.removedBy[:])
 		s.schedule(string(key), u, now+lookupDelay)
 	}
@@ -311,7 +318,9 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 // others has the rest. The Map retains the memory of all contents.
 func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Content) {
 	u := s.keys[key]
-	u.lookup, u.lookupAt, u.cpus = &kernel, at, nil
+	u.lookup = &kernel
+	u.lookupAt = at
+	u.cpus = nil
 	if len(others) > 0 {
 		u.cpus = append([]Content{kernel}, others...)
 	}

@@ -92,7 +92,9 @@ type Values struct {
 //
 // Call SetNormal before the first event, or before Map.Rebind or Map.Reopened.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
-	v.normal, v.steady, v.later = normal, steady, later
+	v.normal = normal
+	v.steady = steady
+	v.later = later
 }
 
 // Same reports whether two contents are equal in all bytes whose change must be replicated.
