@@ -101,7 +101,9 @@ func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int6
 // deleted that element already, there will be no such lookup, so the dependents stop waiting now.
 func (e *LastLookups) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
 	u := e.unsettled.find(cur.Key)
-	if gone := e.keys.prior(slot) == absence || u != nil && u.removedBy[byProgram]; gone && tombstone.Compare(cur) > 0 {
+	deletedByProgram := u != nil && u.removedBy[byProgram]
+	gone := e.keys.prior(slot) == absence || deletedByProgram
+	if gone && tombstone.Compare(cur) > 0 {
 		e.releaseDependents(cur, now)
 	}
 }
@@ -153,7 +155,9 @@ func (e *LastLookups) Admit(limit int) { e.budget = limit }
 // for their delete. They may take at most half of the map's free capacity, because programs of this
 // host may insert elements, too.
 func (e *LastLookups) mayWait(elements int) bool {
-	return e.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxLastLookups && e.capacity.holds(2*elements)
+	waits := e.options.Kept > 0 && !e.hurried
+	queueHasSpace := len(e.all.keys) <= maxLastLookups
+	return waits && queueHasSpace && e.capacity.holds(2*elements)
 }
 
 // take returns at most limit keys that must be looked up now and deleted if unused. A key can occur
@@ -186,7 +190,9 @@ func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 	case u == nil || !u.parked:
 		// The key is not waiting any more: it was in Ready.LastLookup twice and has been handled,
 		// or the element's running timer has shown a use (Conns.TimerRuns).
-	case len(kernel) != 1 || kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
+	case len(kernel) != 1: // The lookup has failed, or the CPUs differ.
+		e.unsettled.schedule(key, u, now)
+	case kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
 		e.unsettled.schedule(key, u, now)
 	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
 		e.unsettled.spare([]byte(key), u, now)
@@ -223,8 +229,7 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
-	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) || isPreexisting(cur.Version) && m.options.Expire > 0) &&
-		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()):
+	case cs.mayHaveUndatedUse(slot, cur.Version):
 		// The element is from before the agents ran, so its version does not say when it was last used.
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, cs.Preexisting.watched) < int64(m.options.Refresh):
@@ -234,13 +239,13 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)):
+	case cs.mayUseHere(slot, cur.Version.Member, now):
 		// This host owns the connection or may be using it, and the deleting member did not know of
 		// that use.
 		how = endUnclear
 	case cs.Owners.isAbsent(e.Version.Member):
 		how = endByProxy
-	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
+	case cs.mayMoveHere():
 		how = endElsewhere
 	case m.Standby.incoming && m.options.connects():
 		// This host is taking over the traffic, and the old host deletes entries without knowing
@@ -263,6 +268,38 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 		}
 	}
 	return how, held
+}
+
+// mayHaveUndatedUse reports whether the entry in slot, with the version v, is pre-existing, and
+// whether a lookup can show a use that v does not.
+func (cs *Conns) mayHaveUndatedUse(slot crdt.Slot, v crdt.Version) bool {
+	m := cs.m
+	o := &m.options
+	foundHere := v.Time.Wall == 0 && (v.Member == m.member || m.keys.alsoPreexisting(slot))
+	undated := foundHere || (isPreexisting(v) && o.Expire > 0)
+	if !undated {
+		return false
+	}
+	timeShowsUse := o.Refresh > 0 && !m.Values.untimed()
+	return o.endsByOthers() || timeShowsUse
+}
+
+// mayUseHere reports whether the entry in slot is part of a connection that this host owns or may
+// be using. The argument owner is the member that the entry names.
+func (cs *Conns) mayUseHere(slot crdt.Slot, owner string, now int64) bool {
+	m := cs.m
+	if !m.options.connects() || m.Standby.Idle() {
+		return false
+	}
+	return owner == m.member || cs.Uses.mayBeInUse(slot, cs.Preexisting.imported, m.Standby.tookOver, now)
+}
+
+// mayMoveHere reports whether the packets of another host's connection may move to this host at any
+// time, and make it the owner.
+func (cs *Conns) mayMoveHere() bool {
+	o := &cs.m.options
+	bothDirections := o.Updates == FateSpread && !o.SendOnly
+	return o.IdleTimeout > 0 && !cs.m.Standby.Idle() && bothDirections
 }
 
 // deleteUnused schedules a lookup of a key whose entry is deleted. The element is then deleted

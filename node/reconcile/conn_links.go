@@ -53,44 +53,10 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		// The dependent's entry is deleted. The variable recent says whether the parent's use
-		// revives the entry. A pre-existing parent on another host proves no use, and reviving the
-		// dependent for such a parent would make this member the owner.
-		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isPreexisting(by))
-		if m.options.Expire == 0 {
-			// The tombstone may be in the name of the parent's owner, as after that owner was
-			// absent. The owner then revives the dependent itself, and so keeps owning it.
-			//
-			// If the dependent is from before this host's agent ran, a use on another host does not
-			// revive it. That use does not show that the dependent's value here is correct.
-			recent = by.Member == m.member || by.Member != e.Version.Member && !isPreexisting(by) && !isPreexisting(e.Version)
-		}
-		if m.options.IdleTimeout > 0 && by.Member != m.member && !cs.Owners.isAbsent(e.Version.Member) {
-			// The host that receives the connection's packets revives the dependent. If this host
-			// did so, too, it would become the owner.
-			recent = false
-		}
-		if recent && by.Member == m.member && !isPreexisting(by) {
-			cs.DeletedDependents.want(slot, key, now)
-		}
-		switch u := m.Unsettled.find(key); {
-		case !recent || u == nil || u.held == 0 || u.held == spared:
-		case m.options.impliesExpiry() && isPreexisting(by) && u.older != nil && u.older.Present:
-			// The parent is from before the agent ran, so the dependent is revived with a version
-			// of that kind, too. An ordinary version would tell the other members that this host
-			// carries traffic.
-			cs.Preexisting.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterPreexisting(e.Version), now)
-			m.Unsettled.again(key, now)
-		default:
-			// Record the parent's use. Otherwise the revived entry would count as never having had
-			// a parent, and never expire.
-			m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0))
-			m.Unsettled.spare(key, u, now)
-		}
+		cs.reviveDependent(slot, key, e.Version, by, wall, now)
 		return 0, false
 	}
 	here := by.Member == m.member
-	often := cmp.Or(m.options.Expire/renewalsPerExpire, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
 	m.keys.advance(parentUsedAt, slot, usedAt)
 	cs.Deadlines.kept(slot, now)
@@ -100,11 +66,80 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	// A parent from before the agents ran proves no use, and renews nothing. A dependent from
 	// before the agents ran is renewed only if its parent is used by this member, or by the member
 	// that published the dependent. Any other member's element may have another value.
-	if isPreexisting(by) || isPreexisting(e.Version) && !here && e.Version.Member != by.Member {
+	byThirdMember := !here && e.Version.Member != by.Member
+	if isPreexisting(by) || (isPreexisting(e.Version) && byThirdMember) {
 		return slot, true
 	}
 	m.LRU.rewriteCopy(slot, e, by, now)
-	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
+	cs.renewDependent(slot, &e, by, now)
+	return slot, true
+}
+
+// revives reports whether the use of a parent, with the version by, revives a dependent whose
+// tombstone has the version deleted.
+func (cs *Conns) revives(deleted, by crdt.Version, wall int64) bool {
+	m := cs.m
+	here := by.Member == m.member
+	// A pre-existing parent on another host proves no use, and reviving the dependent for such a
+	// parent would make this member the owner.
+	recent := ageOf(by, wall) < m.options.Expire && (here || !isPreexisting(by))
+	if m.options.Expire == 0 {
+		// The tombstone may be in the name of the parent's owner, as after that owner was absent.
+		// The owner then revives the dependent itself, and so keeps owning it.
+		//
+		// If the dependent is from before this host's agent ran, a use on another host does not
+		// revive it. That use does not show that the dependent's value here is correct.
+		byThirdMember := !here && by.Member != deleted.Member
+		remoteUseCounts := byThirdMember && !isPreexisting(by) && !isPreexisting(deleted)
+		recent = here || remoteUseCounts
+	}
+	if m.options.IdleTimeout > 0 && !here && !cs.Owners.isAbsent(deleted.Member) {
+		// The host that receives the connection's packets revives the dependent. If this host did
+		// so, too, it would become the owner.
+		return false
+	}
+	return recent
+}
+
+// reviveDependent is Keep for a dependent whose entry is a tombstone with the version deleted.
+func (cs *Conns) reviveDependent(slot crdt.Slot, key []byte, deleted, by crdt.Version, wall, now int64) {
+	m := cs.m
+	if !cs.revives(deleted, by, wall) {
+		return
+	}
+	if by.Member == m.member && !isPreexisting(by) {
+		cs.DeletedDependents.want(slot, key, now)
+	}
+	u := m.Unsettled.find(key)
+	if u == nil || !u.onlyAwaitsDelete() {
+		return
+	}
+	hasOlderValue := u.older != nil && u.older.Present
+	if m.options.impliesExpiry() && isPreexisting(by) && hasOlderValue {
+		// The parent is from before the agent ran, so the dependent is revived with a version of
+		// that kind, too. An ordinary version would tell the other members that this host carries
+		// traffic.
+		cs.Preexisting.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterPreexisting(deleted), now)
+		m.Unsettled.again(key, now)
+		return
+	}
+	// Record the parent's use. Otherwise the revived entry would count as never having had a
+	// parent, and never expire.
+	m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0))
+	m.Unsettled.spare(key, u, now)
+}
+
+// renewDependent gives the live dependent e in a slot a new version, if e is old or must follow its
+// parent to another owner. The argument by is that of Keep.
+func (cs *Conns) renewDependent(slot crdt.Slot, e *crdt.Entry, by crdt.Version, now int64) {
+	m := cs.m
+	here := by.Member == m.member
+	moves := false
+	if e.Version.Member != by.Member {
+		movesAway := e.Version.Member == m.member && by.Compare(e.Version) > 0
+		moves = here || movesAway
+	}
+	often := cmp.Or(m.options.Expire/renewalsPerExpire, m.options.Kept)
 	if !here {
 		often *= 2
 	}
@@ -118,8 +153,14 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 		// lose to a renewal that is still on its way.
 		old = false
 	}
-	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.policy(contentOf(e), slot, true) != FateSpread {
-		return slot, true
+	firstUse := found && here
+	due := old || moves || firstUse
+	if !due || m.keys.waits(slot) {
+		return
+	}
+	leftToActiveHost := m.Standby.now && m.Standby.inherited(*e)
+	if leftToActiveHost || m.policy(contentOf(*e), slot, true) != FateSpread {
+		return
 	}
 	// A host that does not know of this use dates its delete one logical step after the entry
 	// (Stamps.ofBackdatedDelete). The new version takes two steps, so that it wins over that delete.
@@ -127,8 +168,7 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written, e.Version.Time.Wall+1)}
 	}
-	m.renew(slot, e, next, now)
-	return slot, true
+	m.renew(slot, *e, next, now)
 }
 
 // refuses reports whether the tombstone e, sent by the member from, must not delete the entry cur
@@ -136,36 +176,56 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 // tombstones: one that another member made in the name of an owner that seemed absent (a delete by
 // proxy), and one for an expiry by age.
 func (cs *Conns) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
-	m := cs.m
 	if cs.Preexisting.isCopy(slot) {
 		return false
 	}
-	if from != "" && cs.Owners.endsByProxy(cur, e, from, cs.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
-		!cs.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
-		var packet int64
-		if m.options.Expire > 0 && isPreexisting(cur.Version) {
-			// The version of cur is from before the agents ran, and has no real time. The new
-			// version gets the time of the last packet. Otherwise the entry could expire at once.
-			packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
-		}
-		v := m.Stamps.version(packet, e.Version.Time)
-		if m.Standby.incoming && cur.Version.Member != m.member {
-			// This host is taking over, but the owner may still get the packets. The new version is
-			// only just newer than the tombstone, so that the owner's writes win over it.
-			v.Time = e.Version.Time.Next()
-			cs.ImpliedExpiry.strandIfDependent(slot, now)
-		}
-		if m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers() && !cs.Owners.owns(cur) {
-			// This member becomes the owner, so it must start the element's timer. Only the timer
-			// can delete the element, and the timer is stopped on all hosts but the owner.
-			m.out.used(slot, true)
-		}
-		return m.renew(slot, cur, v, now)
+	if from != "" && cs.Owners.endsByProxy(cur, e, from, cs.booted+now, now) && cs.stillHas(slot, &cur) {
+		return cs.refuseProxyDelete(slot, cur, e, now)
 	}
-	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
-		return false
+	expires := e.Deleted && !cur.Deleted && e.Version == cur.Version
+	return expires && cs.refuseExpiry(slot, cur, now)
+}
+
+// stillHas reports whether the kernel map may hold the element of cur, the entry in slot, and no
+// program of this host has ended its connection.
+func (cs *Conns) stillHas(slot crdt.Slot, cur *crdt.Entry) bool {
+	m := cs.m
+	mayBeInKernel := !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil)
+	return mayBeInKernel && !cs.Owners.hasEndedHere(slot, *cur, m.Unsettled.find(cur.Key))
+}
+
+// refuseProxyDelete publishes cur, the entry in slot, with a newer version than the tombstone e, and
+// reports whether that version has won.
+func (cs *Conns) refuseProxyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
+	m := cs.m
+	var packet int64
+	if m.options.Expire > 0 && isPreexisting(cur.Version) {
+		// The version of cur is from before the agents ran, and has no real time. The new
+		// version gets the time of the last packet. Otherwise the entry could expire at once.
+		packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
 	}
-	if !cs.hasActiveParent(slot, cur, now) && !cs.Uses.hidden() && !cs.endsLater(cur, now) && !cs.endsHere(slot, cur) {
+	v := m.Stamps.version(packet, e.Version.Time)
+	if m.Standby.incoming && cur.Version.Member != m.member {
+		// This host is taking over, but the owner may still get the packets. The new version is
+		// only just newer than the tombstone, so that the owner's writes win over it.
+		v.Time = e.Version.Time.Next()
+		cs.ImpliedExpiry.strandIfDependent(slot, now)
+	}
+	onlyTimerDeletes := m.options.Expire > 0 && m.options.movesTimers() && cs.Uses.onlyTimers()
+	if onlyTimerDeletes && !cs.Owners.owns(cur) {
+		// This member becomes the owner, so it must start the element's timer. Only the timer
+		// can delete the element, and the timer is stopped on all hosts but the owner.
+		m.out.used(slot, true)
+	}
+	return m.renew(slot, cur, v, now)
+}
+
+// refuseExpiry prolongs cur, the entry in slot, if its element may still be needed on this host,
+// and reports whether it did.
+func (cs *Conns) refuseExpiry(slot crdt.Slot, cur crdt.Entry, now int64) bool {
+	mayBeInUse := cs.hasActiveParent(slot, cur, now) || cs.Uses.hidden()
+	needed := mayBeInUse || cs.endsLater(cur, now) || cs.endsHere(slot, cur)
+	if !needed {
 		return false
 	}
 	cs.Activity.held = cs.Uses.hidden()
@@ -201,7 +261,13 @@ func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	return cs.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
+	if cs.Uses.onlyTimers() {
+		activeInPair := m.options.Pair && m.Standby.alone()
+		if e.Version.Member == m.member || activeInPair {
+			return true
+		}
+	}
+	return cs.Owners.owns(e) && m.options.Expire > 0 && cs.Uses.isOrphan(slot)
 }
 
 // hasActiveParent reports whether a dependent must survive its expiry on another member: either a

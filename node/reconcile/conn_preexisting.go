@@ -43,7 +43,7 @@ const preexistingFrom, preexistingStep = 1 << 28, 1 << 8
 // isPreexisting reports whether v is the version of an element from before the agents ran, for
 // which no write and no use has yet shown which host owns it.
 func isPreexisting(v crdt.Version) bool {
-	return v.Time.Wall == 0 || v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0
+	return v.Time.Wall == 0 || (v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0)
 }
 
 // ShowsUse reports whether a program's write or a packet has caused the version v. It is false for
@@ -131,13 +131,21 @@ func (f *Preexisting) Watching() int { return len(f.disputes) - f.tied }
 func (f *Preexisting) holdsAgainst(key []byte, member string) bool {
 	slot, known := f.m.Store.Find(key)
 	e, _ := f.m.Store.At(slot)
-	return known && !e.Deleted && e.Version.Member != member && (f.defends(slot, e) || f.m.Conns.Owners.owns(e))
+	live := known && !e.Deleted
+	if !live || e.Version.Member == member {
+		return false
+	}
+	return f.defends(slot, e) || f.m.Conns.Owners.owns(e)
 }
 
 // startedWith reports whether the element of cur, the entry in slot, pre-existed on this host.
 func (f *Preexisting) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	m := f.m
-	return isPreexisting(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)) && m.options.Updates == FateSpread
+	if !isPreexisting(cur.Version) || cur.Deleted {
+		return false
+	}
+	foundHere := cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)
+	return foundHere && m.options.Updates == FateSpread
 }
 
 // defends reports whether this host insists on its element when another host sends a different
@@ -177,7 +185,8 @@ func (f *Preexisting) predates(e crdt.Entry) bool {
 // elements at the agent's first start. Only an entry from before that start is counted: later
 // entries are ordinary replication.
 func (f *Preexisting) adding(e crdt.Entry) {
-	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
+	inserts := !e.Deleted && !f.m.options.SendOnly
+	if f.imported && inserts && f.predates(e) {
 		f.changes.Preexisting.Added++
 	}
 }
@@ -186,8 +195,10 @@ func (f *Preexisting) adding(e crdt.Entry) {
 // entry in a slot changes the new map. kernel is what the first scan has read under the entry's key.
 func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
-	switch e, _ := m.Store.At(slot); {
-	case !m.restored.replaced() || m.options.SendOnly || Dropped(e) || m.Values.holds(kernel, contentOf(e)):
+	e, _ := m.Store.At(slot)
+	writesNewMap := m.restored.replaced() && !m.options.SendOnly
+	switch {
+	case !writesNewMap || Dropped(e) || m.Values.holds(kernel, contentOf(e)):
 	case kernel.Present:
 		f.changes.Replaced.count(e)
 	default:
@@ -201,7 +212,8 @@ func (f *Preexisting) restoring(slot crdt.Slot, kernel Content) {
 // cur with a greater version. The other arguments are those of Map.Receive.
 func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
-	if !isPreexisting(cur.Version) && !isPreexisting(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
+	anyPreexisting := isPreexisting(cur.Version) || isPreexisting(e.Version)
+	if !anyPreexisting || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
 	if m.FirstRead.ignores(cur, e, from) {
@@ -222,62 +234,94 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		}
 		return owner
 	case cur.Deleted:
-		if cur.Version.Member == m.member && cur.Version.Time.Wall != 0 && isPreexisting(e.Version) && !e.Deleted {
+		deletedHere := cur.Version.Member == m.member && cur.Version.Time.Wall != 0
+		if deletedHere && isPreexisting(e.Version) && !e.Deleted {
 			f.changes.Shared++
 		}
 		return false
 	case !isPreexisting(e.Version) && !(here && f.mayBeOutdated(e)):
-		if here && (joining || f.predates(e)) && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
+		fromBeforeStart := here && (joining || f.predates(e))
+		if fromBeforeStart && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
 			f.count(cur, e)
 		}
 		return false
 	case e.Deleted:
-		if here {
-			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
-		}
-		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
-		// The delete may stem from a flush of the standby's map, so the active host refuses it. If
-		// the element is a dependent, it stays only while a parent refers to it.
-		if taken {
-			m.Conns.ImpliedExpiry.strand(slot, now)
-		}
-		return taken && f.refuseDelete(slot, cur, e, from, now)
-	case m.Values.holds(contentOf(cur), contentOf(e)) && !(here && f.costsTimer(cur, e)):
-		m.keys.setAlsoPreexisting(slot, here)
+		return f.contestsDelete(slot, cur, e, here, from, now)
+	}
+	rejects, decided := f.contestsByValue(slot, cur, e, here, now)
+	if decided {
+		return rejects
+	}
+	f.openDispute(slot, e, from, now)
+	return true
+}
+
+// contestsDelete is contests for a tombstone e. The argument here says that this host defends cur.
+func (f *Preexisting) contestsDelete(slot crdt.Slot, cur, e crdt.Entry, here bool, from string, now int64) bool {
+	m := f.m
+	if here {
+		return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
+	}
+	activeInPair := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle()
+	taken := activeInPair && !m.keys.is(slot, flagWithheld) && from != ""
+	if !taken {
 		return false
-	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
+	}
+	// The delete may stem from a flush of the standby's map, so the active host refuses it. If the
+	// element is a dependent, it stays only while a parent refers to it.
+	m.Conns.ImpliedExpiry.strand(slot, now)
+	return f.refuseDelete(slot, cur, e, from, now)
+}
+
+// contestsByValue is contests for two live entries, as far as their values decide. The argument
+// here says that this host defends cur. If decided is false, only the traffic can tell.
+func (f *Preexisting) contestsByValue(slot crdt.Slot, cur, e crdt.Entry, here bool, now int64) (rejects, decided bool) {
+	m := f.m
+	sameValue := m.Values.holds(contentOf(cur), contentOf(e))
+	timerAtStake := sameValue && here && f.costsTimer(cur, e)
+	switch {
+	case sameValue && !timerAtStake:
+		m.keys.setAlsoPreexisting(slot, here)
+		return false, true
+	case timerAtStake && cur.Version == f.version():
 		f.claimDependents(cur, now)
 		// The values are equal, and only the host that wins keeps its timer running. This host
 		// publishes cur with a greater version than e, but only once. If the other host's timer is
 		// stopped anyway, that host accepts the new version.
 		f.publish(cur, f.next(e.Version), now)
-		return true
+		return true, true
 	// Another member has published cur again, only because a number in the value has gained a row
 	// in a per-host table, such as a table of backends. cur lacks the content of that row.
 	case m.Numbers.isRepublished(cur, e):
 		m.keys.setAlsoPreexisting(slot, false)
-		return false
+		return false, true
 	// This host's element is only a copy of another host's, and no traffic on this host uses the
 	// copy. So e may replace it.
 	case !here && (!f.Changing() || m.keys.waits(slot)):
-		return false
-	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // The value is all zeros, as in most elements of an array, so nothing is lost.
+		return false, true
+	// The value is all zeros, as in most elements of an array, so nothing is lost.
+	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }):
 		m.keys.setAlsoPreexisting(slot, false)
 		if here {
 			f.count(cur, e)
 		}
-		return false
+		return false, true
 	// e has zeros where cur has data, and no data that cur lacks. So cur wins, whatever the traffic
 	// shows.
 	case here && isPreexisting(e.Version) && fuller(cur.Value, e.Value, false) > 0:
 		f.publish(cur, f.next(e.Version), now)
-		return true
+		return true, true
 	}
+	return false, false
+}
+
+// openDispute keeps a copy of the rival entry e until Resolve, unless the key has a newer rival.
+func (f *Preexisting) openDispute(slot crdt.Slot, e crdt.Entry, from string, now int64) {
 	d, open := f.disputes[slot]
 	if !open || !bytes.Equal(d.rival.Key, e.Key) {
 		d = dispute{opened: now}
 	} else if e.Compare(d.rival) <= 0 {
-		return true
+		return
 	}
 	e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
 	d.rival = e
@@ -286,7 +330,6 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 		f.disputes = make(map[crdt.Slot]dispute)
 	}
 	f.disputes[slot] = d
-	return true
 }
 
 // mayBeOutdated reports whether e may be older than the element that this agent found at its start,
@@ -294,7 +337,11 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 // the agent was down, and the agent has lost its state. A reconfiguration of the map's fields has
 // the same effect. Conns.refuses and Conns.classifyDelete decide for tombstones.
 func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
-	return !e.Deleted && (f.m.options.OneHost && f.predates(e) || isRecalled(e.Version))
+	if e.Deleted {
+		return false
+	}
+	fromBeforeStart := f.m.options.OneHost && f.predates(e)
+	return fromBeforeStart || isRecalled(e.Version)
 }
 
 // Changing reports whether programs of this host have changed the map since the agent started.
@@ -319,7 +366,7 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 		return false
 	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.Conns.booted+now) >= m.options.Expire:
 		return false
-	case !m.options.owned() || m.Standby.Idle() && !f.showsPacket(cur, e, now):
+	case !m.options.owned() || (m.Standby.Idle() && !f.showsPacket(cur, e, now)):
 		f.count(cur, e)
 		return false
 	}
@@ -335,7 +382,9 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
 	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
-	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
+	foundHere := cur.Version.Time.Wall == 0 && cur.Version.Member == m.member
+	recentPacket := idle >= 0 && idle < m.options.Expire
+	return e.Version == cur.Version && foundHere && recentPacket
 }
 
 // next returns a version of this member that just wins over v. If v marks a pre-existing element,
@@ -387,6 +436,7 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 	m := f.m
 	writers := Writers{}
 	writers.Add(m.Store)
+	writtenByPrograms := busy || m.options.IdleTimeout > 0
 	for slot, d := range f.disputes {
 		cur, known := m.Store.At(slot)
 		here := known && f.defends(slot, cur)
@@ -396,7 +446,7 @@ func (f *Preexisting) Resolve(began, now int64, busy bool, anywhere Writers, won
 			continue
 		case cur.Deleted || !isPreexisting(cur.Version):
 			f.merge(slot, d, now, won)
-		case d.rival.Version.Member == m.member && (busy || m.options.IdleTimeout > 0) && fuller(cur.Value, d.rival.Value, false) >= 0:
+		case d.rival.Version.Member == m.member && writtenByPrograms && fuller(cur.Value, d.rival.Value, false) >= 0:
 			// The rival entry is from this member's own earlier run, so the element has been
 			// written since that run. The writer was a program and not a loader, because the host
 			// still carries traffic, or because the map holds connections, which loaders do not
@@ -459,8 +509,9 @@ func (f *Preexisting) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writ
 	m := f.m
 	timeout := f.m.options.IdleTimeout
 	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
+	onlyThisHostWrites := by == byContent && writers[m.member] && !writers[d.rival.Version.Member]
 	switch {
-	case by == byContent && writers[m.member] && !writers[d.rival.Version.Member] && fuller(cur.Value, d.rival.Value, false) < 0:
+	case onlyThisHostWrites && fuller(cur.Value, d.rival.Value, false) < 0:
 		// This host's element lacks data that the other one has, but only this host shows traffic.
 		// A live connection can have a word of zeros, so wait.
 	case by <= byTraffic, by == byTime && time.Duration(m.Conns.booted+now-packet).Abs() <= timeout:
@@ -495,7 +546,12 @@ func (f *Preexisting) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order in
 	// Note whether this host will still refuse the other host's delete of the key. It will not if
 	// the other host's value differs and has won because that host has the traffic: this host's
 	// connection is then gone.
-	m.keys.setAlsoPreexisting(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
+	mayBeAlive := by > byTraffic && m.options.IdleTimeout == 0
+	refusesDelete := here && mayBeAlive
+	if here && !mayBeAlive && by != byContent {
+		refusesDelete = m.Values.Same(contentOf(cur), contentOf(d.rival))
+	}
+	m.keys.setAlsoPreexisting(slot, refusesDelete)
 	if f.costsTimer(cur, d.rival) {
 		f.setLapse(slot, by, now)
 	}

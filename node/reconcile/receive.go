@@ -28,11 +28,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known && joining && m.mayHaveMissedDelete(&e, from) {
 		return 0, false, crdt.ErrDeleted
 	}
-	waiting := false
-	same := e.Deleted
-	prior := absence
-	isNew := !e.Deleted
-	var in arrival
+	r := receipt{known: known, same: e.Deleted, isNew: !e.Deleted, prior: absence}
 	if known {
 		cur, _ := m.Store.At(slot)
 		if m.Conns.rejects(slot, &cur, &e, from, joining, now) {
@@ -41,31 +37,10 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.LRU.answersForDrop(cur, e) {
 			return m.LRU.mergeDrop(dropOf(e), from, now)
 		}
-		in = m.Conns.replacing(slot, &cur, &e, now)
-		waiting = m.keys.waits(slot)
-		same = m.Values.holds(contentOf(cur), contentOf(e))
-		isNew = isNew && cur.Deleted
-		// The fingerprint is needed only if e wins, and the kernel map has the entry that e replaces.
-		if !waiting && e.Compare(cur) > 0 {
-			prior = m.Values.fingerprint(contentOf(cur))
-		}
+		m.compareWithStore(&r, slot, &cur, &e, now)
 	}
-	k := facts{holds: holdsOlder}
-	var older *Content // If the write must wait, older is what the kernel may hold until then.
-	u := m.Unsettled.find(e.Key)
-	if u != nil && (u.scanned != nil || u.touched != 0) {
-		k.holds = holdsUnknown
-	}
-	if k.holds == holdsUnknown || in.savesOlder {
-		older = &Content{}
-		if known {
-			cur, _ := m.Store.At(slot)
-			*older = contentOf(cur).Clone()
-		}
-	}
-	if same && !waiting && m.options.sendsAll() && !in.mustWrite { // Without sendsAll, the kernel may hold a change that was not replicated.
-		k.holds = holdsEntry
-	}
+	m.compareWithKernel(&r, slot, e.Key)
+
 	slot, won, err = m.mergeChange(e, now)
 	if errors.Is(err, crdt.ErrDeleted) && m.LRU.toleratesDeleted(&e) {
 		err = nil
@@ -73,66 +48,130 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if err != nil || !won {
 		return slot, false, err
 	}
-	m.Conns.received(slot, &e, from, known, same, now)
-	if m.Conns.isExpiry(in.how, from) {
+
+	m.noteReceived(&r, slot, &e, from, now)
+	if v := decide(facts{holds: r.holds}); v != verdictInSync {
+		m.queueReceived(&r, slot, &e, v, now)
+	}
+	return slot, true, nil
+}
+
+// A receipt is what Receive learns about a key before the store merges the received entry, and so
+// forgets the earlier one.
+type receipt struct {
+	known   bool        // the store had the key
+	same    bool        // the received entry has the same content as the earlier one
+	isNew   bool        // the received entry is live, and the store had no live entry
+	waiting bool        // the earlier entry has not reached the kernel map
+	holds   holding     // how the kernel map's content compares with the received entry
+	prior   fingerprint // what the kernel map holds, unless waiting is set
+	// older is what the kernel map may hold until the write. It is nil unless a lookup may delay
+	// that write.
+	older     *Content
+	unsettled *unsettledKey // the key's pending lookup, or nil
+	arrival   arrival       // what Conns has decided
+}
+
+// compareWithStore notes in r how the received entry e differs from cur, the entry in slot.
+func (m *Map) compareWithStore(r *receipt, slot crdt.Slot, cur, e *crdt.Entry, now int64) {
+	r.arrival = m.Conns.replacing(slot, cur, e, now)
+	r.waiting = m.keys.waits(slot)
+	r.same = m.Values.holds(contentOf(*cur), contentOf(*e))
+	r.isNew = !e.Deleted && cur.Deleted
+	// The fingerprint is needed only if e wins, and the kernel map has the entry that e replaces.
+	if !r.waiting && e.Compare(*cur) > 0 {
+		r.prior = m.Values.fingerprint(contentOf(*cur))
+	}
+}
+
+// compareWithKernel notes in r what the kernel map holds under the key of the received entry. slot
+// is valid only if r.known is set.
+func (m *Map) compareWithKernel(r *receipt, slot crdt.Slot, key []byte) {
+	r.holds = holdsOlder
+	u := m.Unsettled.find(key)
+	r.unsettled = u
+	hasUnconfirmedWrite := u != nil && (u.scanned != nil || u.touched != 0)
+	if hasUnconfirmedWrite {
+		r.holds = holdsUnknown
+	}
+	if hasUnconfirmedWrite || r.arrival.savesOlder {
+		r.older = &Content{}
+		if r.known {
+			cur, _ := m.Store.At(slot)
+			*r.older = contentOf(cur).Clone()
+		}
+	}
+	// Without sendsAll, the kernel may hold a change that was not replicated.
+	kernelHasValue := r.same && !r.waiting && m.options.sendsAll()
+	if kernelHasValue && !r.arrival.mustWrite {
+		r.holds = holdsEntry
+	}
+}
+
+// noteReceived counts the entry e, which the store has accepted, and has it saved and passed on.
+func (m *Map) noteReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, from string, now int64) {
+	m.Conns.received(slot, e, from, r.known, r.same, now)
+	if m.Conns.isExpiry(r.arrival.how, from) {
 		m.Counters.Expired++
 	} else {
 		m.Counters.Remote++
 	}
 	m.changed(slot, from)
-	if isNew {
+	if r.isNew {
 		m.noteRecent(slot, Received)
 	}
-	if in.mustWrite && same {
-		m.Conns.ownerChanged(slot, &e, now)
+	if r.arrival.mustWrite && r.same {
+		m.Conns.ownerChanged(slot, e, now)
 	}
-	verdict := decide(k)
-	if verdict == verdictInSync {
-		return slot, true, nil
-	}
-	if !waiting {
-		m.keys.wait(slot, prior)
+}
+
+// queueReceived notes that the kernel map lacks the accepted entry e, and queues its write, or the
+// lookup that must come first. v is verdictWrite or verdictLookup.
+func (m *Map) queueReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, v verdict, now int64) {
+	if !r.waiting {
+		m.keys.wait(slot, r.prior)
 	}
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
 	// The tombstone of an expiry, or of a delete in the owner's name, does not have the time of the
 	// delete. So it must not be measured as replication lag.
-	if in.isBackdated() {
+	if r.arrival.isBackdated() {
 		m.keys.unset(slot, flagFresh)
 	} else {
 		m.keys.set(slot, flagFresh)
 	}
-	if in.needsLookup() {
-		m.Conns.postponeDelete(slot, e.Key, in, waiting, older, now)
-		return slot, true, nil
+	if r.arrival.needsLookup() {
+		m.Conns.postponeDelete(slot, e.Key, r.arrival, r.waiting, r.older, now)
+		return
 	}
 	// The agent never writes this map, so the entry's arrival stands in for the time at which the
 	// kernel got it.
 	if m.options.SendOnly {
 		m.keys.setSince(slot, now, now)
 	}
-	if verdict == verdictLookup {
+	if v == verdictLookup {
 		// A scan or a hook has shown a local write whose value no lookup has confirmed yet. That
 		// write may be newer than e. If the write turns out to be older, settling the key queues e
 		// for the kernel map.
-		if u.older == nil && !waiting {
-			u.older = older
+		if r.unsettled.older == nil && !r.waiting {
+			r.unsettled.older = r.older
 		}
 		m.Unsettled.backdateAfterStall(now)
 		m.Backlog.postpone(slot)
-		return slot, true, nil
+		return
 	}
-	if lapsed && m.Conns.defersLapsed(slot, &e, same, now) {
-		return slot, true, nil
+	if lapsed && m.Conns.defersLapsed(slot, e, r.same, now) {
+		return
 	}
 	m.Backlog.writeUnlessTaken(slot)
 	// The version of an expiry or of a connection's tombstone does not say whether it is late. Conns
 	// has its own lookup for these.
-	if in.how == endDeleted && !(e.Deleted && m.Conns.backdatesDeletes()) {
+	ordinary := r.arrival.how == endDeleted
+	versionShowsTime := ordinary && !(e.Deleted && m.Conns.backdatesDeletes())
+	if versionShowsTime {
 		m.lookUpIfLate(slot, &e.Version)
 	}
 	m.Unsettled.again(e.Key, now)
-	return slot, true, nil
 }
 
 // mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key
