@@ -196,7 +196,11 @@ func (b *Backlog) postpone(slot crdt.Slot) {
 }
 
 func (b *Backlog) mayRetry(slot crdt.Slot) bool {
-	return !b.options.SendOnly && b.keys.waits(slot) && !b.keys.is(slot, flagWrite|flagEvicted) && !b.HoldsBack(slot)
+	if b.options.SendOnly || !b.keys.waits(slot) {
+		return false
+	}
+	queuedOrEvicted := b.keys.is(slot, flagWrite|flagEvicted)
+	return !queuedOrEvicted && !b.HoldsBack(slot)
 }
 
 // retryWindow limits the lookups that one call of Retry schedules. Keys that are unsettled already

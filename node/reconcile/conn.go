@@ -65,7 +65,8 @@ func (cs *Conns) optionsChanging(o *Options) {
 	if m.options.Kept == 0 && !m.options.Beside {
 		cs.Uses.firstWatermark = 0
 	}
-	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
+	dropsRefresh := o.Refresh == 0 && m.options.Refresh > 0
+	if dropsRefresh || !o.sameTimers(&m.options) {
 		// Activity.last proves that packets use the elements. The new options drop Options.Refresh
 		// or handle timers differently, so that proof is not valid for them.
 		cs.Activity.last = 0
@@ -94,7 +95,8 @@ func (cs *Conns) ownersPolicy(slot crdt.Slot, known bool) Fate {
 // whether packets change the elements of this map, and whether e leaves dependents without a parent.
 func (cs *Conns) merging(e *crdt.Entry, now int64) {
 	m := cs.m
-	if (m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
+	needsActivity := m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside
+	if needsActivity && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
 				cs.Activity.note(slot, cur, *e, now)
@@ -188,7 +190,8 @@ func (cs *Conns) deleteCameLater(slot crdt.Slot, captured int64) bool {
 // of an element that this member owns, without inserting it anew.
 func (cs *Conns) timeOfChange(kernel *Content, made int64, after crdt.Timestamp, ownInPlace bool, captured, now int64, wall func(int64) int64) (int64, crdt.Timestamp) {
 	m := cs.m
-	if m.Standby.Outgoing() && ownInPlace && captured <= cs.Preexisting.watched && m.options.Expire == 0 {
+	whileAgentWasDown := ownInPlace && captured <= cs.Preexisting.watched
+	if m.Standby.Outgoing() && whileAgentWasDown && m.options.Expire == 0 {
 		// This host is handing its traffic over, and the program made the change while the agent
 		// was down, before the traffic moved. So any write of the host that takes over is later,
 		// and must win. The change is therefore dated just after the entry: two logical steps, so
@@ -276,10 +279,20 @@ func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joinin
 	if e.Deleted && cs.refuses(slot, *cur, *e, from, now) {
 		return true
 	}
-	if m.options.impliesExpiry() && (cs.Preexisting.startedWith(slot, *cur) || (cs.Owners.owns(*cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted) {
+	if m.options.impliesExpiry() && cs.mayDisplace(slot, cur, e) {
 		cs.ImpliedExpiry.replacing(*cur, *e, &m.Values)
 	}
 	return false
+}
+
+// mayDisplace reports whether e may replace a connection of this host: cur, the entry in slot,
+// pre-existed here, or e is an update of an element that this member owns or is taking over.
+func (cs *Conns) mayDisplace(slot crdt.Slot, cur, e *crdt.Entry) bool {
+	if cs.Preexisting.startedWith(slot, *cur) {
+		return true
+	}
+	ours := cs.Owners.owns(*cur) || cs.m.Standby.incoming
+	return ours && !cur.Deleted && !e.Deleted
 }
 
 // replacing decides what the kernel map needs if e wins over cur, the entry in slot. The store has
@@ -324,7 +337,8 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 		// If the entry dates from after this host's boot, and the first scan did not find its
 		// element, a program has probably deleted the element. The extra second allows for the
 		// versions of pre-existing elements, whose time is rounded down.
-		cs.ImpliedExpiry.received(slot, !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second), m.Standby.IsRelease(*e, from), now)
+		deletedHere := !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second)
+		cs.ImpliedExpiry.received(slot, deletedHere, m.Standby.IsRelease(*e, from), now)
 	}
 }
 
@@ -350,7 +364,7 @@ func (cs *Conns) mayContest(slot crdt.Slot, cur *crdt.Entry) bool {
 // statistics, and not as a program's delete. The argument from is the sender, or empty if this
 // member made the tombstone.
 func (cs *Conns) isExpiry(how endCause, from string) bool {
-	return how == endExpired || from == "" && cs.m.options.impliesExpiry()
+	return how == endExpired || (from == "" && cs.m.options.impliesExpiry())
 }
 
 // ownerChanged notes that the entry e makes another member the owner of an element that this member
@@ -367,7 +381,8 @@ func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 // program uses the element. The argument older is the content of the deleted entry, and waiting
 // says that this content never reached the kernel map.
 func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting bool, older *Content, now int64) {
-	if u := cs.deleteUnused(slot, key, in.held, in.how, now); in.savesOlder && u.older == nil && !waiting {
+	u := cs.deleteUnused(slot, key, in.held, in.how, now)
+	if in.savesOlder && u.older == nil && !waiting {
 		// The element's content is saved to disk with the tombstone. After a restart, the agent
 		// would otherwise take the element for a new one, and never delete it.
 		u.older = older
@@ -408,7 +423,8 @@ func (cs *Conns) delaysLookup(u *unsettledKey) bool {
 // deleted. In the second, the agent has kept the entry out of the kernel map as stale, so the element
 // must be a new connection with the same key. The argument live is false if the entry is a tombstone.
 func (cs *Conns) isChange(slot crdt.Slot, known bool, u *unsettledKey, live bool) bool {
-	return u.held != 0 && !live && cs.Uses.revives(slot, u.held, *u.lookup, u.lookupAt) || known && cs.m.keys.is(slot, flagWithheld)
+	revived := u.held != 0 && !live && cs.Uses.revives(slot, u.held, *u.lookup, u.lookupAt)
+	return revived || (known && cs.m.keys.is(slot, flagWithheld))
 }
 
 // hasIdleTimeout reports whether the configuration declares the elements as connections, by
@@ -450,7 +466,11 @@ func (cs *Conns) needsTombstone(slot crdt.Slot) bool { return cs.DeletedDependen
 // that may have ended: those that this host wrote earlier, and those from before the agents ran.
 func (cs *Conns) mayBeTaken(slot crdt.Slot) bool {
 	m := cs.m
-	if m.options.IdleTimeout == 0 || m.Standby.now || !m.keys.is(slot, flagWrite) || !m.Backlog.inserts(slot) {
+	if m.options.IdleTimeout == 0 || m.Standby.now {
+		return false
+	}
+	queuedInsert := m.keys.is(slot, flagWrite) && m.Backlog.inserts(slot)
+	if !queuedInsert {
 		return false
 	}
 	v := m.Store.VersionAt(slot)
@@ -542,8 +562,11 @@ func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 // too. This method is needed even in a map without options.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
-	cs.Stale.resumed = cs.Stale.resumed || m.restored.same && ours && !e.Deleted
-	m.keys.setAlsoPreexisting(slot, m.restored.same && outlived && !e.Deleted && isPreexisting(e.Version))
+	liveInSameMap := m.restored.same && !e.Deleted
+	if liveInSameMap && ours {
+		cs.Stale.resumed = true
+	}
+	m.keys.setAlsoPreexisting(slot, liveInSameMap && outlived && isPreexisting(e.Version))
 }
 
 // postponesRestoredDelete handles an element that the first scan has read, and for whose key the

@@ -99,13 +99,20 @@ func (s *Activity) waits() bool { return !s.unlinked || s.options.Connections }
 // are in use in another map.
 func (u *Uses) ExpireWaits(now int64) bool {
 	s := u.activity
-	return s.held && s.lacking() && s.waits() && u.firstWatermark != 0 && s.besideInUse(u.firstWatermark, now)
+	suspended := s.held && s.lacking() && s.waits()
+	knowsUses := u.firstWatermark != 0
+	return suspended && knowsUses && s.besideInUse(u.firstWatermark, now)
 }
 
 // BlocksExpiry reports whether old entries are kept from expiring because they may be busy
 // connections whose packets do not change the elements.
 func (s *Activity) BlocksExpiry(now int64) bool {
-	return s.held && s.lacking() && (s.undeclared() || s.beside != 0 && s.besideInUse(s.beside, now))
+	suspended := s.held && s.lacking()
+	if !suspended {
+		return false
+	}
+	besideChanged := s.beside != 0
+	return s.undeclared() || (besideChanged && s.besideInUse(s.beside, now))
 }
 
 // Orphans reports whether programs of this host have written dependents that no parent refers to,
@@ -118,7 +125,9 @@ func (s *Activity) Orphans(now int64) bool {
 // packets change the map's elements.
 func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
-	if !was.Present || !is.Present || e.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
+	isUpdate := was.Present && is.Present && e.Version.Time.Wall != 0
+	onlyRenewed := isUpdate && was.Equal(is) && e.Version.Time.Logical > 0
+	if !isUpdate || onlyRenewed {
 		// No program's update led to e. For example, e is from before the agents ran, or an agent
 		// only renewed the version.
 		return
@@ -138,7 +147,10 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	// In a map with timers, repeated changes (see activityChanges) do not count as proof of use.
 	// The timers delete idle elements anyway, so nothing would be gained.
 	timed := s.options.adoptsTimers() || s.options.HasTimer
-	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
+	onlyTimerChanges := timed && s.options.Static
+	sameValue := s.values.untimed() && s.values.Same(was, is) && !onlyTimerChanges
+	onlyTimesDiffer := s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
+	onlyUse := sameValue || onlyTimesDiffer
 	if s.last == 0 && !onlyUse {
 		if timed {
 			return
@@ -161,7 +173,13 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 // a bpf_timer, no field is enough, because packets may change only the timer.
 func (s *Activity) undeclared() bool {
 	o := s.options
-	return o.Connections && !o.adoptsTimers() && (o.HasTimer || s.values.steady == nil && (o.Refresh == 0 || o.Static))
+	if !o.Connections || o.adoptsTimers() {
+		return false
+	}
+	hasTimeField := s.values.steady != nil
+	refreshSeesUse := o.Refresh != 0 && !o.Static
+	useShows := hasTimeField || refreshSeesUse
+	return o.HasTimer || !useShows
 }
 
 // HidesUse reports whether the elements are connections for which the agent cannot tell busy from
@@ -188,5 +206,9 @@ func (s *Activity) hides(from, until int64) bool {
 	if s.waits() {
 		changed = max(changed, from)
 	}
-	return s.lacking() && (s.undeclared() || (changed != 0 || until == 0) && s.besideInUse(changed, until))
+	if !s.lacking() {
+		return false
+	}
+	besideMayHaveChanged := changed != 0 || until == 0
+	return s.undeclared() || (besideMayHaveChanged && s.besideInUse(changed, until))
 }

@@ -133,8 +133,15 @@ func (d *Deadlines) hasSpace() bool {
 // for it now. An idle connection gets no new version, so nothing else would bring the copy back.
 func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
 	m := d.m
-	return m.keys.is(slot, flagEvicted) && m.keys.prior(slot) == absence && d.hasSpace() &&
-		m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
+	evicted := m.keys.is(slot, flagEvicted) && m.keys.prior(slot) == absence
+	return evicted && d.hasSpace() && d.undoesDelete(slot)
+}
+
+// undoesDelete reports whether the agent would now revert a program's delete of the element in a
+// slot. It would not before the first scan has ended, nor on standby.
+func (d *Deadlines) undoesDelete(slot crdt.Slot) bool {
+	m := d.m
+	return m.restored == nil && !m.Standby.now && m.policy(Content{}, slot, true) == FateUndo
 }
 
 // evicted notes that the kernel has evicted an element. A later sweep over all connections may
@@ -256,12 +263,22 @@ func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbo
 // WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it
 // restores or reports.
 func (d *Deadlines) WantsSweep() bool {
-	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.LRU.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
+	if !d.Applies() {
+		return false
+	}
+	if d.wanted || (d.crowded && d.hasSpace()) {
+		return true
+	}
+	absent := len(d.deferred) + d.m.keys.missed + d.m.LRU.Cache.sweptMissed + d.m.Backlog.Refused()
+	return absent > 0
 }
 
 // BeginSweep clears the requests for a sweep, because a pass of Restorer.Sweep over all entries is
 // about to begin.
-func (d *Deadlines) BeginSweep() { d.wanted, d.crowded = false, d.crowded && !d.hasSpace() }
+func (d *Deadlines) BeginSweep() {
+	d.wanted = false
+	d.crowded = d.crowded && !d.hasSpace()
+}
 
 // EndSweep notes that Restorer.Sweep has read all entries of all maps since the boot time began,
 // and decides about the entries that the kernel map lacks. Those of expired connections stay out.
@@ -297,7 +314,9 @@ func (d *Deadlines) EndSweep(began, now int64) {
 		}
 	}
 	d.m.LRU.Cache.sweptMissed = d.m.keys.missed
-	d.crowded = d.crowded || d.m.Backlog.Evicted() > 0 && !d.hasSpace()
+	if !d.crowded {
+		d.crowded = d.m.Backlog.Evicted() > 0 && !d.hasSpace()
+	}
 	if len(d.deferred) == 0 {
 		d.deferred = nil // A Go map never shrinks.
 	}

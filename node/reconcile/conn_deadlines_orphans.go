@@ -27,11 +27,15 @@ import (
 // merging marks the dependents that lose their connection as orphans.
 func (d *Deadlines) merging(e crdt.Entry, now int64) {
 	m := d.m
-	if !m.options.Deadlines || !m.options.Keeps || d.Of != nil && !e.Deleted {
+	hasLinks := m.options.Deadlines && m.options.Keeps
+	updatesRoot := d.Of != nil && !e.Deleted
+	if !hasLinks || updatesRoot {
 		return
 	}
 	cur, known := m.Store.Get(e.Key)
-	if !known || cur.Deleted || e.Compare(cur) <= 0 || !e.Deleted && len(e.Value) != len(cur.Value) || m.Values.Same(contentOf(cur), contentOf(e)) {
+	replacesLive := known && !cur.Deleted && e.Compare(cur) > 0
+	wrongSize := !e.Deleted && len(e.Value) != len(cur.Value)
+	if !replacesLive || wrongSize || m.Values.Same(contentOf(cur), contentOf(e)) {
 		return
 	}
 	for to, key := range m.Conns.links.dependents(cur) {
@@ -42,7 +46,9 @@ func (d *Deadlines) merging(e crdt.Entry, now int64) {
 			d.orphanDependents(cur, now)
 			return
 		}
-		if kept, known := to.Store.Get(key); d.Of != nil && known && !kept.Deleted && to.Conns.Deadlines.refers(kept, m, cur.Key) {
+		kept, known := to.Store.Get(key)
+		live := known && !kept.Deleted
+		if d.Of != nil && live && to.Conns.Deadlines.refers(kept, m, cur.Key) {
 			to.Conns.Deadlines.orphan(key, now)
 			to.Conns.Deadlines.orphanDependents(kept, now)
 		}
@@ -87,12 +93,18 @@ func (d *Deadlines) checkOrphan(slot crdt.Slot) { d.wanted = d.wanted || d.isLos
 // kernel has evicted.
 func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
 	m := d.m
-	if m.keys.last(orphanedAt, slot) == 0 || !m.Capacity.evicts() || m.restored != nil || m.Standby.now {
+	orphaned := m.keys.last(orphanedAt, slot) != 0
+	active := m.restored == nil && !m.Standby.now
+	if !orphaned || !m.Capacity.evicts() || !active {
 		return false
 	}
 	e, _ := m.Store.At(slot)
-	return !e.Deleted && e.Version.Member == m.member && m.policy(Content{}, slot, true) == FateSpread &&
-		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
+	own := !e.Deleted && e.Version.Member == m.member
+	mayDelete := own && m.policy(Content{}, slot, true) == FateSpread
+	if !mayDelete || m.keys.prior(slot) != absence {
+		return false
+	}
+	return m.keys.is(slot, flagEvicted) || d.isOmitted(slot)
 }
 
 // awaitsTombstone reports whether an entry became an orphan so recently that a tombstone from its owner

@@ -57,7 +57,9 @@ func (r *Restorer) connection(root part) []part {
 	for i := 0; i < len(r.parts); i++ {
 		for to, key := range r.parts[i].m.Conns.links.dependents(r.parts[i].entry()) {
 			slot, known := to.Store.Find(key)
-			if p := (part{to, slot}); known && to.options.Deadlines && !p.entry().Deleted && len(r.parts) < maxParts && !slices.Contains(r.parts, p) {
+			p := part{to, slot}
+			isPart := known && to.options.Deadlines && !p.entry().Deleted
+			if isPart && len(r.parts) < maxParts && !slices.Contains(r.parts, p) {
 				r.parts = append(r.parts, p)
 			}
 		}
@@ -86,9 +88,11 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 			mark = neededAt
 		}
 		live := isLive(parts, wall)
-		if live && slices.ContainsFunc(parts, func(p part) bool {
-			return p.m.Conns.Deadlines.isOmitted(p.slot) || mark == neededAt && p.m.Conns.Deadlines.fitsAgain(p.slot)
-		}) {
+		isMissing := func(p part) bool {
+			d := &p.m.Conns.Deadlines
+			return d.isOmitted(p.slot) || (mark == neededAt && d.fitsAgain(p.slot))
+		}
+		if live && slices.ContainsFunc(parts, isMissing) {
 			r.queue = append(r.queue, restoration{parts[0], maxParts})
 		}
 		for _, p := range parts {
@@ -189,7 +193,9 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 // in the kernel map. A program may just have deleted the element, unseen by the agent so far. In
 // that case p is written only if the map's policy would revert the delete anyway.
 func (p part) mayRestore() bool {
-	m := p.m
-	return m.Conns.Deadlines.isOmitted(p.slot) || m.Conns.Deadlines.fitsAgain(p.slot) ||
-		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.policy(Content{}, p.slot, true) == FateUndo
+	d := &p.m.Conns.Deadlines
+	if d.isOmitted(p.slot) || d.fitsAgain(p.slot) {
+		return true
+	}
+	return !p.m.keys.waits(p.slot) && d.undoesDelete(p.slot)
 }

@@ -69,10 +69,14 @@ func (r *DeletedDependents) Forget(read int64) {
 // replacing remembers the value of the dependent cur if e is a tombstone that is about to replace
 // it. e comes from another member or from expiry, never from a program of this host.
 func (r *DeletedDependents) replacing(slot crdt.Slot, cur, e crdt.Entry, unbound bool) {
-	if r.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
+	deletesLive := e.Deleted && !cur.Deleted
+	if r.options.Kept == 0 || !deletesLive || e.Compare(cur) <= 0 {
 		return
 	}
-	if r.standby.now || r.options.SendOnly || r.options.Updates != FateSpread || unbound || r.keys.prior(slot) == absence || len(r.elements) >= maxDeletedDependents {
+	writesKernel := !r.standby.now && !r.options.SendOnly && !unbound
+	mayRestore := writesKernel && r.options.Updates == FateSpread
+	full := len(r.elements) >= maxDeletedDependents
+	if !mayRestore || r.keys.prior(slot) == absence || full {
 		return
 	}
 	if r.elements == nil {

@@ -96,7 +96,10 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 // must still restore the connection.
 func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) bool {
 	standby := r.owners.standby
-	if !standby.Idle() || !standby.otherActive || r.mayBeStatic() || r.keys.prior(slot) != absence || !isPreexisting(e.Version) || e.Version.Member != r.owners.member {
+	otherHasTraffic := standby.Idle() && standby.otherActive
+	missing := otherHasTraffic && !r.mayBeStatic() && r.keys.prior(slot) == absence
+	discarded := missing && isPreexisting(e.Version) && e.Version.Member == r.owners.member
+	if !discarded {
 		r.keys.reset(discardedAt, slot)
 		return false
 	}
@@ -320,7 +323,8 @@ func (r *ImpliedExpiry) Mark(key []byte, began, wall, now int64) (crdt.Entry, bo
 	if e.Deleted {
 		return crdt.Entry{}, false
 	}
-	followed := root || r.keys.last(parentUsedAt, slot) >= began && r.released(slot) == 0
+	markedAlready := !root && r.keys.last(parentUsedAt, slot) >= began && r.released(slot) == 0
+	followed := root || markedAlready
 	r.keys.reset(releasedAt, slot)
 	r.keys.advance(parentUsedAt, slot, now)
 	return e, !followed

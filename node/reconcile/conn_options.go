@@ -3,18 +3,22 @@ package reconcile
 // ages reports whether the age of an entry matters in this map. It does if a use renews entries, if
 // they live only as long as a parent, or if an idle time or a timer deletes them.
 func (o *Options) ages() bool {
-	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.IdleTimeout > 0 || o.movesTimers()
+	renewedByUse := o.Refresh > 0 || o.Kept > 0
+	deletedIfIdle := o.Expire > 0 || o.IdleTimeout > 0 || o.movesTimers()
+	return renewedByUse || deletedIfIdle
 }
 
 // connects reports whether the elements are parts of connections: each has one owner, and gets new
 // versions while it is in use.
-func (o *Options) connects() bool { return o.OneHost && o.ages() || o.Kept > 0 }
+func (o *Options) connects() bool { return (o.OneHost && o.ages()) || o.Kept > 0 }
 
 // owned reports whether each entry belongs to the one host that last wrote or used it, its owner.
 // An example of entries without owners is a table of rules that an active host and its standby
 // share: a delete on the active host is always replicated.
 func (o *Options) owned() bool {
-	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers())
+	declared := o.Deletes == FateOwn || o.IdleTimeout > 0
+	followsUse := o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers()
+	return declared || (o.OneHost && followsUse)
 }
 
 // HasOwners reports whether the entries have owners, or are parts of connections that do.
@@ -33,7 +37,9 @@ func (o *Options) endsByOthers() bool { return o.Kept > 0 || o.movesTimers() }
 // tracksUse reports whether the options, or a bpf_timer in the value, suggest that elements are
 // deleted once no packet uses them.
 func (o *Options) tracksUse() bool {
-	return o.Refresh > 0 || o.Kept > 0 || o.IdleTimeout > 0 || o.Timer > 0 || o.HasTimer
+	renewedByUse := o.Refresh > 0 || o.Kept > 0
+	timesOut := o.IdleTimeout > 0 || o.Timer > 0 || o.HasTimer
+	return renewedByUse || timesOut
 }
 
 // adoptsTimers reports whether the agent starts the bpf_timers of elements.

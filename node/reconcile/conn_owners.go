@@ -107,39 +107,50 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
+	ownEntry := cur.Version.Member == o.member
+	inOwnName := e.Version.Member == o.member
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
 		// The tombstone is old enough to be an expiry, so this host applies it, too. The exception
 		// is a pre-existing element that has had a recent packet: no agent was running to publish
 		// that use. A time in the future, such as the end of a ban, proves no packet, so it does
 		// not protect the element from a tombstone in another member's name.
 		idle := time.Duration(wall - o.lastPacket(cur))
-		return cur.Version.Member == o.member && isPreexisting(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
+		recentPacket := idle < o.options.Expire && (idle >= 0 || inOwnName)
+		return ownEntry && isPreexisting(cur.Version) && recentPacket
 	}
 	switch {
 	// Entries have no owners here, but the sender may be configured differently, and delete in this
 	// member's name.
 	case !o.options.owned():
-		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
-	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
+		return ownEntry && e.Version == byProxy(cur.Version)
+	case ownEntry && o.trustsOwnTimer(cur, e):
 		return true
-	case e.Version.Member != o.member && cur.Version.Member == o.member && isPreexisting(cur.Version) && o.options.connects():
+	case inOwnName:
+		if e.Version != cur.Version {
+			return true
+		}
+		// A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
+		cannotExpire := cur.Version.Time.Wall == 0 && o.options.Expire == 0
+		return o.options.impliesExpiry() || cannotExpire
+	case ownEntry && isPreexisting(cur.Version) && o.options.connects():
 		p := o.Presence(e.Version.Member) // The member that the tombstone names may be this host under an earlier name.
-		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
-	case e.Version.Member != o.member && o.runsTimers():
+		absent := from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
+		return o.isLaterConnection(cur, e, wall) || absent
+	case o.runsTimers():
 		fromOwner := e.Version.Member == cur.Version.Member && !o.hasInherited(cur, wall, now)
 		// A member that has just sent e is alive, whatever its cached Presence says.
 		absent := from != e.Version.Member && o.isAbsent(e.Version.Member)
-		return o.options.impliesExpiry() && absent || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
+		if o.options.impliesExpiry() && absent {
+			return true
+		}
+		return !fromOwner && o.uses.onlyTimers() && o.standby.alone()
+	}
 	// The tombstone names another member. A new owner would have used the element first, so its
 	// tombstone would have a later time. A tombstone whose time directly follows this member's
 	// version is from an earlier release, which answers in that way when it receives an entry whose
 	// tombstone it has collected.
-	case e.Version.Member != o.member:
-		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
-	case e.Version == cur.Version: // A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
-		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
-	}
-	return true
+	ownWrite := ownEntry && cur.Version.Time.Wall != 0
+	return o.options.Deletes == FateOwn && ownWrite && e.Version.Time == cur.Version.Time.Next()
 }
 
 // hasEndedHere reports whether a program has deleted another member's element while this host was
@@ -150,7 +161,8 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 	if cur.Version.Member == o.member || o.options.Refresh == 0 { // Without Options.Refresh, the agent cannot detect a packet.
 		return false
 	}
-	missing := o.standby.incoming && u != nil && u.scanned != nil && u.scanned.content == absence
+	scanned := u != nil && u.scanned != nil
+	missing := o.standby.incoming && scanned && u.scanned.content == absence
 	return missing || o.keys.last(undoneAt, slot) > o.keys.last(usedHere, slot)
 }
 
@@ -161,7 +173,8 @@ func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) b
 func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	packet := o.values.latest(found.Value)
 	timeout := o.options.IdleTimeout
-	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
+	recentPacket := packet <= wall && time.Duration(wall-packet) < timeout
+	return o.options.impliesExpiry() && recentPacket && ageOf(e.Version, packet) > timeout
 }
 
 // outlivesTombstone reports whether an element stays in a kernel map that the agent has just
@@ -169,7 +182,9 @@ func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 // the tombstone in that name while the agent had no kernel map. Or the tombstone belongs to the
 // earlier kernel map, and the element is a new connection.
 func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
-	return e.Deleted && e.Version.Member == o.member && o.options.connects() && o.options.Updates == FateSpread && !o.options.Copies
+	ownTombstone := e.Deleted && e.Version.Member == o.member
+	mayPublish := o.options.Updates == FateSpread && !o.options.Copies
+	return ownTombstone && o.options.connects() && mayPublish
 }
 
 // abandoned returns the boot time since which the owner of the live entry e is absent, if no
@@ -180,7 +195,11 @@ func (o *Owners) abandoned(slot crdt.Slot, e crdt.Entry, wall int64) int64 {
 		return 0
 	}
 	since := o.Presence(e.Version.Member).AbsentSince
-	if since == 0 || o.runsTimers() && !o.keys.waits(slot) || o.values.latest(e.Value) > wall {
+	if since == 0 {
+		return 0
+	}
+	timerDeletes := o.runsTimers() && !o.keys.waits(slot)
+	if timerDeletes || o.values.latest(e.Value) > wall {
 		return 0
 	}
 	return since

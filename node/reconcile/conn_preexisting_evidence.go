@@ -14,7 +14,11 @@ type Writers map[string]bool
 func (w Writers) Add(store *crdt.Store) {
 	last := ""
 	for slot := range store.Slots() {
-		if e, known := store.At(slot); known && !e.Deleted && e.Version.Member != last && !isPreexisting(e.Version) && !isRecalled(e.Version) {
+		e, known := store.At(slot)
+		if !known || e.Deleted || e.Version.Member == last {
+			continue
+		}
+		if !isPreexisting(e.Version) && !isRecalled(e.Version) {
 			last = e.Version.Member
 			w[last] = true
 		}
@@ -71,11 +75,16 @@ func fuller(a, b []byte, inWords bool) int {
 		copy(x[:], a[at:])
 		copy(y[:], b[at:])
 		if x != y {
-			moreA = moreA || y == [4]byte{} || inWords && zeroed(y, x)
-			moreB = moreB || x == [4]byte{} || inWords && zeroed(x, y)
+			moreA = moreA || isBlank(y, x, inWords)
+			moreB = moreB || isBlank(x, y, inWords)
 		}
 	}
 	return compareBools(moreA, moreB)
+}
+
+// isBlank reports whether word counts as zero beside the other value's word. See fuller.
+func isBlank(word, other [4]byte, inWords bool) bool {
+	return word == [4]byte{} || (inWords && zeroed(word, other))
 }
 
 // zeroed reports whether part differs from whole only by bytes that are zero.

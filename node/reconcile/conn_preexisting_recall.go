@@ -32,9 +32,10 @@ func (f *Preexisting) Recall(e crdt.Entry) {
 	own := e.Version.Member == f.m.member
 	switch {
 	case isPreexisting(e.Version):
-	// Of other members' entries, remember only the tombstones whose keys the agent has deleted from
-	// this kernel map. If the kernel map has such a key again, a program of this host has written it.
-	case !own && (!e.Deleted || Dropped(e) || o.SendOnly):
+		// Of other members' entries, remember only the tombstones whose keys the agent has deleted from
+		// this kernel map. If the kernel map has such a key again, a program of this host has written it.
+	case !own && !e.Deleted:
+	case !own && (Dropped(e) || o.SendOnly):
 	case o.Expire > 0: // With the old time, an element could expire although it is in use: the old fields may have hidden the use.
 	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
 	default:
@@ -66,7 +67,8 @@ func (f *Preexisting) endRecall() {
 	m := f.m
 	active := m.options.Pair && m.Standby.alone()
 	for key, r := range f.recalled {
-		if _, known := m.Store.Find([]byte(key)); known || !r.deleted || !r.own && !active || !m.options.sendsAll() {
+		restores := r.deleted && (r.own || active)
+		if _, known := m.Store.Find([]byte(key)); known || !restores || !m.options.sendsAll() {
 			continue
 		}
 		// Merge fails only if the reconfiguration has changed the size of the keys.

@@ -43,14 +43,17 @@ func (f *Preexisting) isCopy(slot crdt.Slot) bool {
 // isOwnCopy reports whether a live entry names this member only because the first scan found its
 // element here, although the stopped timer shows that the element was replicated from another host.
 func (f *Preexisting) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
-	return f.isCopy(slot) && !e.Deleted && isPreexisting(e.Version) && e.Version.Member == f.m.member
+	liveCopy := f.isCopy(slot) && !e.Deleted
+	return liveCopy && isPreexisting(e.Version) && e.Version.Member == f.m.member
 }
 
 // yieldCopy notes that e is about to replace cur, whose stopped timer shows that it was replicated
 // from another host. The dependents of cur have no timer to show that, so yieldCopy marks them as
 // replicated, too.
 func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
-	f.copies = f.copies || !isPreexisting(e.Version) && e.Version.Member != f.m.member
+	if !f.copies {
+		f.copies = !isPreexisting(e.Version) && e.Version.Member != f.m.member
+	}
 	for to, key := range f.m.Conns.links.dependents(cur) {
 		to.Conns.Preexisting.NoteStopped(key, now)
 	}
@@ -61,7 +64,8 @@ func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 // Options.IdleTimeout.
 func (f *Preexisting) copyTimedOut(slot crdt.Slot, now int64) bool {
 	m := f.m
-	return (f.copies || f.othersWrite && m.Conns.Uses.Latest() == 0) && time.Duration(now-m.keys.last(stoppedCopyAt, slot)) >= m.options.IdleTimeout
+	trafficElsewhere := f.copies || (f.othersWrite && m.Conns.Uses.Latest() == 0)
+	return trafficElsewhere && time.Duration(now-m.keys.last(stoppedCopyAt, slot)) >= m.options.IdleTimeout
 }
 
 // costsTimer reports whether merging e, another host's pre-existing entry, would make the agent replace
@@ -69,7 +73,11 @@ func (f *Preexisting) copyTimedOut(slot crdt.Slot, now int64) bool {
 // would then never run. So e is not merged at once, even if it has the same value as cur.
 func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 	m := f.m
-	return m.options.movesTimers() && m.options.impliesExpiry() && isPreexisting(e.Version) && cur.Version.Member == m.member && e.Version.Member != m.member
+	if !m.options.movesTimers() || !m.options.impliesExpiry() {
+		return false
+	}
+	losesOwnership := cur.Version.Member == m.member && e.Version.Member != m.member
+	return isPreexisting(e.Version) && losesOwnership
 }
 
 // setLapse notes until when this host refuses other hosts' deletes of a pre-existing element whose
@@ -89,5 +97,6 @@ func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
 func (f *Preexisting) lapsed(slot crdt.Slot, now int64) bool {
 	o := &f.m.options
 	keys := &f.m.keys
-	return o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot) && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))
+	timerStopped := o.movesTimers() && o.impliesExpiry() && keys.alsoPreexisting(slot)
+	return timerStopped && now > cmp.Or(keys.last(lapsesAt, slot), f.watched+int64(o.Timer))
 }

@@ -90,7 +90,10 @@ func (e *Evidence) Add(m *Map, scanned, now int64) {
 		seen = unknown
 	}
 	e.traffic = max(e.traffic, seen)
-	e.inconclusive = e.inconclusive || l.Applies() && (l.hasOtherCause() || l.earlier.missing && !l.earlier.matching)
+	if !e.inconclusive && l.Applies() {
+		mayBeFlushed := l.earlier.missing && !l.earlier.matching
+		e.inconclusive = l.hasOtherCause() || mayBeFlushed
+	}
 }
 
 // Withholds reports whether any map that Decide will handle keeps entries out of its kernel map
@@ -107,7 +110,8 @@ func (l *Stale) hasOtherCause() bool {
 	// If an element of the earlier run is missing, it may have been evicted: nothing says how full
 	// the map was then.
 	evicted := capacity.evicts() && (l.earlier.missing || !capacity.evictsNothing(capacity.mostElements()))
-	return l.moved || l.earlier.younger || l.m.Conns.Preexisting.othersWrite || evicted
+	trafficElsewhere := l.moved || l.m.Conns.Preexisting.othersWrite
+	return trafficElsewhere || l.earlier.younger || evicted
 }
 
 // SetPinned says since which boot time the kernel map has certainly been pinned at its path. 0
@@ -118,7 +122,8 @@ func (l *Stale) SetPinned(at int64) { l.pinned = at }
 // because they have ended.
 func (l *Stale) Applies() bool {
 	o := &l.m.options
-	return o.IdleTimeout > 0 && o.Updates == FateSpread && !o.Copies && !l.m.array
+	singleElements := !o.Copies && !l.m.array
+	return o.IdleTimeout > 0 && o.Updates == FateSpread && singleElements
 }
 
 // had notes that this kernel map has held the element in a slot, although no saved state says so.
@@ -138,7 +143,10 @@ func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	// entry, that is no sign of a flush.
 	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
-	l.earlier.younger = l.earlier.younger || !m.Conns.Preexisting.imported || l.pinned == 0 || madeAt(e.Version) <= m.Conns.booted+l.pinned
+	if !l.earlier.younger {
+		ageOfMapUnknown := !m.Conns.Preexisting.imported || l.pinned == 0
+		l.earlier.younger = ageOfMapUnknown || madeAt(e.Version) <= m.Conns.booted+l.pinned
+	}
 	l.had(slot, now)
 }
 
@@ -146,7 +154,9 @@ func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 // shows that the map was not flushed. e is an entry that another member has sent, and cur is what
 // the first scan found under its key.
 func (l *Stale) compare(cur, e crdt.Entry) {
-	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Conns.Preexisting.version() {
+	m := l.m
+	ownLive := e.Version.Member == m.member && !e.Deleted
+	if !l.earlier.matching && ownLive && cur.Version == m.Conns.Preexisting.version() {
 		l.earlier.matching = e.Version != cur.Version && m.Values.Same(contentOf(cur), contentOf(e))
 	}
 }
@@ -196,7 +206,10 @@ func (l *Stale) withhold(slot crdt.Slot) bool {
 	if !l.Applies() || m.keys.prior(slot) != absence {
 		return false
 	}
-	if e, known := m.Store.At(slot); !known || e.Deleted || !l.isOwn(slot, e) && !l.isForeign(slot, e) {
+	e, known := m.Store.At(slot)
+	live := known && !e.Deleted
+	mayBeStale := live && (l.isOwn(slot, e) || l.isForeign(slot, e))
+	if !mayBeStale {
 		return false
 	}
 	m.keys.unset(slot, flagFailed)

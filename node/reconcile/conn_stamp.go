@@ -60,7 +60,8 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, seenAt, wall int64) crdt.Ve
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {
-	case isPreexisting(v) || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
+	case isPreexisting(v):
+	case s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire: // The entry has expired.
 	case s.options.owned():
 		v = byProxy(v)
 	case s.options.connects():

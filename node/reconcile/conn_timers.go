@@ -32,8 +32,16 @@ func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.activity.last
 // the element's timer runs at all.
 func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
 	m := cs.m
-	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
-		!(isPreexisting(cur.Version) && !isPreexisting(e.Version) && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
+	if !m.options.movesTimers() || e.Deleted {
+		return false
+	}
+	losesOwnership := cur.Version.Member == m.member && e.Version.Member != m.member
+	if !losesOwnership {
+		return false
+	}
+	replacesPreexisting := isPreexisting(cur.Version) && !isPreexisting(e.Version)
+	mayBeCopy := replacesPreexisting && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e))
+	return !mayBeCopy
 }
 
 // isLate reports whether an entry that arrives at wall is older than the interval between two scans.
@@ -54,10 +62,12 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
 	by = crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}
-	if isPreexisting(e.Version) || !cs.Owners.owns(e) && !cs.Owners.hasInherited(e, wall, wall-cs.booted) {
+	packetsHere := !isPreexisting(e.Version) && (cs.Owners.owns(e) || cs.Owners.hasInherited(e, wall, wall-cs.booted))
+	if !packetsHere {
 		by.Time.Logical = preexistingFrom
 	}
-	return slot, by, known && !e.Deleted && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
+	live := known && !e.Deleted
+	return slot, by, live && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
 }
 
 // takeBack makes this member the owner of an element again, if the entry e that names another owner
@@ -90,7 +100,11 @@ func (cs *Conns) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || cs.Preexisting.isOwnCopy(slot, e))
+	if u != nil {
+		return false
+	}
+	inKernel := !m.keys.waits(slot) || m.keys.moved(slot) != 0
+	return inKernel && (e.Version.Member != m.member || cs.Preexisting.isOwnCopy(slot, e))
 }
 
 // TimerRuns makes this member the owner of an element whose timer is running, which shows that a
@@ -131,7 +145,9 @@ func RestartTimers(m *Map, _ Links) *Transfer {
 		return t
 	}
 	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
-		usedElsewhere := s.incoming && !m.Conns.Owners.owns(e) || s.Idle() && s.relieved && s.inherited(e)
+		handedOver := s.incoming && !m.Conns.Owners.owns(e)
+		relieved := s.Idle() && s.relieved
+		usedElsewhere := handedOver || (relieved && s.inherited(e))
 		if usedElsewhere && m.keys.prior(slot) != absence {
 			m.out.used(slot, true)
 		}
@@ -158,14 +174,19 @@ func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
 // the one on the host without packets can fire although the connection is alive. Packets may leave
 // no other trace than in the timer.
 func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
-	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
+	pairWithTimers := o.options.Pair && o.options.adoptsTimers() && o.options.impliesExpiry()
+	if !pairWithTimers || o.standby.incoming {
 		return false
 	}
 	// A standby accepts the delete. But an agent without state is on standby until it gets its
 	// role, even on the active host. So a standby refuses an ordinary tombstone for a pre-existing
 	// element, unless the tombstone directly follows a program's write. A write normally has the
 	// logical time 0, so the tombstone that follows it has the logical time 1.
-	return !o.standby.Idle() || isPreexisting(cur.Version) && !isPreexisting(e.Version) && e.Version.Time.Logical > 1
+	if !o.standby.Idle() {
+		return true
+	}
+	followsWrite := e.Version.Time.Logical <= 1
+	return isPreexisting(cur.Version) && !isPreexisting(e.Version) && !followsWrite
 }
 
 // lastPacket returns a lower bound for the wall time of the last packet of a pre-existing element.

@@ -48,7 +48,8 @@ func (u *Undone) note(slot crdt.Slot, now int64) {
 	c, counted := u.deletes[slot]
 	if !counted {
 		full := len(u.deletes) >= undoneElements
-		if u.deletes == nil || full && time.Duration(now-u.began) > 2*undoneDeletes*undoingLasts {
+		outdated := time.Duration(now-u.began) > 2*undoneDeletes*undoingLasts
+		if u.deletes == nil || (full && outdated) {
 			u.deletes = make(map[crdt.Slot]changes)
 			u.began = now
 		} else if full {

@@ -121,7 +121,8 @@ func (u *Uses) Latest() int64 { return max(u.written, u.changed) }
 // referred to. It is true only in a map without Options.Refresh, where scans cannot see that the
 // dependent itself is used.
 func (u *Uses) isOrphan(slot crdt.Slot) bool {
-	return u.options.Kept > 0 && u.options.Refresh == 0 && u.keys.last(usedHere, slot) != 0 && u.keys.last(parentUsedAt, slot) == 0
+	useIsInvisible := u.options.Kept > 0 && u.options.Refresh == 0
+	return useIsInvisible && u.keys.last(usedHere, slot) != 0 && u.keys.last(parentUsedAt, slot) == 0
 }
 
 // published notes that an element's version includes all its known uses.
@@ -256,12 +257,16 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 // says that the map had elements before the agent started: only the second scan shows which of
 // those elements have a parent in use.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
-	if u.options.Kept > 0 && (found && u.watermark <= u.firstWatermark || u.watermark < tookOver) {
+	awaitsSecondScan := found && u.watermark <= u.firstWatermark
+	parentsUnknown := awaitsSecondScan || u.watermark < tookOver
+	if u.options.Kept > 0 && parentsUnknown {
 		return true
 	}
 	lately := lateRefreshes * int64(max(u.options.Refresh, u.options.Kept/2))
 	last := u.keys.last(usedHere, slot)
-	return lately > 0 && (now-u.watermark > lately || last != 0 && now-last < lately)
+	stalled := now-u.watermark > lately
+	usedLately := last != 0 && now-last < lately
+	return lately > 0 && (stalled || usedLately)
 }
 
 // idle returns for how long an element without time fields has certainly been idle, as of the boot

@@ -65,7 +65,11 @@ func (how *Counting) rises(counter int) bool { return how.Rising>>counter&1 != 0
 func (how *Counting) IsUnseenDelete(element []byte) bool {
 	m := how.Elements
 	slot, known := m.Store.Find(element)
-	if !known || how.Evicts || m.options.Deletes != FateSpread || m.HasOwners() || !m.Standby.TrustsRemovals() {
+	if !known || how.Evicts {
+		return false
+	}
+	deletesCount := m.options.Deletes == FateSpread && !m.HasOwners() && m.Standby.TrustsRemovals()
+	if !deletesCount {
 		return false
 	}
 	e, _ := m.Store.At(slot)
@@ -166,13 +170,14 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	published := known && !share.Deleted
 	_, named := generationOf(share.Version)
 	upgrades := published && !named && op.Mark >= markGeneration
+	mayBeLeftOver := how.Idle && !c.counting
 	s.unsent = nil
 	switch {
 	case op.Err != nil || how.ReceiveOnly || how.lacksEntry(op.Key):
-	case how.Idle && !c.counting && slices.ContainsFunc(op.Own, isCounted) && !published:
+	case mayBeLeftOver && slices.ContainsFunc(op.Own, isCounted) && !published:
 		s.unsent = op.Own
 		sent = false
-	case upgrades || s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author)):
+	case upgrades || (s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author))):
 		c.put(op, how, wall)
 	}
 	s.read = false
@@ -275,7 +280,9 @@ func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
 	for i, before := range c.totals(op.Key, c.author) {
 		// A difference in the upper half of the counter's range is a negative one.
 		fell := how.fit(i, op.Own[i]-before) > how.fit(i, math.MaxUint64)/2
-		c.fell = c.fell || fell && !how.rises(i) && !how.Windows
+		if fell && !c.fell {
+			c.fell = !how.rises(i) && !how.Windows
+		}
 	}
 	g := c.sums[string(op.Key)].generation
 	e := crdt.Entry{Key: keyOf(op.Key, c.author), Version: c.stamp(op.Key, c.author, wall)}

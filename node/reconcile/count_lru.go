@@ -70,7 +70,8 @@ func (how *Counting) hasWrapped(op *mapwatch.TallyOp, element *mapwatch.TallyMis
 		had := how.fit(i, element.Others[i]+op.Own[i])
 		isNoted := element.Unnoted>>i&1 == 0
 		isNarrow := how.Narrow>>i&1 != 0
-		if isNarrow && isNoted && found < had && had-found > math.MaxUint32/2 {
+		fellByHalfTheRange := found < had && had-found > math.MaxUint32/2
+		if isNarrow && isNoted && fellByHalfTheRange {
 			return true
 		}
 	}

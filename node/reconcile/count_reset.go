@@ -171,12 +171,13 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	expire := how.Elements.options.Expire
 	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
 	dropped := how.Evicts && Dropped(tombstone)
-	if !how.Windows && !how.Elements.HasOwners() && !expired && !dropped {
+	isDelete := !expired && !dropped
+	if !how.Windows && !how.Elements.HasOwners() && isDelete {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
 	// If a share's tombstone overtook that of an expired element, the falling counter would look
 	// like a use on other hosts.
-	c.end(tombstone.Key, (!expired && !dropped) || how.Elements.HasOwners())
+	c.end(tombstone.Key, isDelete || how.Elements.HasOwners())
 }
 
 // resetByDelete begins the next generation of an element. deleted is the version of the element's
@@ -187,7 +188,9 @@ func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
 	own := deleted.Member == c.Map.member
 	base, _ := c.entry(element, baseAuthor)
 	isNew := !base.Deleted || base.Version.Time.Wall < deleted.Time.Wall
-	if !isNew || !own && (s == nil || s.live == 0) || deleted.Time.Wall < c.Map.Stamps.Watermark() {
+	hasShares := s != nil && s.live != 0
+	concernsThisMember := own || hasShares
+	if !isNew || !concernsThisMember || deleted.Time.Wall < c.Map.Stamps.Watermark() {
 		return
 	}
 	deleted.Time = crdt.Timestamp{Wall: max(deleted.Time.Wall, base.Version.Time.Wall+1)}

@@ -94,7 +94,9 @@ func (f *FirstRead) Began() int64 { return f.began }
 // Resume notes that the store has the complete state of an earlier run. pending is that run's Pending.
 func (f *FirstRead) Resume(pending []crdt.Timestamp) {
 	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member && m.Member != completeMark }
-	f.complete, f.pending, f.isolated = true, pending, slices.ContainsFunc(f.m.Store.Progress().Report().Marks, isOther)
+	f.complete = true
+	f.pending = pending
+	f.isolated = slices.ContainsFunc(f.m.Store.Progress().Report().Marks, isOther)
 }
 
 // Exchanged notes that the store has all entries of another member.
@@ -127,7 +129,8 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 	m := f.m
 	e, known := f.earlier.Get(key)
 	unchanged := known && m.Values.Same(kernel, contentOf(e))
-	if !known || Dropped(e) || !unchanged && !f.replaced {
+	entryApplies := unchanged || f.replaced
+	if !known || Dropped(e) || !entryApplies {
 		return false
 	}
 	slot, won, _ := m.Store.Merge(e) // After an error, the element is imported like any other.
@@ -188,7 +191,8 @@ func (f *FirstRead) isNew(e crdt.Entry) bool {
 
 // ignores reports whether e is another member's guess that the new key cur was deleted.
 func (f *FirstRead) ignores(cur, e crdt.Entry, from string) bool {
-	return e.Deleted && e.Version == cur.Version && from != "" && f.isNew(cur)
+	isGuess := e.Deleted && e.Version == cur.Version && from != ""
+	return isGuess && f.isNew(cur)
 }
 
 // Open reports whether Conclude or StampNew has work to do.

@@ -79,16 +79,26 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	// program here has used (see Release). The exception for an owner that has lost its table row
 	// does not apply to such an entry.
 	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0
-	lostRow := own && element.Row && element.Unresolved && !released && !element.AgentOnly
+	rowMissing := element.Row && element.Unresolved
+	keepsOwn := own && !released && !element.AgentOnly
+	lostRow := rowMissing && keepsOwn
 	// An element whose interface was renamed still works. An element whose table row has changed
 	// would send packets to another server, so it is removed unless a write corrects it. A standby
 	// makes no such write.
-	remove = element.Row && (element.Unresolved && !lostRow || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
+	if element.Row {
+		getsNoWrite := (element.Unresolved && !lostRow) || ended
+		remove = getsNoWrite || (m.Standby.Idle() && m.Standby.inherited(e))
+	}
+	movesToNewKey := element.NewKey && !element.Unresolved
+	remove = remove || movesToNewKey
 	// This copy of the element is in the fallback map. The caller has already called Renumbered for
 	// the copies in the maps that programs write. If those calls have queued the entry or left it
 	// alone, this copy only has to be removed where it would mislead programs.
-	if element.AgentOnly && (m.keys.pending(slot) || own && !m.keys.waits(slot)) {
-		return remove || element.Row && !m.keys.is(slot, flagWrite)
+	if element.AgentOnly {
+		handled := m.keys.pending(slot) || (own && !m.keys.waits(slot))
+		if handled {
+			return remove || (element.Row && !m.keys.is(slot, flagWrite))
+		}
 	}
 	prior := absence
 	if !remove && !element.NewKey && !element.AgentOnly {
@@ -105,8 +115,10 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		later, _ := m.Values.later(element.Value, e.Value)
 		written = max(written, later+int64(time.Second)) // The added second allows for times that were rounded down.
 	}
-	stays := !element.IsEntry || lostRow && element.NewKey || own && element.Reused && written >= since
-	if e.Deleted || stays && !element.AgentOnly {
+	mayBeProgramsWrite := own && element.Reused && written >= since
+	keepsOldKey := lostRow && element.NewKey
+	stays := !element.IsEntry || keepsOldKey || mayBeProgramsWrite
+	if e.Deleted || (stays && !element.AgentOnly) {
 		return false
 	}
 	if lostRow {
@@ -126,7 +138,11 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 // than the times in e.
 func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 	m := n.m
-	if n.Names == nil || !kernel.Present || e.Deleted || e.Version.Member == m.member || m.keys.prior(slot) == absence {
+	if n.Names == nil || !kernel.Present {
+		return false
+	}
+	liveRemote := !e.Deleted && e.Version.Member != m.member
+	if !liveRemote || m.keys.prior(slot) == absence {
 		return false
 	}
 	packet := m.Values.latest(kernel.Value)
@@ -154,7 +170,11 @@ func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bo
 	cur, _ := m.Store.At(slot)
 	before := m.Values.fingerprint(contentOf(cur))
 	packet := m.Values.latest(kernel.Value)
-	if !m.Conns.Preexisting.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
+	if !m.Conns.Preexisting.startedWith(slot, cur) {
+		return false
+	}
+	noLaterPacket := packet != 0 && packet <= m.Values.latest(cur.Value)
+	if !noLaterPacket || !n.readsWithoutRow(kernel.Value, before) {
 		return false
 	}
 	m.Conns.Uses.reread(slot, contentOf(cur), kernel)
@@ -167,8 +187,9 @@ func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bo
 // a number in it has gained a table row (see republishWithRow).
 func (n *Numbers) isRepublished(cur, e crdt.Entry) bool {
 	m := n.m
-	return n.Names != nil && e.Version.Time == m.Conns.Preexisting.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
-		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
+	isNextVersion := n.Names != nil && e.Version.Time == m.Conns.Preexisting.next(cur.Version).Time
+	differs := isNextVersion && !m.Values.Same(contentOf(cur), contentOf(e))
+	return differs && n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
 // excuses reports whether the write error why is no fault of this host (excused). The entry must
@@ -181,7 +202,11 @@ func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 	}
 	v := n.m.Store.VersionAt(slot)
 	lacks, inUse, ignorable := n.Names.LacksRow(why, madeAt(v))
-	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), ignorable
+	if !lacks || !inUse {
+		return lacks, ignorable
+	}
+	hasOwnElement := v.Member == n.m.member && n.m.keys.prior(slot) != absence
+	return hasOwnElement, ignorable
 }
 
 // Excuse reports whether it is no fault of this host that an entry cannot be written for lack of a
@@ -201,7 +226,8 @@ func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
 // a missing table row that is no fault of this host.
 func (n *Numbers) MayAnnotate(slot crdt.Slot) bool {
 	m := n.m
-	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagExcused))
+	activeOwner := m.Store.VersionAt(slot).Member == m.member && !m.Standby.now
+	return activeOwner && (!m.keys.pending(slot) || m.keys.is(slot, flagExcused))
 }
 
 // Annotate replaces the value of an entry by one that leads to the same element in all kernel maps,
@@ -234,7 +260,8 @@ func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
 func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) {
 	m := n.m
 	// With several copies of a key, two reads can differ although no packet has used the element.
-	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted || m.options.Copies {
+	readsShowUse := m.options.Refresh != 0 && !m.options.Copies
+	if !readsShowUse || e.Version.Member != m.member || e.Deleted {
 		return
 	}
 	if is := m.Conns.Uses.shows(kernel); m.Conns.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {

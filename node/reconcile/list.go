@@ -37,7 +37,8 @@ type List struct {
 // restart without state. It is false where something else removes an element that has returned,
 // such as its owner's cleanup or an eviction.
 func (l *List) NeedsTombstones() bool {
-	return !l.options.owned() && l.options.Kept == 0 && !l.capacity.lru && !l.fixed
+	partOfConnection := l.options.owned() || l.options.Kept != 0
+	return !partOfConnection && !l.capacity.lru && !l.fixed
 }
 
 // ExpiresUnowned reports whether entries expire unless some host writes them again, in a map whose
@@ -54,7 +55,10 @@ func (l *List) HasPreexisting() bool { return l.conns.hasImported() }
 // it with the same value. The argument recorded says that hooks report the result of each update.
 // The result is false for values with a time field, because each renewal changes that field.
 func (l *List) MissesRenewals(recorded bool) bool {
-	if o := l.options; o.Expire == 0 || o.Updates != FateSpread || o.tracksUse() || l.values.steady != nil {
+	o := l.options
+	expiresWrites := o.Expire != 0 && o.Updates == FateSpread
+	hasTimeField := l.values.steady != nil
+	if !expiresWrites || o.tracksUse() || hasTimeField {
 		return false
 	}
 	return !recorded || l.values.normal != nil
@@ -89,7 +93,8 @@ func (l *List) countsDeleteAt(slot crdt.Slot) bool {
 // isRemote reports whether a slot has a live entry that only another host has written.
 func (l *List) isRemote(slot crdt.Slot) bool {
 	e, known := l.store.At(slot)
-	return known && !e.Deleted && e.Version.Member != l.member && !l.keys.alsoPreexisting(slot)
+	live := known && !e.Deleted
+	return live && e.Version.Member != l.member && !l.keys.alsoPreexisting(slot)
 }
 
 // TakePurge returns how many entries of other members the programs of this host have deleted, if a

@@ -60,7 +60,8 @@ func (l *LRU) pushedOut(slot crdt.Slot) bool { return l.Cache.pushedOut(slot) }
 // it. The write saves the element from eviction, see lru_rewrite.go.
 func (l *LRU) wantsRewrite(u *unsettledKey, owner string, kernel, entry Content) bool {
 	m := l.m
-	return u.rewrite && owner != m.member && !m.Standby.now && m.Values.holds(kernel, entry)
+	due := u.rewrite && owner != m.member && !m.Standby.now
+	return due && m.Values.holds(kernel, entry)
 }
 
 // skipsWrite reports whether the entry in a slot is a drop: a tombstone that only frees space in
@@ -164,7 +165,15 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 		return false
 	}
 	entries, _ := m.Store.Len()
-	return c.peers.Earlier || entries >= m.Capacity.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
+	if c.peers.Earlier {
+		return true
+	}
+	full := entries >= m.Capacity.limit
+	if !full || m.Standby.now {
+		return false
+	}
+	idle := t.Wall != 0 && !saysInUse(t)
+	return idle && !c.leftTo(e.Version.Member)
 }
 
 // readmit takes an entry that may have been dropped earlier back into the store. It marks the entry
@@ -191,7 +200,9 @@ func (l *LRU) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 // cur by sending an ordinary tombstone of the same version. This applies to a map of any type from
 // which a member has dropped entries.
 func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
-	return e.Deleted && !cur.Deleted && e.Version == cur.Version && l.Cache.peers.Earlier && l.Cache.Horizon() > 0 && l.m.options.Expire == 0
+	answersEntry := e.Deleted && !cur.Deleted && e.Version == cur.Version
+	mayBeDrop := answersEntry && l.Cache.peers.Earlier && l.Cache.Horizon() > 0
+	return mayBeDrop && l.m.options.Expire == 0
 }
 
 // reinsertCopy schedules another write of the entry in a slot, if the entry is another member's and
@@ -199,7 +210,12 @@ func (l *LRU) answersForDrop(cur, e crdt.Entry) bool {
 func (l *LRU) reinsertCopy(slot crdt.Slot, now int64) {
 	m := l.m
 	e, _ := m.Store.At(slot)
-	if !e.Deleted && e.Version.Member != m.member && !m.keys.is(slot, flagLapsed) && m.keys.unset(slot, flagEvicted) {
+	liveRemote := !e.Deleted && e.Version.Member != m.member
+	if !liveRemote || m.keys.is(slot, flagLapsed) {
+		return
+	}
+	wasEvicted := m.keys.unset(slot, flagEvicted)
+	if wasEvicted {
 		m.Unsettled.add(e.Key, now)
 		m.Backlog.postpone(slot)
 	}

@@ -331,7 +331,7 @@ func (c *Cache) lineAt(rank int) line {
 // passed reports whether e, the entry in a slot, is on the older side of the line l.
 func (c *Cache) passed(l line, slot crdt.Slot, e crdt.Entry) bool {
 	at := c.recency(slot, e)
-	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
+	return at < l.recency || (at == l.recency && crdt.BucketOf(e.Key) < l.buckets)
 }
 
 // rank estimates how many other entries are at least as new as an entry with the given recency.
@@ -409,7 +409,10 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 		return c.passed(c.lineAt(c.fallbackNeeds()), slot, e)
 	}
 	_, excess := c.Missing()
-	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
+	if c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) {
+		return true
+	}
+	return excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
 // MayEvict reports whether an eviction of e, the entry in a slot, is expected and would be no loss: the
@@ -418,7 +421,11 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 // Missing). Unlike IsOld, MayEvict does not require the element to be missing.
 func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
 	_, excess := c.Missing()
-	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements()) && !c.isRecent(c.recency(slot, e))
+	if c.options.Apart || excess != 0 {
+		return false
+	}
+	full := c.hasOverflowed() && !c.capacity.evictsNothing(c.capacity.mostElements())
+	return full && !c.isRecent(c.recency(slot, e))
 }
 
 // Due reports whether LRU.Maintain has work that cannot wait for the call that is made once a second.
@@ -447,8 +454,10 @@ func (l *LRU) Maintain(thorough bool, now int64) {
 	if !m.Capacity.evicts() || m.unbound || m.restored != nil {
 		return
 	}
-	changed := c.changes > int(m.Store.Slots())/slotsPerChange || c.changes > 0 && m.keys.missed > 0
-	if c.RankingDue() || thorough && changed && c.hasOverflowed() {
+	manyChanges := c.changes > int(m.Store.Slots())/slotsPerChange
+	missedMayHaveAged := c.changes > 0 && m.keys.missed > 0
+	worthRanking := thorough && (manyChanges || missedMayHaveAged)
+	if c.RankingDue() || (worthRanking && c.hasOverflowed()) {
 		l.rankAll(now)
 	}
 	for _, slot := range c.evictions {
@@ -480,7 +489,7 @@ func (l *LRU) rankAll(now int64) {
 		}
 		switch {
 		case !known:
-		case m.keys.is(slot, flagRetained) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:
+		case m.keys.is(slot, flagRetained) || l.isAging(slot, &e, renewFrom):
 			if c.uses(slot) && l.mayRenew(slot, e) {
 				used = append(used, slot)
 			}
@@ -498,13 +507,20 @@ func (l *LRU) rankAll(now int64) {
 	l.renewUsed(used, now)
 }
 
+// isAging reports whether the kernel map has the live entry e of a slot, and its recency is at most
+// renewFrom.
+func (l *LRU) isAging(slot crdt.Slot, e *crdt.Entry, renewFrom int64) bool {
+	return !e.Deleted && !l.m.keys.waits(slot) && l.Cache.recency(slot, *e) <= renewFrom
+}
+
 // reviewEvicted decides whether an evicted entry is written again, counts as missing, or is too old
 // to matter.
 func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
 	c := &l.Cache
 	p := m.keys.position(slot)
-	if p.state == staysOut && !m.keys.is(slot, flagMissed) || m.keys.is(slot, flagLapsed) {
+	leftOut := p.state == staysOut && !m.keys.is(slot, flagMissed)
+	if leftOut || m.keys.is(slot, flagLapsed) {
 		return // An entry that was left out does not become recent again when newer entries are deleted.
 	}
 	recency := c.recency(slot, e)
@@ -514,7 +530,9 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly {
 		rank := c.rank(recency)
 		limit := m.Capacity.limit
-		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
+		fits := rank < limit-limit/10
+		retriesRecent := recent && p.rewrites < recentRewrites
+		wanted := retriesRecent || (fits && p.rewrites < rewrites)
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)
@@ -537,7 +555,7 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 // last use. There, this member renews only its own entries that were dropped from the store.
 func (l *LRU) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
-	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
+	own := e.Version.Member == m.member || (e.Deleted && m.keys.position(slot).own)
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false

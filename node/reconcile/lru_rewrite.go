@@ -20,9 +20,13 @@ func (l *LRU) rewriteCopy(slot crdt.Slot, e crdt.Entry, by crdt.Version, now int
 	m := l.m
 	c := &l.Cache
 	o := &m.options
+	hasTimer := o.HasTimer || o.Timer > 0
+	severalValues := o.Copies || o.PerCPU
+	active := !m.Standby.now && m.restored == nil
 	switch {
-	case !c.capacity.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
-	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
+	case !c.capacity.evicts() || o.SendOnly || severalValues:
+	case hasTimer: // A write would cancel the timer.
+	case by.Member == m.member || by.Member != e.Version.Member || !active:
 	case c.keys.waits(slot):
 		l.reinsertCopy(slot, now)
 	// The copy is far from eviction, even if every unreplicated element of the map is newer than

@@ -61,7 +61,8 @@ func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes !
 // reflect the old options.
 func (m *Map) SetOptions(o Options) {
 	m.Conns.optionsChanging(&o)
-	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
+	m.options = m.Standby.adjust(o)
+	m.Values.refreshed = o.Refresh > 0
 	m.hadOptions = m.hadOptions || !m.options.isPlain()
 }
 

@@ -17,9 +17,15 @@ import (
 // option, its bytes need no translation, its first scan is over, and it is not on standby or being
 // taken over.
 func (m *Map) IsPlain() bool {
-	return !m.hadOptions && !m.array && !m.Capacity.lru && m.totals == nil &&
+	// Scans ask this for each key. With variables for the lines, the compiler would not inline it.
+	return !m.hadOptions &&
+		// It is a hash map.
+		!m.array && !m.Capacity.lru && m.totals == nil &&
+		// Its elements travel as they are.
 		m.Values.normal == nil && m.Numbers.Names == nil && m.Capacity.Private == nil &&
+		// It is in ordinary operation.
 		m.restored == nil && !m.unbound && !m.NoValues &&
+		// This host is active.
 		!m.Standby.now && len(m.Standby.changes) == 0 && m.Standby.TrustsRemovals()
 }
 
@@ -28,7 +34,10 @@ func (o Options) isPlain() bool { return o == Options{Static: o.Static} }
 
 // inDoubt reports whether a key waits for a lookup or for a write.
 func (m *Map) inDoubt(key []byte, at crdt.Spot) bool {
-	return m.Unsettled.find(key) != nil || at.Known && m.keys.waiting > 0 && m.keys.waits(at.Slot)
+	if m.Unsettled.find(key) != nil {
+		return true
+	}
+	return at.Known && m.keys.waiting > 0 && m.keys.waits(at.Slot)
 }
 
 // RecordPlain handles a prefix of changes as Record would, and returns its length. It stops at a
@@ -48,13 +57,16 @@ func (m *Map) RecordPlain(changes []mapwatch.Change, wall func(boot int64) int64
 // recordPlain is Record for a change that is later than all known events of its key. For any other
 // change, it does nothing and returns false.
 func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) bool {
-	if c.Kind != mapwatch.Updated && c.Kind != mapwatch.Deleted || m.inDoubt(c.Key, at) {
+	byProgram := c.Kind == mapwatch.Updated || c.Kind == mapwatch.Deleted
+	if !byProgram || m.inDoubt(c.Key, at) {
 		return false
 	}
 	var after crdt.Timestamp
 	if at.Known {
 		r := m.keys.recent(at.Slot)
-		if c.Captured < r.active() || r.applied != 0 && r.applyEnd >= min(c.Captured, m.Unsettled.watermark) || m.mayCross(&r, c) {
+		late := c.Captured < r.active()
+		crossesAgent := r.applied != 0 && r.applyEnd >= min(c.Captured, m.Unsettled.watermark)
+		if late || crossesAgent || m.mayCross(&r, c) {
 			return false
 		}
 		after = m.timeToExceed(at.Slot, r.since, c.Captured)
@@ -114,7 +126,11 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
 	// Receive must handle a pre-existing element that may conflict with the key's entry, and an
 	// entry that may have been deleted.
-	if at.Known && isPreexisting(e.Version) || m.Store.MayRefuse(e.Version) || joining && m.mayHaveMissedDelete(e, from) {
+	if at.Known && isPreexisting(e.Version) {
+		return false
+	}
+	mayBeDeleted := m.Store.MayRefuse(e.Version) || (joining && m.mayHaveMissedDelete(e, from))
+	if mayBeDeleted {
 		return false
 	}
 	if e.Version.Member == m.member || m.inDoubt(e.Key, at) || m.Stamps.clock.Observe(e.Version.Time, wall) != nil {
@@ -159,7 +175,8 @@ func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining boo
 // doubt otherwise. For any other write, it does nothing and returns false. The map must be plain.
 func (m *Map) writtenPlain(slot crdt.Slot, op *mapwatch.Op, start, end, wall int64) bool {
 	cell := m.keys.cell(slot)
-	if op.Err != nil || cell&allFlags != flagFresh || m.Unsettled.find(op.Key) != nil || m.keys.alsoPreexisting(slot) {
+	freshWrite := op.Err == nil && cell&allFlags == flagFresh
+	if !freshWrite || m.Unsettled.find(op.Key) != nil || m.keys.alsoPreexisting(slot) {
 		return false
 	}
 	m.Counters.Applied++

@@ -25,7 +25,8 @@ func (m *Map) confirmsAtOnce(key []byte, kernel Content, at int64, findings *Fin
 		return false
 	}
 	f := &m.found
-	f.keys, f.reads = append(f.keys, key...), append(f.reads, foundRead{scanRead{m.Values.fingerprint(kernel), at}, findings})
+	f.keys = append(f.keys, key...)
+	f.reads = append(f.reads, foundRead{scanRead{m.Values.fingerprint(kernel), at}, findings})
 	return true
 }
 

@@ -31,19 +31,26 @@ func (m *Map) Search(key []byte, now int64) {
 // its key, because the entry was refused or is held back. For an entry of the agent's earlier run,
 // the saved state shows only whether it was refused.
 func (m *Map) HasNoCopy(slot crdt.Slot) bool {
-	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
-	return unwritten && m.keys.prior(slot) == absence || m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting
+	unwritten := m.keys.is(slot, flagFailed) || (m.Backlog.HoldsBack(slot) && !m.restored.replaced())
+	if unwritten && m.keys.prior(slot) == absence {
+		return true
+	}
+	return m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting
 }
 
 // MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a
 // slot deletes or drops.
 func (m *Map) MayHaveCopy(slot crdt.Slot) bool {
-	return m.keys.pending(slot) && m.keys.prior(slot) != absence || m.keys.is(slot, flagRetained) || m.restored.mayBeUnwritten(slot)
+	awaitsDelete := m.keys.pending(slot) && m.keys.prior(slot) != absence
+	return awaitsDelete || m.keys.is(slot, flagRetained) || m.restored.mayBeUnwritten(slot)
 }
 
 // IsCopy reports whether value is the older element that the entry in a slot replaces. That element
 // may be known from this run of the agent or from the saved state.
 func (m *Map) IsCopy(slot crdt.Slot, value []byte) bool {
 	element := Content{true, value}
-	return m.keys.prior(slot) == m.Values.fingerprint(element) || m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting
+	if m.keys.prior(slot) == m.Values.fingerprint(element) {
+		return true
+	}
+	return m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting
 }

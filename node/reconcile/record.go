@@ -11,7 +11,8 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
 		m.Backlog.gainCapacity(1)
 	}
-	outlives := (c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted) && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
+	removal := c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted
+	outlives := removal && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
 	if !outlives && m.recordKey(&c, now) {
 		return 0, false
 	}
@@ -84,7 +85,10 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		return k, nil
 	}
 	r := m.keys.recent(slot)
-	if c.Context == mapwatch.ContextUnknown && r.applied != 0 && r.applyStart <= c.Captured && c.Captured <= r.applyEnd && m.Values.fingerprint(got) == r.applied {
+	// A record without a context may stem from the agent's own write.
+	duringAgentsWrite := r.applied != 0 && r.applyStart <= c.Captured && c.Captured <= r.applyEnd
+	isEcho := c.Context == mapwatch.ContextUnknown && duringAgentsWrite && m.Values.fingerprint(got) == r.applied
+	if isEcho {
 		m.Counters.Echoes++
 		return facts{holds: holdsUnknown}, nil
 	}
@@ -134,8 +138,11 @@ func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bo
 	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	crossed := m.mayCross(&r, c) || r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
-	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
+	crossesAgent := r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
+	late := c.Captured < r.since
+	orderUnknown := m.mayCross(&r, c) || crossesAgent || late
+	mayConcernOlder := e.Deleted || (m.keys.waits(slot) && !standby)
+	if mayConcernOlder || orderUnknown || m.options.Copies {
 		return holdsUnknown
 	}
 	return holdsChange
@@ -196,7 +203,8 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 // has a later timestamp. Any other write is concurrent and keeps its own time.
 func (m *Map) timeToExceed(slot crdt.Slot, since, captured int64) (after crdt.Timestamp) {
 	cur := m.Store.VersionAt(slot)
-	if (cur.Member == m.member || m.options.SendOnly || m.keys.hadEntry(slot)) && captured >= since {
+	kernelHadEntry := cur.Member == m.member || m.options.SendOnly || m.keys.hadEntry(slot)
+	if kernelHadEntry && captured >= since {
 		after = cur.Time
 	}
 	return after
@@ -232,8 +240,10 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		ours.applied = 0
 		m.keys.clearApplied(slot, now)
 	}
-	unsettled := !won || ours.applied != 0 || crossed != nil || m.options.PerCPU
-	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.watermark
+	concurrent := ours.applied != 0 || crossed != nil // The agent or another program has written the key, too.
+	unsettled := !won || concurrent || m.options.PerCPU
+	mayCrossDelete := r.deleted && r.captured >= m.Unsettled.watermark
+	deleted := !got.Present || mayCrossDelete
 	if won {
 		if same {
 			m.Counters.Refreshed++

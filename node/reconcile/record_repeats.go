@@ -16,7 +16,11 @@ const repeatWindow = 30 * time.Second
 // rewrites reports whether a program has written the value that the entry in slot has already, in
 // a map that ignores the repeats of such a write.
 func (m *Map) rewrites(slot crdt.Slot, got Content) bool {
-	if !got.Present || m.options.ages() || m.HasOwners() || m.Standby.now {
+	if !got.Present {
+		return false
+	}
+	eachWriteCounts := m.options.ages() || m.HasOwners() || m.Standby.now
+	if eachWriteCounts {
 		return false
 	}
 	e, _ := m.Store.At(slot)
@@ -26,5 +30,6 @@ func (m *Map) rewrites(slot crdt.Slot, got Content) bool {
 // repeats reports whether a program's write at the given wall time only repeats the rewrite that
 // made the entry in slot.
 func (m *Map) repeats(slot crdt.Slot, got Content, wall int64) bool {
-	return m.rewritten.has(slot) && !m.keys.waits(slot) && m.rewrites(slot, got) && ageOf(m.Store.VersionAt(slot), wall).Abs() < repeatWindow
+	rewritesAgain := m.rewritten.has(slot) && !m.keys.waits(slot) && m.rewrites(slot, got)
+	return rewritesAgain && ageOf(m.Store.VersionAt(slot), wall).Abs() < repeatWindow
 }

@@ -89,7 +89,9 @@ func (m *Map) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version
 	// Call noteUndated here, too: a record from before this run can cause a lookup before the first
 	// scan has read the key.
 	m.noteUndated(key, u, *u.lookup)
-	if d := u.undated; d != nil && u.touched == 0 && d.content == m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
+	d := u.undated
+	stillUndated := d != nil && u.touched == 0 && d.content == m.Values.fingerprint(*u.lookup)
+	if stillUndated && d.version.Compare(v) < 0 {
 		return d.version
 	}
 	return v

@@ -15,8 +15,10 @@ func (m *Map) Reconfigured(was Options, imported bool, now int64) {
 		m.BeginRestore(true, m.Store.Progress().Floor())
 	}
 	if r := m.restored; r.stayed() {
-		r.staleValues = r.staleValues || was.Updates.isLocal() && was.Updates != m.options.Updates
-		r.staleDeletes = r.staleDeletes || was.Deletes.isLocal() && was.Deletes != m.options.Deletes
+		updatesWereLocal := was.Updates.isLocal() && was.Updates != m.options.Updates
+		deletesWereLocal := was.Deletes.isLocal() && was.Deletes != m.options.Deletes
+		r.staleValues = r.staleValues || updatesWereLocal
+		r.staleDeletes = r.staleDeletes || deletesWereLocal
 		// Cancel the pending lookups: under the new options, they would replicate old differences
 		// as new changes.
 		if r.staleValues || r.staleDeletes {

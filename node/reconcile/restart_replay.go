@@ -32,7 +32,15 @@ func (m *Map) ExpectReplay(now int64) bool {
 // that, but the Standing that was saved with the entry does.
 func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
 	r := m.restored
-	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.mayBeUnwritten(slot) && !m.options.SendOnly)
+	replaying := r != nil && r.written != nil
+	if !replaying {
+		return false
+	}
+	if c.Inherited {
+		return true
+	}
+	beforeThisRun := c.Captured <= r.began
+	return beforeThisRun && r.mayBeUnwritten(slot) && !m.options.SendOnly
 }
 
 // replay handles a record that the earlier run may have handled already: it merges the change if it is
@@ -49,7 +57,8 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 		}
 	}
 	since := m.keys.recent(slot).since // since is nonzero if the entry stems from an earlier replayed record.
-	later := wall > cur.Version.Time.Wall || since != 0 && c.Captured >= since
+	followsReplayed := since != 0 && c.Captured >= since
+	later := wall > cur.Version.Time.Wall || followsReplayed
 	if later {
 		_, won = m.mergeRecord(c, m.Stamps.ofReplay(got, wall, cur.Version.Time), same, m.before(slot), crossed, now)
 	}
@@ -77,7 +86,11 @@ func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	if t.Compare(after) <= 0 {
 		t = after.Next()
 	}
-	if t.Compare(s.watermark) <= 0 || !c.Present && (s.options.connects() || isPreexisting(crdt.Version{Time: after})) {
+	if t.Compare(s.watermark) <= 0 {
+		return s.ofChange(c, wall, after)
+	}
+	backdatedDelete := !c.Present && (s.options.connects() || isPreexisting(crdt.Version{Time: after}))
+	if backdatedDelete {
 		return s.ofChange(c, wall, after)
 	}
 	return crdt.Version{Time: t, Member: s.member}

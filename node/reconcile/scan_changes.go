@@ -78,8 +78,13 @@ type partial struct {
 // where only a count of all elements tells a delete from an eviction, or shows that a full map has
 // capacity again. It also does where a key can have several copies, and on standby.
 func (m *Map) ChangeScansFindDeletes() bool {
-	uncounted := m.Capacity.Private != nil || m.Capacity.lru && (m.options.Updates != FateSpread || m.options.SendOnly)
-	return m.Rechecks.blindAt == 0 && !uncounted && m.Backlog.Refused() == 0 && !m.options.Copies && m.Standby.TrustsRemovals()
+	oneDirection := m.options.Updates != FateSpread || m.options.SendOnly
+	uncounted := m.Capacity.Private != nil || (m.Capacity.lru && oneDirection)
+	if m.Rechecks.blindAt != 0 || uncounted {
+		return false
+	}
+	full := m.Backlog.Refused() != 0
+	return !full && !m.options.Copies && m.Standby.TrustsRemovals()
 }
 
 // BeginChangeScan is BeginScan for a change scan, of which only one may run at a time. The caller

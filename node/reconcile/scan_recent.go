@@ -26,7 +26,8 @@ type RecentKey struct {
 
 // noteRecent adds a key to Ready.Recent, if a change of its element would be replicated.
 func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
-	if m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
+	heldBack := how == Received && m.Standby.now
+	if m.options.Updates == FateSpread && m.restored == nil && !heldBack {
 		m.out.Recent = append(m.out.Recent, RecentKey{slot, how})
 	}
 }
@@ -44,7 +45,9 @@ func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 // RecentKey returns the key in a slot of Ready.Recent, or nil if its entry is deleted or has not
 // been written to the kernel map.
 func (m *Map) RecentKey(slot crdt.Slot) []byte {
-	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
+	e, known := m.Store.At(slot)
+	live := known && !e.Deleted
+	if live && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
 		return e.Key
 	}
 	return nil
@@ -86,7 +89,9 @@ func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all boo
 		if m.Unsettled.find(key) != nil || decide(m.scanFacts(kernel, slot, known, false)) != verdictLookup {
 			continue
 		}
-		if m.differing() >= scanAhead || !m.Capacity.lru && entries+m.differing() >= m.Capacity.limit {
+		pending := m.differing()
+		full := !m.Capacity.lru && entries+pending >= m.Capacity.limit
+		if pending >= scanAhead || full {
 			return false
 		}
 		if !m.confirmsAtOnce(key, kernel, at, nil) {

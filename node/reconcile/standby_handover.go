@@ -85,7 +85,9 @@ func (s *Standby) hasReleased(e crdt.Entry) bool {
 // owner, and not from a program. It is false in a map of dependents, where the use of a parent
 // makes versions that look the same.
 func (m *Map) isTransferred(v crdt.Version) bool {
-	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isPreexisting(v) && !isRecalled(v)
+	parentsOfPair := m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0
+	madeByAgent := parentsOfPair && v.Time.Logical > 1
+	return madeByAgent && !isPreexisting(v) && !isRecalled(v)
 }
 
 // Transfer is a walk over all entries of a map that gives them another owner, or deletes them. The
@@ -157,7 +159,8 @@ func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version
 // present as boot time and as wall time.
 func (t *Transfer) Step(now, wall int64) (done bool) {
 	m := t.m
-	if len(t.passes) == 0 || m.options.Updates != FateSpread || m.unbound || m.restored != nil {
+	mayPublish := m.options.Updates == FateSpread && !m.unbound && m.restored == nil
+	if len(t.passes) == 0 || !mayPublish {
 		return true
 	}
 	for end := min(t.next+transferSlots, m.Store.Slots()); t.next < end; t.next++ {

@@ -53,7 +53,7 @@ type linkCount struct {
 // which no program has written the map, because the timers empty such a map gradually once the
 // traffic has moved away.
 func (c *linkCount) showsFlush() bool {
-	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
+	return c.flushed || (c.heldBefore != nil && *c.held*2 < *c.heldBefore)
 }
 
 // If more than one in rareSharing dependents of a map have several parents, no dependent of that
@@ -111,7 +111,9 @@ func (c *linkCount) addParent(m *Map) *dependentMap {
 // isExclusive reports whether the given round of counting, or a later one, has found a parent of
 // the dependent in a slot, and nothing suggests that connections share the dependent. k may be nil.
 func (k *dependentMap) isExclusive(slot crdt.Slot, round uint32) bool {
-	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
+	sharingIsRare := k != nil && k.shared*rareSharing <= k.counted
+	hasParent := sharingIsRare && int(slot) < len(k.elements) && k.elements[slot].round >= round
+	return hasParent && !k.elements[slot].shared
 }
 
 // begin starts the next round of counting the parents of m's dependents. It returns the function to

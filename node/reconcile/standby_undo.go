@@ -43,11 +43,16 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}
-	u.used = u.used || m.Conns.Uses.Latest() > s.outgoingFrom
-	u.steady, u.absent = u.steady || s.steady && m.Conns.Uses.Latest() > s.outgoingFrom, u.absent || m.Conns.Owners.Presence(s.successor) != Presence{}
+	usedSinceHandover := m.Conns.Uses.Latest() > s.outgoingFrom
+	u.used = u.used || usedSinceHandover
+	u.steady = u.steady || (s.steady && usedSinceHandover)
+	u.absent = u.absent || m.Conns.Owners.Presence(s.successor) != Presence{}
 	u.inconclusive = u.inconclusive || s.linkCount.showsFlush()
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
-		u.inconclusive = u.inconclusive || e.Version.Member == s.successor && !s.hasReleased(e) && !isPreexisting(e.Version)
+		if !u.inconclusive && e.Version.Member == s.successor {
+			usedBySuccessor := !s.hasReleased(e) && !isPreexisting(e.Version)
+			u.inconclusive = usedBySuccessor
+		}
 	}}
 	return t
 }
@@ -58,7 +63,9 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 // again: the other host's cleanup must not delete what packets may use here.
 func (u *Undo) Delete(m *Map, _ Links) *Transfer {
 	t := &Transfer{m: m}
-	counts := (u.used || m.Conns.Uses.hidesUse()) && (u.steady || !u.absent) && !u.inconclusive && m.options.IdleTimeout > 0
+	mayHaveTraffic := u.used || m.Conns.Uses.hidesUse()
+	stayedHere := (u.steady || !u.absent) && !u.inconclusive
+	counts := mayHaveTraffic && stayedHere && m.options.IdleTimeout > 0
 	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		switch {
 		case !t.wasOwn(slot, e):

@@ -2,25 +2,26 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Standing is saved with an entry, and tells the agent's next run what the kernel holds in its place. The zero value means that
-// the kernel has the entry, or is about to get it.
+// Standing is saved with an entry, and tells the agent's next run what the kernel holds in its
+// place. The zero value means that the kernel has the entry, or is about to get it.
 type Standing struct {
 	Waiting bool // the kernel refused the entry, or the agent is configured never to write to the kernel map
-	// Outlived has one of three meanings. With Older, the kernel holds older content after concurrent writes. For an entry that
-	// was removed from the store only to save memory (see Dropped), the kernel still has the element. Otherwise, the entry is
-	// another host's pre-existing element, and the key pre-existed on this host, too.
+	// Outlived has one of three meanings. With Older, the kernel holds older content after
+	// concurrent writes. For an entry that was removed from the store only to save memory (see
+	// Dropped), the kernel still has the element. Otherwise, the entry is another host's
+	// pre-existing element, and the key pre-existed on this host, too.
 	Outlived bool
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
 // Standing returns the Standing of e, the entry in slot.
 func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
-	if b.keys.is(slot, flagFailed) || b.options.SendOnly && b.keys.waits(slot) {
+	if b.keys.is(slot, flagFailed) || (b.options.SendOnly && b.keys.waits(slot)) {
 		return Standing{Waiting: true}
 	}
 	if b.keys.is(slot, flagRetained) {
-		// The entry was dropped from the store to save memory, and its element must stay in the kernel map. With Waiting or Older
-		// set, an earlier release would delete the element.
+		// The entry was dropped from the store to save memory, and its element must stay in the
+		// kernel map. With Waiting or Older set, an earlier release would delete the element.
 		return Standing{Outlived: true}
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {

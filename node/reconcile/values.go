@@ -115,7 +115,10 @@ func (v *Values) holds(a, b Content) bool {
 // equalBy reports whether two contents are equal in the bytes that the given function selects.
 // Scans mostly compare identical values, for which the function is not called.
 func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
-	return a.Equal(b) || to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
+	if a.Equal(b) {
+		return true
+	}
+	return to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
 }
 
 // heldFingerprint returns a fingerprint that is equal for two contents if the kernel map needs no
@@ -176,7 +179,8 @@ func (v *Values) lead(a, b []byte) time.Duration {
 // differsOnlyInTimes reports whether two values are equal apart from their time fields, and neither
 // is all zeros.
 func (v *Values) differsOnlyInTimes(a, b Content) bool {
-	return v.steady != nil && !v.isZero(a) && !v.isZero(b) && v.equalBy(v.steady, a, b)
+	haveTimes := v.steady != nil && !v.isZero(a) && !v.isZero(b)
+	return haveTimes && v.equalBy(v.steady, a, b)
 }
 
 // isZero reports whether a content is absent, or all its relevant bytes are zero.
