@@ -71,7 +71,7 @@ var bans = []struct {
 	{"internal/survey", module, []string{module + "/gossip/wire"}, "survey polls the member that it is given, and reads no map itself"},
 	{"internal/netif", module, nil, "netif lists network interfaces, for the transport and for the facts of the host"},
 	{"internal/host/.", module, []string{module + "/internal/netif", module + "/internal/schema", module + "/mapwatch"}, "host measures this machine, and knows neither entries nor members"},
-	{"internal/ports", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/option", module + "/internal/scan", module + "/internal/schema", module + "/internal/throttle"}, "ports knows kernel maps and entries, and sees the Node only as a Replica"},
+	{"internal/ports", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/cputime", module + "/internal/option", module + "/internal/scan", module + "/internal/schema", module + "/internal/throttle"}, "ports knows kernel maps and entries, and sees the Node only as a Replica"},
 	{"internal/access", module, nil, "access decides about the caller that it is given"},
 	{"internal/sockowner", module, nil, "sockowner knows only the kernel's sockets"},
 	{"internal/clock", module, nil, "clock compares the readings that it is given"},

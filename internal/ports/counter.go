@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/cputime"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -298,10 +299,10 @@ func (c *counterMap) maintain(v view) {
 			c.due[c.onlyKey()] = true
 		}
 	}
-	began := c.kernel.Now()
-	if began < c.notBefore {
+	if c.kernel.Now() < c.notBefore {
 		return
 	}
+	stop := cputime.For(c.kernel)()
 	present := make(map[string]freeRun, len(c.runs))
 	c.err = c.eachElement(func(key string, element []byte) {
 		if r, known := c.runs[key]; known {
@@ -315,14 +316,14 @@ func (c *counterMap) maintain(v view) {
 	if c.validate(v); !c.validation.failed {
 		c.moveDue(v)
 	}
-	c.throttle(began)
+	c.throttle(stop())
 }
 
-// throttle delays the next pass over the entries or counters in proportion to the duration of the
-// current pass. began is the start of that pass on the boot clock.
-func (c *counterMap) throttle(began int64) {
-	end, t := c.kernel.Now(), throttle.Throttle{Factor: cpuShare, MaxWork: tick}
-	c.notBefore = end + int64(t.Cost(time.Duration(end-began)))
+// throttle delays the next pass over the entries or counters in proportion to the work of the pass
+// that has just ended.
+func (c *counterMap) throttle(work time.Duration) {
+	t := throttle.Throttle{Factor: cpuShare, MaxWork: tick}
+	c.notBefore = c.kernel.Now() + int64(t.Cost(work))
 }
 
 // advance records how far the program has counted, and marks the counter as due to move if it is
@@ -339,10 +340,10 @@ func (c *counterMap) advance(key string, r freeRun, element []byte) {
 // moveDue moves the counters that may be near a port in use. That reads all entries, so it does
 // nothing if the previous pass was too recent for the CPU budget.
 func (c *counterMap) moveDue(v view) {
-	began := c.kernel.Now()
-	if len(c.due) == 0 || began < c.notBefore {
+	if len(c.due) == 0 || c.kernel.Now() < c.notBefore {
 		return
 	}
+	stop := cputime.For(c.kernel)()
 	due, used := c.due, make(map[string][]uint64, len(c.due))
 	if c.adopted {
 		c.eachPort(v, func(counter string, port uint64) {
@@ -353,7 +354,7 @@ func (c *counterMap) moveDue(v view) {
 	}
 	c.due = make(map[string]bool)
 	c.move(due, used, v.Watermark())
-	c.throttle(began)
+	c.throttle(stop())
 }
 
 // move moves the counters whose keys are in due away from ports in use. A moved counter is checked
