@@ -19,7 +19,7 @@ type batches struct {
 	head, len int
 }
 
-func (b *batches) forget(f filter) { f.clearMarks(b.marks) }
+func (b *batches) update(f filter, apply func(*mark)) { f.update(b.marks, apply) }
 
 func (b *batches) read(ctx context.Context, p *pass) error {
 	left, valueBytes := b.len, p.shape.ElementBytes() // left counts the previous read's marks.
@@ -31,11 +31,10 @@ func (b *batches) read(ctx context.Context, p *pass) error {
 				b.drop(p, skipped)
 				m, left = b.pop(), left-skipped-1
 			}
-			if m.value != p.hash(value) {
-				if p.changed++; !p.hides(m, value, 0) {
-					m = p.markOf(key, value, 0)
-					p.add(key, value)
-				}
+			if compared := p.blanked(value); p.mustPass(&m, key, compared, 0) {
+				p.changed++
+				m = p.markOf(key, compared, 0)
+				p.add(key, value)
 			}
 			b.push(key, m)
 		}

@@ -8,10 +8,13 @@
 //	batches.go  by the kernel's batch reads, which work for every map
 //	pages.go    from the memory of a preallocated hash map, with a lookup for each change
 //
+// Parts names the bits of a value whose changes never matter, and those whose changes a read may
+// hide. Neither kind of change costs a lookup.
+//
 // The package knows nothing of the store. A value that changes and returns between two reads looks
 // unchanged, so a caller that has learned of the first change in another way calls Reader.Forget.
 //
-// HAZARD: a change keeps the hash of 32 bits, or a key is written during a read of the memory and
+// HAZARD: a change keeps a hash of about 32 bits, or a key is written during a read of the memory and
 // deleted or inserted again right after that, in a way that leaves its marked element as it was. The
 // change is then missed, so the caller must compare the whole map now and then.
 //

@@ -37,9 +37,9 @@ type page struct {
 	keys  []byte
 }
 
-func (s *pages) forget(f filter) {
+func (s *pages) update(f filter, apply func(*mark)) {
 	for i := range s.all {
-		if f.clearMarks(s.all[i].marks) {
+		if f.update(s.all[i].marks, apply) {
 			s.all[i].sum = 0
 		}
 	}
@@ -54,11 +54,16 @@ func (s *pages) read(ctx context.Context, p *pass) error {
 		if next == len(s.all) {
 			s.all = append(s.all, page{})
 		}
-		err := s.compare(p, &s.all[next], &memory)
-		if next++; err == nil && (next%piecePages == 0 || p.changed >= flushedAt+pieceChanges) {
-			flushedAt, err = p.changed, p.flush()
+		if err := s.compare(p, &s.all[next], &memory); err != nil {
+			return err
 		}
-		return err
+		next++
+		changes := p.changed + p.hidden
+		if next%piecePages != 0 && changes < flushedAt+pieceChanges {
+			return nil
+		}
+		flushedAt = changes
+		return p.flush()
 	}); err != nil {
 		return err
 	}
@@ -88,6 +93,11 @@ func (s *pages) lookUpDisplaced(p *pass) error {
 
 // compare passes the changed elements of one page, and updates its marks.
 func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
+	if p.parts.Blank != nil {
+		for i := range memory.Len() {
+			p.parts.Blank(memory.Element(i)[memory.ValueAt:][:p.shape.ValueBytes])
+		}
+	}
 	sum := maphash.Bytes(p.seed, memory.Bytes)
 	if sum == was.sum {
 		return nil
@@ -106,10 +116,10 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		case !known:
 		case !bytes.Equal(key, oldKey):
 			s.displaced[string(oldKey)] = struct{}{}
-		case m.value == p.hash(value)+link:
-			continue
-		case p.hides(*m, value, link):
-			p.changed, was.sum = p.changed+1, 0
+		case !p.mustPass(m, key, value, link):
+			if m.state&markHidden != 0 {
+				was.sum = 0
+			}
 			continue
 		}
 		found, err := s.lookUp(p, key)
@@ -117,6 +127,9 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 			return err
 		}
 		delete(s.displaced, string(key))
+		if found != nil {
+			found = p.blanked(found)
+		}
 		if found != nil && !bytes.Equal(found, value) && !(isZero(key) && isZero(value)) {
 			// Either the element is free and has an earlier value of its key, or it has just changed.
 			// It may then return to the bytes in the copy, so its mark must be of what was passed.

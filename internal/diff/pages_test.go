@@ -105,7 +105,7 @@ func BenchmarkRead(b *testing.B) {
 	for name, spec := range kernelMaps {
 		b.Run(name, func(b *testing.B) {
 			written, m := openFull(b, spec, 200_000)
-			r := NewReader(m, nil)
+			r := NewReader(m, Parts{})
 			_, err := r.Read(b.Context(), false, discard)
 			must(b, err)
 			var bare, changes time.Duration

@@ -19,7 +19,7 @@ const busyShare, quietShare = 4, 16
 type Reader struct {
 	kernel mapwatch.Scanner
 	shape  mapwatch.Shape
-	state  func(value []byte) []byte
+	parts  Parts
 	seed   maphash.Seed
 
 	memory   memoryMap // memory is nil if the map's memory cannot serve.
@@ -28,20 +28,35 @@ type Reader struct {
 	busy     bool
 
 	forgotten []uint32 // forgotten has the hashes of the keys that Forget got since the last read.
-	filter    filter   // filter is memory for applyForgotten.
+	doubted   []uint32 // doubted has those of the keys that Doubt got.
+	filter    filter   // filter is memory for updateMarks.
 }
 
 // A source is one way to get the elements, together with their marks.
 type source interface {
 	read(context.Context, *pass) error
-	// forget clears each mark whose hash of the key the filter has.
-	forget(filter)
+	// update applies a function to each mark whose hash of the key the filter has.
+	update(filter, func(*mark))
 }
 
-// NewReader returns a Reader whose first read passes all elements. The function state selects the
-// bytes of a value that a read with stateOnly compares. It may be nil if those are all bytes.
-func NewReader(kernel mapwatch.Scanner, state func(value []byte) []byte) *Reader {
-	r := &Reader{kernel: kernel, shape: kernel.Shape(), state: state, seed: maphash.MakeSeed()}
+// Parts says which changes of a value matter. With the zero Parts, all do.
+type Parts struct {
+	// Blank clears the bits of a value whose changes never matter. It may be nil.
+	Blank func(value []byte)
+	// State selects the bytes of a value that a read with stateOnly compares. Such a read hides all
+	// other changes. State may be nil if no change is ever hidden.
+	State func(value []byte) []byte
+	// StateOnly makes each read one with stateOnly.
+	StateOnly bool
+	// Hidden gets each element in which a read hides a new change, before the read ends that piece
+	// of work. The value is blanked, may be half written, and is valid during the call. Hidden may
+	// be nil.
+	Hidden func(key, value []byte)
+}
+
+// NewReader returns a Reader whose first read passes all elements.
+func NewReader(kernel mapwatch.Scanner, parts Parts) *Reader {
+	r := &Reader{kernel: kernel, shape: kernel.Shape(), parts: parts, seed: maphash.MakeSeed()}
 	r.memory, _ = kernel.(memoryMap)
 	return r
 }
@@ -50,6 +65,14 @@ func NewReader(kernel mapwatch.Scanner, state func(value []byte) []byte) *Reader
 func (r *Reader) Forget(key []byte) {
 	if r.previous != nil {
 		r.forgotten = append(r.forgotten, r.hash(key))
+	}
+}
+
+// Doubt is like Forget, but lets the next read pass the element to Parts.Hidden instead, which
+// needs no lookup.
+func (r *Reader) Doubt(key []byte) {
+	if r.previous != nil {
+		r.doubted = append(r.doubted, r.hash(key))
 	}
 }
 
@@ -66,9 +89,11 @@ type Result struct {
 // few others. It calls fn after each piece of work, so n may be 0. A change that stateOnly hides is
 // passed by the next read without stateOnly.
 func (r *Reader) Read(ctx context.Context, stateOnly bool, fn func(keys, values []byte, n int) error) (Result, error) {
-	p := &pass{Reader: r, stateOnly: stateOnly, fn: fn}
+	p := &pass{Reader: r, stateOnly: stateOnly || r.parts.StateOnly, fn: fn}
 	p.All = r.selectSource()
-	r.applyForgotten()
+	r.updateMarks(r.doubted, (*mark).doubt)
+	r.updateMarks(r.forgotten, (*mark).forget)
+	r.doubted, r.forgotten = nil, nil
 	err := r.previous.read(ctx, p)
 	if r.memory != nil && errors.Is(err, mapwatch.ErrUnsupported) {
 		r.memory = nil
@@ -98,42 +123,23 @@ func (r *Reader) selectSource() bool {
 	return true
 }
 
-// applyForgotten clears the marks of the forgotten keys, and of one other key for every 16 of them.
-func (r *Reader) applyForgotten() {
-	if len(r.forgotten) == 0 {
+// updateMarks applies f to the marks of the keys with the given hashes, and to one other mark for
+// every 16 of them.
+func (r *Reader) updateMarks(hashes []uint32, f func(*mark)) {
+	if len(hashes) == 0 {
 		return
 	}
 	if words := 1 << bits.Len(uint(r.elements/4)); words != len(r.filter) {
 		r.filter = make(filter, words)
 	}
 	clear(r.filter)
-	for _, hash := range r.forgotten {
+	for _, hash := range hashes {
 		r.filter.add(hash)
 	}
-	r.previous.forget(r.filter)
-	r.forgotten = nil
+	r.previous.update(r.filter, f)
 }
 
 func (r *Reader) hash(b []byte) uint32 { return uint32(maphash.Bytes(r.seed, b)) }
-
-// filter is a Bloom filter with one bit for each hash. Its length is a power of two.
-type filter []uint64
-
-func (f filter) add(hash uint32)      { f[int(hash/64)&(len(f)-1)] |= 1 << (hash % 64) }
-func (f filter) has(hash uint32) bool { return f[int(hash/64)&(len(f)-1)]&(1<<(hash%64)) != 0 }
-
-// clearMarks makes the marks of the filter's keys match no value, and reports whether there were any.
-func (f filter) clearMarks(marks []mark) (some bool) {
-	for i := range marks {
-		if f.has(marks[i].key) {
-			marks[i].value, marks[i].state, some = 0, 0, true
-		}
-	}
-	return some
-}
-
-// mark has the hashes of an element's key, of its value, and of the state in that value.
-type mark struct{ key, value, state uint32 }
 
 // pass is the state of one read.
 type pass struct {
@@ -143,22 +149,71 @@ type pass struct {
 	fn        func(keys, values []byte, n int) error
 
 	keys, values []byte // These elements wait for flush.
-	changed      int    // This many elements did not match their marks.
+	copied       []byte // copied is memory for blanked.
+	changed      int    // This many elements need a lookup, in this read or in a later one.
+	hidden       int    // Parts.Hidden has got this many.
 	unconfirmed  int    // For this many, a lookup has returned another value than the memory had.
 }
 
-// markOf returns the mark of an element. A change of salt counts as a change of the state.
-func (p *pass) markOf(key, value []byte, salt uint32) mark {
-	m := mark{key: p.hash(key), value: p.hash(value) + salt}
-	if p.state != nil {
-		m.state = p.hash(p.state(value)) + salt
+// blanked returns a value without the bits that never matter. The result is valid until the next call.
+func (p *pass) blanked(value []byte) []byte {
+	if p.parts.Blank == nil {
+		return value
 	}
-	return m
+	p.copied = append(p.copied[:0], value...)
+	p.parts.Blank(p.copied)
+	return p.copied
 }
 
-// hides reports whether this read ignores the difference between a value and its mark.
-func (p *pass) hides(was mark, value []byte, salt uint32) bool {
-	return p.stateOnly && p.state != nil && was.state != 0 && was.state == p.hash(p.state(value))+salt
+// markOf returns the mark of an element with a blanked value. A change of salt counts as a change of
+// the state.
+func (p *pass) markOf(key, value []byte, salt uint32) mark {
+	return mark{key: p.hash(key), value: p.hash(value) + salt, state: p.stateHash(value, salt)}
+}
+
+func (p *pass) stateHash(value []byte, salt uint32) uint32 {
+	if p.parts.State == nil {
+		return 0
+	}
+	return (p.hash(p.parts.State(value))+salt)&^markFlags | markKnown
+}
+
+// mustPass reports whether the read must pass an element with a blanked value. If the read hides a
+// change instead, mustPass notes that in the element's mark.
+func (p *pass) mustPass(m *mark, key, value []byte, salt uint32) bool {
+	hash := p.hash(value) + salt
+	changed := hash != m.value
+	if !changed && m.state&(markHidden|markDoubted) == 0 {
+		return false
+	}
+	mayHide := p.stateOnly && m.state&markKnown != 0
+	if !mayHide {
+		return true
+	}
+	if changed {
+		if m.state&^(markHidden|markDoubted) != p.stateHash(value, salt) {
+			return true
+		}
+		m.value = hash
+		m.state &^= markDoubted
+		p.hide(key, value)
+	}
+	// Only a change proves that an element is in use. A free one has an earlier value of its key.
+	if m.state&markDoubted != 0 {
+		return true
+	}
+	if !p.parts.StateOnly { // A later read passes the element.
+		m.state |= markHidden
+		p.changed++
+	}
+	return false
+}
+
+func (p *pass) hide(key, value []byte) {
+	if p.parts.Hidden != nil {
+		p.parts.Hidden(key, value)
+		p.hidden++
+	}
 }
 
 func (p *pass) add(key, value []byte) {

@@ -115,7 +115,7 @@ type mirror struct {
 }
 
 func newMirror(t *testing.T, m mapwatch.Scanner) *mirror {
-	return &mirror{NewReader(m, lowHalf), t, contents{}}
+	return &mirror{NewReader(m, Parts{State: lowHalf}), t, contents{}}
 }
 
 // follow applies one read, and returns how many elements it has passed.
@@ -253,5 +253,86 @@ func TestUnreadableMemory(t *testing.T) {
 		m.memoryErr = mapwatch.ErrUnsupported
 		m.delete(7)
 		r.check(false)
+	})
+}
+
+// withParts replaces the mirror's Reader, and brings the new one up to date.
+func (m *mirror) withParts(parts Parts) {
+	m.Reader = NewReader(m.kernel, parts)
+	m.follow(false)
+}
+
+func TestBlankedBitsCostNothing(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		r.withParts(Parts{Blank: func(value []byte) { clear(value[4:]) }})
+		for round := range uint64(5) {
+			for key := range m.at {
+				m.poke(key, round<<32+1)
+			}
+			m.poke(round, 7<<32+2)
+			m.lookups = 0
+			// The element that the previous round has changed returns to its former state.
+			if passed, want := r.follow(false), min(int(round)+1, 2); passed != want || m.lookups > want {
+				t.Errorf("read %d has passed %d elements after %d lookups, want %d", round, passed, m.lookups, want)
+			}
+			if got := r.known[string(word(round))]; !bytes.Equal(got, word(7<<32+2)) {
+				t.Errorf("the read has passed the value %x, without its blanked bits", got)
+			}
+		}
+		if _, hasPages := r.previous.(*pages); hasPages != m.hasMemory {
+			t.Errorf("the map is read by %T", r.previous)
+		}
+	})
+}
+
+// TestHiddenChangesFollowTheMap checks that the passed and the hidden elements together show each
+// change, and each doubted element, in the first read after it.
+func TestHiddenChangesFollowTheMap(t *testing.T) {
+	for _, always := range []bool{false, true} {
+		bothSources(t, func(t *testing.T, m *table, r *mirror) {
+			random := rand.New(rand.NewPCG(seed.Base(), 0))
+			hidden := contents{}
+			r.withParts(Parts{State: lowHalf, StateOnly: always, Hidden: func(key, value []byte) { _ = hidden.add(key, value, 1) }})
+			for range 200 {
+				for range 1 << random.IntN(7) {
+					key := random.Uint64N(600)
+					value := random.Uint64N(3)<<32 + random.Uint64N(2)
+					switch kind := random.IntN(10); {
+					case kind == 0:
+						m.delete(key)
+					case kind == 1:
+						m.update(key, value)
+					case kind < 4:
+						delete(r.known, string(word(key)))
+						r.Doubt(word(key))
+					default:
+						m.poke(key, value)
+					}
+				}
+				clear(hidden)
+				r.follow(random.IntN(4) > 0)
+				maps.Copy(r.known, hidden)
+				for key, i := range m.at {
+					if got := r.known[string(word(key))]; !bytes.Equal(got, word(m.elements[i].Value)) {
+						t.Fatalf("seed %d: key %d has the value %x, but the reads show %x", seed.Base(), key, m.elements[i].Value, got)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestHiddenChangesNeedNoLookups(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		hidden := 0
+		r.withParts(Parts{State: lowHalf, StateOnly: true, Hidden: func(_, _ []byte) { hidden++ }})
+		m.lookups = 0
+		for key := range m.at {
+			m.poke(key, 1<<32+1)
+		}
+		passed := r.follow(false) + r.follow(false)
+		if passed > 0 || m.lookups > 0 || hidden != len(m.at) {
+			t.Errorf("%d changes: %d passed, %d hidden, %d lookups", len(m.at), passed, hidden, m.lookups)
+		}
 	})
 }

@@ -6,43 +6,94 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/diff"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Changes reads the elements of a Map that have changed since its previous read, in shared form. It
 // is not safe for concurrent use, and is useless after an error.
 type Changes struct {
-	// StateOnly makes Scan ignore changes of time and local fields, which can come with every packet.
+	// StateOnly makes Scan ignore changes of time, local and count fields, which can come with every
+	// packet. Without it, Scan ignores those changes that are neither replicated nor show a use.
 	StateOnly bool
 	// Result belongs to the latest Scan. Its keys are in shared form.
 	diff.Result
 
+	// Counted has, in host form, the elements of the present chunk whose counters may have changed.
+	// They include those that Scan ignores. It is empty for a map without counters.
+	Counted scan.Chunk
+
 	of      Map
 	readers []*diff.Reader // readers are in the order of Map.Watched.
+
+	countedKeys, countedValues []byte // These elements wait for the next Counted.
 }
 
 // NewChanges returns a Changes whose first Scan passes all elements.
 func NewChanges(m Map) *Changes {
 	c := &Changes{of: m}
 	for _, one := range m.Watched() {
-		c.readers = append(c.readers, diff.NewReader(one, m.Fields().stateOf(one.Shape())))
+		parts := m.Fields().partsOf(one.Shape())
+		if m.Fields().Numbers() > 0 {
+			parts.Hidden = c.addCounted
+		}
+		c.readers = append(c.readers, diff.NewReader(one, parts))
 	}
 	return c
 }
 
-// stateOf returns the function that reduces a value in host form to the bytes outside its time and
-// local fields. The result is nil if m is nil.
-func (m *Translated) stateOf(watched mapwatch.Shape) func(value []byte) []byte {
+// partsOf says which changes of the elements in a kernel map matter. m may be nil.
+func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	if m == nil {
-		return nil
+		return diff.Parts{}
 	}
+	fields, cpus := &m.schema.Value, max(watched.CPUs, 1)
 	var state []byte
-	return func(value []byte) []byte {
+	parts := diff.Parts{State: func(element []byte) []byte {
 		state = state[:0]
-		for cpu := range max(watched.CPUs, 1) {
-			state = m.schema.Value.State(state, watched.Slot(value, cpu))
+		for cpu := range cpus {
+			state = fields.State(state, watched.Slot(element, cpu))
 		}
 		return state
+	}}
+	if m.keptShowsUse {
+		return parts
+	}
+	// The state lacks a local field even where its condition fails, and its bytes are replicated.
+	parts.StateOnly = !m.HasTimes() && !fields.LocalDepends()
+	local := schema.LocalBits(fields)
+	switch {
+	case len(local) == 0:
+	case watched.CPUs == 0:
+		parts.Blank = local.Clear
+	default:
+		parts.Blank = func(element []byte) {
+			for cpu := range cpus {
+				local.Clear(watched.Slot(element, cpu))
+			}
+		}
+	}
+	return parts
+}
+
+// addCounted adds elements to the next Counted. Their keys and values lie end to end.
+func (c *Changes) addCounted(keys, values []byte) {
+	c.countedKeys = append(c.countedKeys, keys...)
+	c.countedValues = append(c.countedValues, values...)
+}
+
+// setCounted makes Counted of the elements that have waited for it.
+func (c *Changes) setCounted(host mapwatch.Shape) {
+	c.Counted = scan.NewChunk(host, c.countedKeys, c.countedValues, len(c.countedKeys)/host.KeyBytes)
+	c.countedKeys = c.countedKeys[:0]
+	c.countedValues = c.countedValues[:0]
+}
+
+// Recount makes the next Scan put the elements with these keys into Counted. The keys are in host
+// form, and lie end to end.
+func (c *Changes) Recount(keys []byte) {
+	for key := range slices.Chunk(keys, c.of.Watched()[0].Shape().KeyBytes) {
+		c.readers[0].Doubt(key) // A map with counters is a single kernel map.
 	}
 }
 
@@ -69,6 +120,10 @@ func (c *Changes) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	var shared sharedChunk
 	for index, r := range c.readers {
 		result, err := r.Read(ctx, c.StateOnly, func(keys, values []byte, n int) error {
+			if t.Numbers() > 0 {
+				c.addCounted(keys, values)
+				c.setCounted(host)
+			}
 			if t != nil {
 				if host.IsArray() { // An element with nothing but local fields counts as absent.
 					c.addGone(keys, host.KeyBytes)

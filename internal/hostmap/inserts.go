@@ -16,7 +16,7 @@ func NewInserts(m Map) *Changes {
 		if searcher, can := one.(mapwatch.InsertSearcher); can {
 			source = searcher.Inserts()
 		}
-		c.readers = append(c.readers, diff.NewReader(source, func([]byte) []byte { return nil }))
+		c.readers = append(c.readers, diff.NewReader(source, diff.Parts{State: func([]byte) []byte { return nil }}))
 	}
 	return c
 }

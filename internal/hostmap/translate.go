@@ -258,6 +258,15 @@ func (m *Translated) HostKey(key []byte) ([]byte, error) {
 	return m.schema.Key.Host(nil, key, nil, m.Host())
 }
 
+// AppendHostKey appends the host form of a key, if this host can resolve the names in it.
+func (m *Translated) AppendHostKey(dst, key []byte) []byte {
+	longer, err := m.schema.Key.Host(dst, key, nil, m.Host())
+	if err != nil {
+		return dst
+	}
+	return longer
+}
+
 // ShowKey returns a key as this host's kernel map would have it, for display. Local fields keep the bytes of the host that wrote
 // the entry. An interface or table row that this host lacks becomes the number zero.
 func (m *Translated) ShowKey(key []byte) []byte {

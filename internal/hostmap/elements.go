@@ -1,0 +1,33 @@
+package hostmap
+
+import (
+	"context"
+
+	"github.com/mapgossip/mapgossip/internal/scan"
+)
+
+// Elements reads all elements of a Map, in shared form. It is not safe for concurrent use.
+type Elements struct {
+	Map
+	// Counted has the elements of the present chunk in host form. It is empty for a map without
+	// counters.
+	Counted scan.Chunk
+}
+
+// NewElements returns the Elements of m.
+func NewElements(m Map) *Elements { return &Elements{Map: m} }
+
+// Scan implements mapwatch.Scanner.
+func (e *Elements) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	t := e.Fields()
+	if t.Numbers() == 0 {
+		return e.Map.Scan(ctx, fn)
+	}
+	// A map with counters is a single kernel map, and has no Subset.
+	var shared sharedChunk
+	return scan.Reader{}.Read(ctx, t.Map, func(c scan.Chunk) error {
+		e.Counted = c
+		shared.translate(t, c)
+		return fn(shared.keys, shared.values, shared.count)
+	})
+}
