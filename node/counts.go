@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -21,8 +21,7 @@ import (
 // counters in their elements hold the sums over all hosts.
 //
 // Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have added. It runs in the
-// iteration in which another member's counts arrive, and once per detect.PollInterval for the elements in which local programs
-// count.
+// iteration in which another member's counts arrive, and in the scan that finds an element's counters changed (counts_scan.go).
 
 // exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
 const exchangeLimit = 4096
@@ -35,7 +34,6 @@ type counts struct {
 
 	known  bool  // store has what others had counted when this member last ran, or when it joined
 	synced bool  // This member has been ready since store was known.
-	only   int   // elements with counts and no entry, when they were last read
 	err    error // why the kernel map does not have all counts; nil: it has
 
 	// detachedAt is reconcile.Counting.DetachedAt. It lasts until the next kernel map has been judged.
@@ -44,7 +42,10 @@ type counts struct {
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
 
-	clocks clock.Members // for windows
+	recounts recounts
+
+	clocks  clock.Members // for windows
+	watched bool          // watchWindows is running.
 }
 
 // addCounts adds the binding for the counts of b, whose values have so many counters.
@@ -112,6 +113,8 @@ type countsFeature struct {
 	ready   func() bool          // ready reports whether this member has exchanged with another one, or is alone.
 	clocks  func() clock.Members // safe for concurrent use
 	execute func(store *binding) // saves and sends the changes of a store
+	// spend is detect.Scanner.SpendOnExchanges.
+	spend func(work time.Duration) (usedUp bool)
 }
 
 func (x *countsFeature) Subscribe(on *feature.Hooks) {
@@ -127,7 +130,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	on.Executed.Add(ready((*counts).written))
 	on.Flushed.Add(func(m *feature.Map) {
 		if c := x.maps.counts[m]; c != nil {
-			x.exchange(c)
+			x.exchangeWithinBudget(c)
 		}
 	})
 	on.Rebound.Add(func(m *feature.Map) {
@@ -142,8 +145,6 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	})
 	on.Maintain.Add(x.checkInherited)
 	on.Maintain.Add(x.noteDetached)
-	on.Polling.Add(x.poll)
-	on.Flushing.Add(x.flush)
 	on.Fault.Add(func(m *feature.Map) error {
 		if c := x.maps.counts[m]; c != nil && c.err != nil {
 			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", c.err)
@@ -152,8 +153,25 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs have counted.
-func (x *countsFeature) exchange(c *counts) {
+// exchangeWithinBudget exchanges the queued elements. If that uses up the budget, the counts that
+// arrive next wait for a scan, which exchanges each element once, however many hosts count in it.
+func (x *countsFeature) exchangeWithinBudget(c *counts) {
+	var work time.Duration
+	if c.sums.HasDue() {
+		work = x.host.Stopwatch.Measure(func() { x.exchange(c, c.recount) })
+	} else {
+		x.exchange(c, c.recount)
+	}
+	usedUp := x.spend(work)
+	c.sums.Postpones = nil
+	if usedUp && c.synced { // A member is not ready before its kernel map has the sums.
+		c.sums.Postpones = c.postpone
+	}
+}
+
+// exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs
+// have counted. It calls exchanged for each element that the kernel map has.
+func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 	x.execute(c.store) // entries go to disk first
 	b, t := c.of, c.of.Translation()
 	if t == nil {
@@ -173,7 +191,11 @@ func (x *countsFeature) exchange(c *counts) {
 		c.err = nil
 		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
 		for _, op := range ops {
-			if errors.Is(op.Err, mapwatch.ErrNotFound) {
+			missing := errors.Is(op.Err, mapwatch.ErrNotFound)
+			if !missing {
+				exchanged(op.Key)
+			}
+			if missing {
 				if !how.IsUnseenDelete(op.Key) { // The element gets its sum once it is there.
 					t.Forget(op.Key)
 				}
@@ -285,7 +307,7 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 		}
 	}
 	c.touch(r)
-	x.exchange(c) // forgets elements that a program has deleted, and that come back now
+	x.exchange(c, c.recount) // forgets elements that a program has deleted, and that come back now
 	// This comes last, so that the exchange does not take a doomed element for a new one.
 	evicts := t.Counting().Evicts
 	for i := range r.Write {
@@ -322,104 +344,6 @@ func (c *counts) touch(r reconcile.Ready) {
 	}
 }
 
-// poll reads the counters of a map again and again.
-func (x *countsFeature) poll(ctx context.Context, m feature.Lease) feature.Poller {
-	t := m.Kernel.Fields()
-	if t.Numbers() == 0 {
-		return nil
-	}
-	c := x.maps.counts[m.Map]
-	if w := t.Windows(); w != nil {
-		c.store.Hooks = feature.KeyHooks{}
-		c.store.Hooks.Won.Add(func(_ *feature.Map, slot crdt.Slot, _ feature.Origin) { x.report(c, slot) })
-		x.host.Loop.Go(func() { x.watchWindows(ctx, m, c, w) })
-	}
-	return func(int) feature.PollHooks { return c.read(ctx, m) }
-}
-
-// read finds the elements of which programs have changed the counters.
-func (c *counts) read(ctx context.Context, m feature.Lease) feature.PollHooks {
-	t := m.Kernel.Fields()
-	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
-	how := t.Counting()
-	how.Elements, how.Synced = c.of.State, c.synced
-	var keys []byte
-	var known []int                   // elements of the chunk whose key means something on other hosts
-	seen := make(map[string]struct{}) // of an array: a scan leaves out elements of zeros
-	read := func(chunk scan.Chunk) error {
-		keys, known = keys[:0], known[:0]
-		for i := range chunk.Len {
-			if longer, is := t.AppendSharedKey(keys, chunk.Key(i)); is {
-				keys, known = longer, append(known, i)
-			}
-		}
-		return m.Call(ctx, func() {
-			for i, at := range known {
-				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
-				var due bool
-				if w != nil {
-					due = !w.Has(chunk.Key(at), value)
-				} else {
-					due = !t.HasSum(value, c.sums.Sum(key)) && !c.awaitsDelete(key) && !c.sums.AwaitsEntry(key, &how)
-				}
-				if due {
-					c.sums.Read(key)
-				}
-				if isArray {
-					seen[string(key)] = struct{}{}
-				}
-			}
-		})
-	}
-	done := func() error {
-		return m.Call(ctx, func() {
-			c.sums.ReadDeferred()
-			c.sums.EndOrphans(&how)
-			if how.Synced {
-				c.sums.SetProvenance(nil) // Each element has been judged.
-			}
-			if isArray {
-				c.readZeros(seen)
-			}
-		})
-	}
-	return feature.PollHooks{Read: read, Done: done}
-}
-
-// awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
-// use. Lowering the counters meanwhile would look like one.
-func (c *counts) awaitsDelete(element []byte) bool {
-	state := c.of.State
-	slot, known := state.Store.Find(element)
-	if !known || c.of.Direction == DirectionSend || c.of.Shape.IsArray() || state.HasOwners() {
-		return false
-	}
-	e, _ := state.Store.At(slot)
-	pending, _ := state.Backlog.Lacks(slot)
-	return e.Deleted && pending
-}
-
-// readZeros queues the elements of an array that have counts, and that a poll has not seen.
-func (c *counts) readZeros(seen map[string]struct{}) {
-	c.only = 0
-	for element := range c.sums.Elements() {
-		if _, is := seen[element]; !is {
-			c.sums.Read([]byte(element))
-		}
-		if c.hasNoEntry([]byte(element)) {
-			c.only++
-		}
-	}
-}
-
-// flush has the counters of a map read once more.
-func (x *countsFeature) flush(ctx context.Context, m feature.Lease) feature.PollHooks {
-	if c := x.maps.counts[m.Map]; c != nil {
-		return c.read(ctx, m)
-	}
-	return feature.PollHooks{}
-}
-
 // AddSum writes the sums over all hosts into the counters of to.Value. It modifies that slice in place, so the slice must not
 // alias the store.
 func (c *counts) AddSum(to *reconcile.Copy) {
@@ -454,12 +378,18 @@ func (c *counts) Entryless() (copies []reconcile.Copy) {
 	return copies
 }
 
-// withoutEntry returns how many array elements had counts but no entry when the counters were last read.
-func (c *counts) withoutEntry() int {
-	if c == nil {
+// withoutEntry returns how many array elements have counts but no entry. It checks each element
+// that has counts.
+func (c *counts) withoutEntry() (n int) {
+	if c == nil || !c.of.Shape.IsArray() {
 		return 0
 	}
-	return c.only
+	for element := range c.sums.Elements() {
+		if c.hasNoEntry([]byte(element)) {
+			n++
+		}
+	}
+	return n
 }
 
 // copyOf returns a synthetic entry for an array element that has only counts: their sum, with the version of the latest count.

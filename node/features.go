@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/cputime"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
@@ -29,7 +30,7 @@ func (n *Node) features() []feature.Feature {
 		Refills:    func(m *feature.Map) bool { return n.maps.bindingOf(m).refills },
 	})
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = n.lifetime.Rules, n.lifetime.CheckLinks, n.lifetime.ExpireProblem
-	counts := &countsFeature{host: host, maps: n.maps, self: n.config.Node,
+	counts := &countsFeature{host: host, maps: n.maps, self: n.config.Node, spend: n.scanner.SpendOnExchanges,
 		ready: func() bool {
 			ready, _ := n.cluster.Ready()
 			return ready
@@ -38,6 +39,7 @@ func (n *Node) features() []feature.Feature {
 			return clock.NewMembers(n.cluster.ClockBounds(), n.clock.now(), n.clock.time(), n.clock.maxSkew)
 		},
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0, nil) }}
+	n.scanner.Counting = counts.beginScan
 
 	all := []feature.Feature{
 		feature.Func(n.subscribeBoard),
@@ -74,10 +76,11 @@ func (n *Node) features() []feature.Feature {
 func (n *Node) featureHost() feature.Host {
 	return feature.Host{
 		Self: n.config.Node, Loop: n.loop, Log: n.log, Board: n.board, Now: n.clock.now, Wall: n.clock.wall,
-		Confine: func(maps ...*feature.Map) { n.replicator.scope.confine(maps...) },
-		Widen:   func() { n.replicator.scope.widen() },
-		Maps:    func() []*feature.Map { return n.maps.views },
-		Targets: func() option.Set { return n.maps.targets },
+		Stopwatch: cputime.For(n.kernel),
+		Confine:   func(maps ...*feature.Map) { n.replicator.scope.confine(maps...) },
+		Widen:     func() { n.replicator.scope.widen() },
+		Maps:      func() []*feature.Map { return n.maps.views },
+		Targets:   func() option.Set { return n.maps.targets },
 		Filled: func(name string) bool {
 			filled, _ := n.cluster.Filled(name)
 			return filled

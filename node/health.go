@@ -37,7 +37,7 @@ func (h *health) problem(b *binding) string {
 	blocked := b.survey.Obstacles(b.State).Blocked
 	shape := b.HostShape()
 	entries, _ := b.State.Store.Len()
-	entries += b.counts.withoutEntry() + b.Translation().Subset().Private()
+	entries += b.Translation().Subset().Private()
 	switch fault := h.fault(b); {
 	case fault != "":
 		return fault

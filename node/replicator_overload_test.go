@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
@@ -20,16 +19,20 @@ import (
 // manyMaps is the number of maps that startManyMaps adds to each member.
 const manyMaps = 40
 
-// startManyMaps starts two members with different keys in many maps, which are polled because they
-// have fields. subscribe gets the hooks of the first member.
+// startManyMaps starts two members with different keys in many maps that have a local field.
+// subscribe gets the hooks of the first member.
 func startManyMaps(t *testing.T, subscribe func(on *feature.Hooks)) *nodetest.Rig {
+	return startManyMapsWith(t, "value: local bits 60-63", subscribe)
+}
+
+func startManyMapsWith(t *testing.T, fields string, subscribe func(on *feature.Hooks)) *nodetest.Rig {
 	r := nodetest.New(t, 1, nodetest.LAN)
 	for i := range 2 {
 		c, kernel, first := r.Prepare(i, mapwatch.Shape{})
 		for j := range manyMaps {
 			name := fmt.Sprint("flows", j)
 			m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
-			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: m.Shape().Target, MapOptions: node.MapOptions{Fields: "value: local bits 60-63"}})
+			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: m.Shape().Target, MapOptions: node.MapOptions{Fields: fields}})
 			if err := m.Write(nodetest.Number(i), nodetest.Number(1), 0); err != nil {
 				t.Fatal(err)
 			}
@@ -106,30 +109,32 @@ func TestComparisonIsLinear(t *testing.T) {
 	})
 }
 
-// TestIdlePollsAreLinear checks that the polls of maps with fields, one a second for each map, do
-// not each visit all maps. The work of an idle host would otherwise grow with the square of the
-// number of maps.
-func TestIdlePollsAreLinear(t *testing.T) {
+// TestIdleCountersAreLinear checks that the reads of counters, one a second for each map, do not
+// each visit all maps. The work of an idle host would otherwise grow with the square of the number
+// of maps.
+func TestIdleCountersAreLinear(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 10
-		var ends, polls atomic.Int64
-		startManyMaps(t, func(on *feature.Hooks) {
-			countEnds(on, &ends)
-			on.Polling.Add(func(context.Context, feature.Lease) feature.Poller {
-				return func(int) feature.PollHooks {
-					polls.Add(1)
-					return feature.PollHooks{Read: func(scan.Chunk) error { return nil }}
-				}
-			})
-		})
+		var ends atomic.Int64
+		r := startManyMapsWith(t, "value: count", func(on *feature.Hooks) { countEnds(on, &ends) })
+		countScans := func() (scans uint64) {
+			s, err := r.Members[0].Status(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range s.Maps {
+				scans += m.Counters.Scans
+			}
+			return scans
+		}
 		nodetest.Pass(time.Minute)
+		before := countScans()
 		ends.Store(0)
-		polls.Store(0)
 		nodetest.Pass(seconds * time.Second)
-		if ends, polls := ends.Load(), polls.Load(); polls < seconds*manyMaps || ends >= seconds*manyMaps/2 {
-			t.Errorf("in %d idle seconds, %d maps had %d polls, and all were visited %d times", seconds, manyMaps, polls, ends)
+		if ends, scans := ends.Load(), countScans()-before; scans < seconds*manyMaps || ends >= seconds*manyMaps/2 {
+			t.Errorf("in %d idle seconds, %d maps had %d scans, and all were visited %d times", seconds, manyMaps, scans, ends)
 		}
 	})
 }

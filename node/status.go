@@ -96,6 +96,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	s.Capture, s.CaptureReason = string(mode), why
 	insert, inPlace := b.scan.NoticeDelays(mode, n.clock.now())
 	s.NoticeDelay, s.PointerDelay = phrase.Milliseconds(insert)/1000, phrase.Milliseconds(inPlace)/1000
+	s.Lateness = b.scan.Lateness(n.clock.now()).Seconds()
 	if b.Shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}

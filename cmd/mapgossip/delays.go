@@ -19,7 +19,7 @@ func writeDelays(w io.Writer, states []node.MapStatus, p palette) {
 	t := table{p.heading("DELAY UNTIL NOTICED", "NEW ELEMENT", "LATER POINTER WRITE")}
 	for _, m := range states {
 		if m.NoticeDelay > 0 {
-			t = append(t, []string{"in " + m.Name, delayWord(m.NoticeDelay), delayWord(m.PointerDelay)})
+			t = append(t, []string{"in " + m.Name, delayWord(m.NoticeDelay), delayWord(m.PointerDelay) + lateWords(m.Lateness)})
 		}
 	}
 	if len(t) > 1 {
@@ -42,6 +42,14 @@ func writeUnnoticed(w io.Writer, r node.Rehearsal) {
 	}
 	fmt.Fprintf(w, "In a crash, %s younger than %s would be lost: %s notices a new element within %s.\n",
 		strings.Fields(cmp.Or(r.Counted, "connections"))[0], delayWord(r.NoticeDelay), r.Host, strings.Join(each, ", "))
+}
+
+// lateWords returns the remark on a map whose scans are late, or "".
+func lateWords(seconds float64) string {
+	if seconds == 0 {
+		return ""
+	}
+	return " (scans and counts are " + delayWord(seconds) + " late)"
 }
 
 func delayWord(seconds float64) string {

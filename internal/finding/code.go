@@ -44,6 +44,7 @@ const (
 	CodeKeyringReadable        Code = "keyring-readable"
 	CodeKeyringUnusable        Code = "keyring-unusable"
 	CodeKeysReleased           Code = "keys-released"
+	CodeLateScans              Code = "late-scans"
 	CodeLoadRefused            Code = "load-refused"
 	CodeMemoryLimit            Code = "memory-limit"
 	CodeMissedRenewals         Code = "missed-renewals"
@@ -140,6 +141,7 @@ var codeTraits = map[Code]trait{
 	CodeKeyringReadable:        harmless,
 	CodeKeyringUnusable:        plain,
 	CodeKeysReleased:           harmless,
+	CodeLateScans:              harmless,
 	CodeLoadRefused:            quiet,
 	CodeMemoryLimit:            plain,
 	CodeMissedRenewals:         harmless,

@@ -143,6 +143,8 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return m.NoticeDelay }),
 		ofMap("map_pointer_delay_seconds", "Longest recent delay until the agent could notice a write through a pointer to an old element. 0 if the map is not bound.",
 			func(m status.MapStatus) float64 { return m.PointerDelay }),
+		ofMap("map_lateness_seconds", "By how much scans and counts have lately been late, because the budget or the host lacks CPU time; 0 if they are on time.",
+			func(m status.MapStatus) float64 { return m.Lateness }),
 		mapFamily(prometheus.GaugeValue, "last_scan_seconds", "Time since the kernel map was last compared as a whole; +Inf: never yet.",
 			func(o *observed, m status.MapStatus) float64 { return age(m.LastScan, o.Now) }),
 		needsLoop(newFamily(prometheus.GaugeValue, "map_room_waiting", "Entries that the other member's kernel map had no room for, by its last report.", []string{labelMap, labelMember},

@@ -41,20 +41,6 @@ func RestAfterEach(t throttle.Throttle) Rest {
 	return func(from, to int64) time.Duration { return t.Cost(time.Duration(to - from)) }
 }
 
-// RestWhenBehind lets a scan that starts at the time began use 1/t.Factor of the time. It pauses
-// only once the scan is ahead of that share by slack, so a small map is read without a break. Use
-// the result for one scan only.
-func RestWhenBehind(t throttle.Throttle, began int64, slack time.Duration) Rest {
-	paid := began
-	return func(from, to int64) time.Duration {
-		paid += int64(t.Cost(time.Duration(to - from)))
-		if debt := time.Duration(paid - to); debt >= slack {
-			return debt
-		}
-		return 0
-	}
-}
-
 // Reader reads maps. The zero Reader has no clock and never rests.
 type Reader struct {
 	Now  func() int64 // nanoseconds
@@ -62,17 +48,15 @@ type Reader struct {
 	Wait func() error // is called after each chunk and its rest, and does not count as work; may be nil
 }
 
-// Read passes all elements of m to each consumer. It returns the first error of a consumer or of
-// the kernel, or the cause of the end of ctx.
-func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error) error {
+// Read passes all elements of m to consume. It returns the first error of consume or of the
+// kernel, or the cause of the end of ctx.
+func (r Reader) Read(ctx context.Context, m Map, consume func(Chunk) error) error {
 	shape := m.Shape()
 	c := Chunk{ReadAt: r.now(), keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
 	err := m.Scan(ctx, func(keys, values []byte, n int) error {
 		c.Keys, c.Values, c.Len = keys, values, n
-		for _, consume := range consumers {
-			if err := consume(c); err != nil {
-				return err
-			}
+		if err := consume(c); err != nil {
+			return err
 		}
 		err := r.rest(ctx, c.ReadAt)
 		if err == nil && r.Wait != nil {

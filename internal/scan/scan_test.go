@@ -40,20 +40,18 @@ func TestElementsPassesEachElement(t *testing.T) {
 	}
 }
 
-func TestConsumersShareOneReadUntilOneFails(t *testing.T) {
-	var got []byte
+func TestReadEndsWhenTheConsumerFails(t *testing.T) {
+	chunks := 0
 	failed := errors.New("failed")
 	err := Reader{}.Read(t.Context(), slowMap{chunks: 3}, func(c Chunk) error {
-		if got = append(got, 'x'); c.Key(0)[0] == 2 {
+		chunks++
+		if c.Key(0)[0] == 2 {
 			return failed
 		}
 		return nil
-	}, func(Chunk) error {
-		got = append(got, 'y')
-		return nil
 	})
-	if !errors.Is(err, failed) || string(got) != "xyx" {
-		t.Errorf("got %q, %v", got, err)
+	if !errors.Is(err, failed) || chunks != 2 {
+		t.Errorf("got %d chunks, %v", chunks, err)
 	}
 }
 
@@ -62,10 +60,9 @@ func TestRests(t *testing.T) {
 		rest   Rest
 		readAt []int64 // seconds
 	}{
-		"none":        {nil, []int64{0, 1, 2, 3}},
-		"after each":  {RestAfterEach(throttle.Throttle{Factor: 3}), []int64{0, 4, 8, 12}},
-		"stalled":     {RestAfterEach(throttle.Throttle{Factor: 4, MaxWork: time.Second / 4}), []int64{0, 2, 4, 6}},
-		"when behind": {RestWhenBehind(throttle.Throttle{Factor: 3}, 0, 4*time.Second), []int64{0, 1, 6, 7}},
+		"none":       {nil, []int64{0, 1, 2, 3}},
+		"after each": {RestAfterEach(throttle.Throttle{Factor: 3}), []int64{0, 4, 8, 12}},
+		"stalled":    {RestAfterEach(throttle.Throttle{Factor: 4, MaxWork: time.Second / 4}), []int64{0, 2, 4, 6}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()

@@ -49,7 +49,11 @@ const countBytes = 8 // the size of one total in an entry, which is big endian
 // Counts stores what each author (one kernel map on one host) has added to the counters in the elements of one map. Its entries
 // are replicated and saved like those of any Map, but are never written to a kernel map.
 type Counts struct {
-	Map      *Map
+	Map *Map
+	// Postpones may take over an element of which another host's share has just changed, so that
+	// the element is not queued (see Due). The caller must then Read it later. Postpones may be nil.
+	Postpones func(element []byte) bool
+
 	counters int
 	author   Author              // the author of this host's kernel map; zero: there is no kernel map
 	authors  map[Author]struct{} // all authors that have had entries; some may have none left
@@ -208,13 +212,29 @@ func (c *Counts) publish(e crdt.Entry) {
 
 // receive implements Map.Receive for the Map of a Counts.
 func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
+	postponed := c.postpones(e)
 	slot, won, err := c.merge(e)
-	if won {
-		c.Touch(elementOf(e.Key))
-		c.Map.Counters.Remote++
-		c.Map.out.changed(slot, from)
+	if !won {
+		return slot, false, err
 	}
-	return slot, won, err
+	if !postponed {
+		c.Touch(elementOf(e.Key))
+	}
+	c.Map.Counters.Remote++
+	c.Map.out.changed(slot, from)
+	return slot, true, nil
+}
+
+// postpones offers the element of a received entry to Postpones. A reset or the end of a share never
+// waits, because it may leave the numbers as they are, and only change the kernel's note.
+func (c *Counts) postpones(e crdt.Entry) bool {
+	if c.Postpones == nil || e.Deleted || len(e.Key) != len(c.key) {
+		return false
+	}
+	s := c.sums[string(elementOf(e.Key))]
+	g, _ := generationOf(e.Version)
+	onlyAdds := s != nil && s.live > 0 && s.generation == g && authorOf(e.Key) != baseAuthor
+	return onlyAdds && c.Postpones(elementOf(e.Key))
 }
 
 // wasCollected reports whether e is a tombstone that only the disk still has. The base of such a
@@ -293,6 +313,9 @@ func (c *Counts) Sum(element []byte) []uint64 {
 	}
 	return shown
 }
+
+// OwnShare returns what this host has published for each counter of an element.
+func (c *Counts) OwnShare(element []byte) []uint64 { return c.totals(element, c.author) }
 
 // belowZero reports whether a total is negative, because more was subtracted than added. No counter of 8 bytes reaches the sign
 // bit by counting.

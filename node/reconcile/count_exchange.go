@@ -100,6 +100,17 @@ func (c *Counts) ReadDeferred() {
 	clear(c.deferred)
 }
 
+// Waits reports whether another exchange would do nothing new for an element, because it waits for
+// ReadDeferred, or because Exchanged has held its totals back.
+func (c *Counts) Waits(element []byte) bool {
+	_, deferred := c.deferred[string(element)]
+	s := c.sums[string(element)]
+	return deferred || (s != nil && s.unsent != nil)
+}
+
+// HasDue reports whether Due has an operation.
+func (c *Counts) HasDue() bool { return len(c.due) > 0 || len(c.retries) > 0 }
+
 // Due returns the operations for at most limit queued elements. The caller passes them to
 // mapwatch.Tally.Exchange, and each result to Exchanged. It repeats that until nothing is due, and
 // saves the store before each call. No other event may come in between.

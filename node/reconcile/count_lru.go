@@ -56,7 +56,7 @@ func (how *Counting) lacksEntry(element []byte) bool {
 	return !known || e.Deleted
 }
 
-// AwaitsEntry reports whether a poll must leave an element alone until it has an entry. An exchange
+// AwaitsEntry reports whether a scan must leave an element alone until it has an entry. An exchange
 // could publish nothing, and would save the element from eviction. The numbers of a replaced map do
 // not wait, because they must be judged while their Provenance is known.
 func (c *Counts) AwaitsEntry(element []byte, how *Counting) bool {

@@ -15,15 +15,20 @@ const (
 	// reservedShare is the rest of readShare. Each map gets an equal part of it, however much the
 	// others read.
 	reservedShare = readShare - quickShare
+	// exchangeShare is the part of readShare that other hosts' counts may use as they arrive.
+	exchangeShare = 0.10
 )
+
+// Counts arrive in bursts, so they may be ahead of the budget by exchangeBurst.
+const exchangeBurst = time.Second
 
 // Rests of less than leastRest are added up and taken later. So a small map is read without a
 // pause, which would cost another wake-up.
 const leastRest = 10 * time.Millisecond
 
-// At most maxReaders readers work at a time, not counting quick scans. Work is measured as elapsed
-// time, so readers that all began at once would count their waits for a CPU as work. With two, one
-// long read does not hold up the others.
+// At most maxReaders readers work at a time, not counting quick scans. The scans of all maps begin at
+// the same beat, and would otherwise keep the event loop waiting for a CPU. With two, one long read
+// does not hold up the others.
 const maxReaders = 2
 
 // budget schedules the background reads of all maps. A reader reports each piece of its work, and
@@ -38,6 +43,8 @@ type budget struct {
 	mu   sync.Mutex
 	maps int   // This many maps have an account.
 	paid int64 // The latest booking ends at this boot time.
+	// exchanged is the boot time up to which the exchanges outside scans have used exchangeShare.
+	exchanged int64
 }
 
 // account is a map's part of a budget, whose lock guards it.
@@ -57,22 +64,41 @@ func (b *budget) addMaps(n int) {
 func (b *budget) spend(a *account, work time.Duration, now int64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	from := now - int64(work)
-	b.paid = max(b.paid, from) + int64(float64(work)/readShare)
+	b.paid = book(b.paid, work, readShare, now)
 	if a == nil {
 		return 0
 	}
-	a.paid = min(b.paid, max(a.paid, from)+int64(float64(work)/reservedShare)*int64(b.maps))
+	a.paid = min(b.paid, book(a.paid, work, reservedShare/float64(max(b.maps, 1)), now))
 	if rest := time.Duration(a.paid - now); rest >= leastRest {
 		return rest
 	}
 	return 0
 }
 
+// spendOnExchanges notes the work of exchanges outside a scan, and reports whether further ones must
+// wait. Work that is done all the same cannot wait, as it belongs to a write or a reset. That work
+// is not booked, so a flood of writes leaves no debt behind.
+func (b *budget) spendOnExchanges(work time.Duration, now int64) (usedUp bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	isUsedUp := func() bool { return time.Duration(max(b.paid, b.exchanged)-now) > exchangeBurst }
+	if work > 0 && !isUsedUp() {
+		b.paid = book(b.paid, work, readShare, now)
+		b.exchanged = book(b.exchanged, work, exchangeShare, now)
+	}
+	return isUsedUp()
+}
+
+// book returns the new end of a timeline after work that has ended now, and that may use the given
+// share of the time.
+func book(end int64, work time.Duration, share float64, now int64) int64 {
+	return max(end, now-int64(work)) + int64(float64(work)/share)
+}
+
 // plausibleWork limits what one piece of work counts for, in a map with the given capacity. A piece
-// that takes longer has not used the CPU all the time: the host has stalled, and a long rest would
-// add to the stall. The limit grows with the capacity, because the kernel reads all buckets of an
-// empty map in one piece.
+// that takes longer has not computed all the time: a virtual machine has stalled, and a long rest
+// would add to the stall. The limit grows with the capacity, because the kernel reads all buckets of
+// an empty map in one piece.
 func plausibleWork(maxEntries int) time.Duration {
 	const perEntry = 20 * time.Nanosecond
 	return time.Second/3 + time.Duration(maxEntries)*perEntry

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/cputime"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -38,13 +39,19 @@ func (m costlyMap) Scan(_ context.Context, fn func(keys, values []byte, n int) e
 	return nil
 }
 
+// newVirtualScanner returns a Scanner for which all elapsed time is work.
+func newVirtualScanner() *Scanner {
+	began := time.Now()
+	now := func() int64 { return int64(time.Hour + time.Since(began)) }
+	return NewScanner(feature.Host{Now: now, Stopwatch: cputime.Elapsed(now)}, new(feature.Hooks), Config{})
+}
+
 // readEachSecond scans the maps for ten minutes. It returns the share of a core that all have
 // taken, and the longest scan of the first map.
 func readEachSecond(t *testing.T, maps []costlyMap) (share float64, longest time.Duration) {
 	const length = 10 * time.Minute
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		sc := NewScanner(feature.Host{Now: func() int64 { return int64(time.Hour + time.Since(began)) }}, new(feature.Hooks), Config{})
+		sc := newVirtualScanner()
 		ctx, cancel := context.WithTimeout(t.Context(), length)
 		defer cancel()
 		var spent atomic.Int64
@@ -54,7 +61,7 @@ func readEachSecond(t *testing.T, maps []costlyMap) (share float64, longest time
 			r := sc.reading(sc.Add(new(feature.Map)))
 			readers.Go(func() {
 				time.Sleep(time.Second) // All maps are added by then.
-				for from := time.Now(); r.read(ctx, scan.Reader{}, kernel, func(scan.Chunk) error { return nil }) == nil; from = time.Now() {
+				for from := time.Now(); r.read(ctx, kernel, nil, func(scan.Chunk) error { return nil }) == nil; from = time.Now() {
 					if i == 0 {
 						longest = max(longest, time.Since(from))
 					}
@@ -98,13 +105,12 @@ func TestBudgetHoldsForAllMaps(t *testing.T) {
 func TestReadersTakeTurns(t *testing.T) {
 	const maps, takes = 50, time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		sc := NewScanner(feature.Host{Now: func() int64 { return int64(time.Hour + time.Since(began)) }}, new(feature.Hooks), Config{})
+		sc := newVirtualScanner()
 		var spent atomic.Int64
 		var readers sync.WaitGroup
 		for range maps {
 			r := sc.reading(sc.Add(new(feature.Map)))
-			readers.Go(func() { _ = r.read(t.Context(), scan.Reader{}, costlyMap{rest: takes, spent: &spent}) })
+			readers.Go(func() { _ = r.read(t.Context(), costlyMap{rest: takes, spent: &spent}, nil, nil) })
 		}
 		time.Sleep(takes + takes/2)
 		if got := time.Duration(spent.Load()); got != maxReaders*takes {
@@ -121,4 +127,23 @@ func TestStallIsNoWork(t *testing.T) {
 	if _, longest := readEachSecond(t, []costlyMap{{maxEntries: 1000, chunks: 1, chunk: stall}}); longest > stall+1001*time.Millisecond {
 		t.Errorf("a scan with a stall of %v takes %v", stall, longest)
 	}
+}
+
+// TestWaitForCPUIsNoWork lets a small map wait for a CPU, beside many other maps. Its reserved part
+// of the budget is tiny, so a wait that counted as work would hold its next scan back.
+func TestWaitForCPUIsNoWork(t *testing.T) {
+	const wait, work = 300 * time.Millisecond, 50 * time.Microsecond
+	synctest.Test(t, func(t *testing.T) {
+		sc := newVirtualScanner()
+		sc.host.Stopwatch = func() func() time.Duration { return func() time.Duration { return work } }
+		sc.budget.addMaps(200)
+		r := sc.reading(sc.Add(new(feature.Map)))
+		began := time.Now()
+		if err := r.read(t.Context(), costlyMap{rest: wait, spent: new(atomic.Int64)}, nil, nil); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took != wait || r.work != work {
+			t.Errorf("a read that waits for %v and works for %v takes %v, and counts as %v", wait, work, took, r.work)
+		}
+	})
 }

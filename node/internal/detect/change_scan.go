@@ -18,6 +18,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		lease    feature.Lease
 		visit    feature.Lease // Calls that change no entry use visit, which costs less CPU time.
 		changes  *hostmap.Changes
+		counters *counting
 		began    int64
 		rechecks []byte
 		more     bool
@@ -27,8 +28,11 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		if m.Kernel == nil || m.Stage != feature.Live {
 			return
 		}
+		counters = r.beginCounting(true, true)
 		// m.changes stays nil until this scan is complete, so that a partial read is forgotten.
-		if changes, m.changes = m.changes, nil; changes == nil || !m.State.Rechecks.Tracking() {
+		changes, m.changes = m.changes, nil
+		recountsAll := counters != nil && counters.All
+		if changes == nil || !m.State.Rechecks.Tracking() || recountsAll {
 			changes = hostmap.NewChanges(m.Kernel)
 		}
 		began, lease, visit = sc.host.Now(), r.lease(), m.Lease(sc.host.Loop.Visit)
@@ -48,9 +52,11 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 			return err
 		}
 	}
+	if counters != nil {
+		changes.Recount(counters.Recounts)
+	}
 
-	changes.StateOnly = kind.StateOnly
-	err := r.read(ctx, scan.Reader{Wait: sc.awaitLookups(ctx, m, s)}, changes, func(c scan.Chunk) error {
+	compare := func(c scan.Chunk) error {
 		if c.Len == 0 {
 			return nil
 		}
@@ -58,9 +64,19 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 			sc.compare(m, s, c, false)
 			sc.settleSoon(m)
 		})
+	}
+	changes.StateOnly = kind.StateOnly
+	err := r.read(ctx, changes, sc.awaitLookups(ctx, m, s), func(c scan.Chunk) error {
+		if err := compare(c); err != nil {
+			return err
+		}
+		return counters.read(ctx, changes.Counted)
 	})
 	if err != nil {
 		return readError(ctx, lease, err)
+	}
+	if err := counters.end(ctx, changes.All, changes.Gone); err != nil {
+		return err
 	}
 	keyBytes := changes.Shape().KeyBytes
 	for keys := range slices.Chunk(changes.Gone, feature.LookupLimit*keyBytes) {
@@ -79,12 +95,15 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 	}
 	return visit.Call(ctx, func() {
 		m.State.SetLastRead(sc.host.Wall(began))
-		if m.changes = changes; kind.Extra {
-			// A read of all elements is a one-off, as when a quiet map becomes busy. Its cost would
-			// hold the next scan back for many seconds.
-			if !changes.All {
-				m.extraWork = workTimes{r.work, m.extraWork.Latest()}
-			}
+		m.changes = changes
+		// A read of all elements is a one-off, as when a quiet map becomes busy. Its cost would hold
+		// the next scan back for many seconds. A regular scan may cost more than an extra one, so it
+		// shows only that extra scans have become cheaper.
+		showsCost := kind.Extra || r.work < m.extraWork.Typical()
+		if showsCost && !changes.All {
+			m.extraWork = workTimes{r.work, m.extraWork.Latest()}
+		}
+		if kind.Extra {
 			m.notePass(sc.host.Now())
 		} else {
 			m.noteScanned(began, sc.host.Now(), r.work)

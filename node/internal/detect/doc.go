@@ -1,12 +1,11 @@
 // Package detect finds the changes of kernel maps that no kernel hook reports.
 //
 // Kernel hooks miss stores through a pointer and atomic adds, a full ring loses records, and some
-// hosts have no hooks at all. A Scanner therefore reads kernel maps in five ways:
+// hosts have no hooks at all. A Scanner therefore reads kernel maps in four ways:
 //
 //	reader       file            when                           finds
 //	change scan  change_scan.go  about each second              what has changed since its last read
 //	full scan    scan.go         now and then, after a loss     every difference from the store
-//	poll         poll.go         each second, with counters     additions to the counters
 //	quick scan   quick_scans.go  without hooks, during inserts  new keys
 //	reread       rereads.go      soon after an insert           the first changes of a connection
 //
@@ -20,10 +19,11 @@
 // scan, which finds the deleted keys.
 //
 // A reader decides nothing. It passes what it has read to the map's reconcile.Map, and to the
-// features that have subscribed to scans or polls. A key that differs from its entry is unsettled
-// until the reconcile.Map has had it looked up again. A crash loses the changes that no reader has
-// noticed yet, and delays.go measures that delay. A reader reads a map in chunks, and may rest
-// (pause) between them.
+// features that have subscribed to scans. Change scans and full scans also feed the map's counters
+// (counters.go). A key that differs from its entry is unsettled until the reconcile.Map has had it
+// looked up again. A crash loses the changes that no reader has noticed yet: delays.go measures that
+// delay, and lateness.go reports scans that come too late. A reader reads a map in chunks, and may
+// rest (pause) between them.
 //
 // All readers but the rereads run in the background, under a feature.Lease. They share one budget
 // of CPU time (budget.go), and reach it and the event loop through a reading (reading.go). Quick

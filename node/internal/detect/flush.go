@@ -21,33 +21,31 @@ func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) 
 }
 
 // CatchUp is Flush without the changes in place, for a caller that cannot wait for a scan. It scans
-// only the maps whose records may be incomplete, and blocks for recordsTimeout at most.
+// only the maps that have counters, or whose records may be incomplete. It blocks for
+// recordsTimeout at most.
 func (sc *Scanner) CatchUp(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
 	return sc.flush(ctx, selected, func(m *Map) bool {
 		mode := sc.Capture.Mode(m.Map)
-		return m.Recovering() || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry
+		hooked := mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry
+		return m.Recovering() || !hooked || m.hasCounters()
 	})
 }
 
-// flush does the cheapest work first, because ctx may end at any time: it takes the records, then
-// the counters, and then scans the maps from the smallest to the largest.
+// flush does the cheapest work first, because ctx may end at any time: it takes the records, and
+// then scans the maps from the smallest to the largest.
 func (sc *Scanner) flush(ctx context.Context, selected func(*feature.Map) bool, needsScan func(*Map) bool) error {
 	// Late records are no reason to skip the scans, and the last wait reports them.
 	_ = sc.awaitRecords(ctx, func() bool { return true })
-	var maps, due []*Map
+	var due []*Map
 	if err := sc.host.Loop.Call(ctx, func() {
-		maps = slices.DeleteFunc(sc.withKernel(), func(m *Map) bool { return !selected(m.Map) })
-		due = slices.DeleteFunc(slices.Clone(maps), func(m *Map) bool { return !needsScan(m) })
+		due = slices.DeleteFunc(sc.withKernel(), func(m *Map) bool { return !selected(m.Map) || !needsScan(m) })
 		slices.SortStableFunc(due, func(a, b *Map) int { return cmp.Compare(a.fullWork.Latest(), b.fullWork.Latest()) })
 	}); err != nil {
 		return err
 	}
 	var errs []error
-	for _, m := range maps {
-		errs = append(errs, sc.pollOnce(ctx, m, scanFinal))
-	}
 	for _, m := range due {
 		errs = append(errs, sc.scan(ctx, m, nil, scanFinal, nil))
 	}

@@ -24,7 +24,6 @@ type Map struct {
 	wanted       bool     // Scanner.Start was called since the latest regular scan ended.
 	recovering   bool     // The running scan makes up for lost records: Lost was set when it began.
 	reconfigured bool     // A reload has come since the latest regular scan began.
-	polled       bool     // A goroutine is polling the map.
 	requested    *Request // requested is the Request that waits for the next scan, or nil.
 
 	scanBegan   int64 // The latest scan, other than an extra one, began at this time, and may have missed later changes.
@@ -46,6 +45,7 @@ type Map struct {
 	changes *hostmap.Changes
 
 	delays delays
+	late   lateness
 }
 
 // Scanning reports whether a regular or extra scan is running.

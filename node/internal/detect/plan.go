@@ -13,6 +13,7 @@ import (
 const (
 	hurryRest = 100 // The scans that Hurry brings forward take 1 % of a core.
 	extraRest = 40  // Extra scans take 2.5 %.
+	countRest = 20  // In a map with counters, which no hook sees, they take 5 %.
 	fullRest  = 200 // Full scans that are only a safety net take 0.5 %.
 
 	extraInterval = time.Second      // Extra scans come at most this often.
@@ -49,7 +50,11 @@ func (sc *Scanner) extraDue(m *Map, now int64) bool {
 		keys, _ = m.State.Store.Len()
 	}
 	work := m.extraWork.Typical() + time.Duration(keys)*compareWork
-	return elapsed(m.changesFrom, now, max(extraInterval, extraRest*work))
+	rest := extraRest * work
+	if m.hasCounters() {
+		rest = countRest * work
+	}
+	return elapsed(m.changesFrom, now, max(extraInterval, rest))
 }
 
 // extraScan describes the extra scans of a map. They leave changes of times to the regular scans if

@@ -176,7 +176,7 @@ var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk"
 
 // scan reads a map once, and passes the keys that the last read did not have to the event loop.
 func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts *hostmap.Changes) error {
-	return r.readAtOnce(ctx, scan.Reader{}, inserts, true, func(c scan.Chunk) (left error) {
+	return r.readAtOnce(ctx, inserts, nil, true, func(c scan.Chunk) (left error) {
 		if c.Len == 0 {
 			return nil
 		}

@@ -29,6 +29,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	drained := false // The scan moves m.Drained into this variable, and puts it back if the scan fails.
 	trustedAtStart := true
 	var features []feature.ScanHooks
+	var counters *counting
 	var lease feature.Lease
 	var began int64
 	r := sc.reading(m)
@@ -55,6 +56,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
 		}
+		counters = r.beginCounting(purpose == scanCompare, false)
 	}); err != nil {
 		return err
 	}
@@ -66,13 +68,14 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 	if kernel == nil {
 		return feature.ErrReplaced
 	}
+	elements := hostmap.NewElements(kernel)
 	consume := func(c scan.Chunk) error {
 		for _, f := range features {
 			if f.Read != nil {
 				f.Read(ctx, c)
 			}
 		}
-		return lease.Call(ctx, func() {
+		err := lease.Call(ctx, func() {
 			sc.compare(m, s, c, purpose == scanImport)
 			for _, f := range features {
 				if f.Compared != nil {
@@ -81,14 +84,22 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			}
 			sc.settleSoon(m)
 		})
+		if err != nil {
+			return err
+		}
+		return counters.read(ctx, elements.Counted)
 	}
-	if reader := (scan.Reader{Wait: sc.awaitLookups(ctx, m, s)}); purpose == scanCompare {
-		err = r.read(ctx, reader, kernel, consume)
+	wait := sc.awaitLookups(ctx, m, s)
+	if purpose == scanCompare {
+		err = r.read(ctx, elements, wait, consume)
 	} else {
-		err = r.readAtOnce(ctx, reader, kernel, false, consume)
+		err = r.readAtOnce(ctx, elements, wait, false, consume)
 	}
 	if err != nil {
 		return readError(ctx, lease, err)
+	}
+	if err := counters.end(ctx, true, nil); err != nil {
+		return err
 	}
 	if err := sc.findMissing(ctx, m, lease, s); err != nil {
 		return err

@@ -23,6 +23,9 @@ type Config struct {
 	// is unsettled while its value is uncertain.
 	LookUp   func(...*feature.Map)
 	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
+	// Counting runs when a scan of a live map with counters begins. changes says that it is a
+	// change scan.
+	Counting func(m *feature.Map, changes bool) feature.CountHooks
 	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From
 	// then on a missing element means that a program has deleted it, which the next run must know.
 	SaveState func()
@@ -71,6 +74,7 @@ func (sc *Scanner) Subscribe(on *feature.Hooks) {
 			m.reconfigured = true
 		}
 	})
+	on.Maintain.Add(sc.reportLateness)
 	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*recentKeys)}).Subscribe(on)
 	(&quickScans{host: sc.host, sc: sc, running: make(map[*Map]*quickScanner)}).Subscribe(on)
 }

@@ -22,7 +22,6 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 		case sc.extraDue(m, now):
 			sc.startExtra(ctx, m)
 		}
-		sc.startPolling(ctx, m)
 	}
 }
 
@@ -90,9 +89,6 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 			err = sc.scan(ctx, m, nil, purpose, request.report())
 		} else {
 			err = sc.scanChanges(ctx, m, kind, request.report())
-		}
-		if err == nil && request != nil {
-			err = sc.pollOnce(ctx, m, purpose)
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
 			sc.host.Log.Warn("cannot scan the map", "map", m.Name, "error", err)

@@ -80,14 +80,6 @@ type Hooks struct {
 	// Scanned runs after each regular or requested scan that has succeeded. If it returns a
 	// function, that function then runs in the background.
 	Scanned Hook[func(m *Map) func(context.Context)]
-	// Flushing runs when the Node needs the store of a map to be up to date. A feature that finds
-	// changes by polls returns the hooks for one more read of the map's only kernel map.
-	Flushing Hook[func(ctx context.Context, m Lease) PollHooks]
-	// Polling asks whether a feature wants to see a map's elements each second. A feature that does
-	// returns a Poller; one that returns nil is asked again later. The hook runs only for Live maps
-	// that have a Translation. A Poller serves until the kernel map is replaced, is reopened or
-	// cannot be read, and then ctx ends. Neither the hook nor the Poller may change an entry.
-	Polling Hook[func(ctx context.Context, m Lease) Poller]
 }
 
 // KeyHooks run for single keys. Each map has its own, so a map without them pays nothing.
@@ -116,16 +108,18 @@ type ScanHooks struct {
 	Done     func()                                  // Done runs on the event loop, unless the scan has failed.
 }
 
-// Poller runs on the event loop before each poll, and returns the functions to call during that
-// poll. A Map can stand for several kernel maps, such as one per CPU; index selects one of
-// hostmap.Map.Watched.
-type Poller func(index int) PollHooks
-
-// PollHooks are the functions that a feature wants called during one poll. They run in the
-// background. The chunks are in host form, as this host's programs see keys and values.
-type PollHooks struct {
-	Read func(c scan.Chunk) error // Read is nil if the feature does not need this poll.
-	Done func() error             // Done runs after the last chunk. It may be nil.
+// CountHooks connect one scan of a map with the feature that keeps its counters. The functions run
+// on the event loop, as in loop.Loop.Visit: they save and send their counts themselves.
+type CountHooks struct {
+	// Recounts has the keys, in host form and end to end, whose elements a change scan must pass
+	// even if they look unchanged. All says that it must pass every element.
+	Recounts []byte
+	All      bool
+	// Read gets elements whose counters may have changed, in host form.
+	Read func(c scan.Chunk)
+	// Done follows the last Read, unless the scan has failed. all says that Read has got every
+	// element. Otherwise gone has the keys that have left the kernel map, and perhaps others.
+	Done func(all bool, gone []byte)
 }
 
 // Hook holds the functions that have subscribed to one point of the event loop.

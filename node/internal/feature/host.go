@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/cputime"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -34,6 +35,8 @@ type Host struct {
 	Filled  func(name string) bool // Filled reports whether the initial sync of the named map is done.
 	Now     func() int64           // Now reads the boot clock.
 	Wall    func(boot int64) int64 // Wall converts a boot time to wall time, which the versions of entries use.
+
+	Stopwatch cputime.Stopwatch // Stopwatch measures the work that a budget counts.
 }
 
 // These constants set the pace of the event loop. Features size their own work by them.

@@ -1,0 +1,178 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Scans find the elements whose counters differ from their sums. A change scan passes only what has
+// changed since its previous read, and that is not enough if the sum has changed meanwhile. For
+// example, a counter is 0, the agent adds another host's 5, and a program resets it: the element is
+// as it was, and yet differs from its sum. So the next change scan also gets the recounts.
+//
+// HAZARD: in a map with a direction, a counter changes after a scan has read it, and a program then
+// restores the number that was read. Only the counter's next change or a full scan shows that.
+
+// leastRecountBytes is how many bytes of recounts even a small map may have.
+const leastRecountBytes = 1 << 20
+
+// recounts are the elements whose sums may differ from what the latest change scan has read.
+type recounts struct {
+	keys []byte // keys are in host form, and lie end to end.
+	all  bool   // keys has grown so large that a read of all elements is cheaper.
+}
+
+// recount adds an element to the recounts.
+func (c *counts) recount(element []byte) {
+	r, t := &c.recounts, c.of.Translation()
+	if r.all || t == nil {
+		return
+	}
+	r.keys = t.AppendHostKey(r.keys, element)
+	if len(r.keys) > max(leastRecountBytes, int(c.store.State.Store.Slots())*len(element)) {
+		*r = recounts{all: true}
+	}
+}
+
+// postpone implements reconcile.Counts.Postpones.
+func (c *counts) postpone(element []byte) bool {
+	c.recount(element)
+	return true
+}
+
+// countScan is the part of one scan that compares counters with their sums.
+type countScan struct {
+	x       *countsFeature
+	c       *counts
+	kernel  *hostmap.Translated
+	how     reconcile.Counting
+	changes bool                // The scan is a change scan.
+	recount []byte              // recount has the keys of the recounts that this scan has taken.
+	seen    map[string]struct{} // seen has the elements of an array that the scan has passed.
+	key     []byte              // key is memory for sharedKey.
+}
+
+// beginScan implements detect.Config.Counting.
+func (x *countsFeature) beginScan(m *feature.Map, changes bool) feature.CountHooks {
+	c := x.maps.counts[m]
+	x.startWindows(c)
+	s := &countScan{x: x, c: c, kernel: m.Translation(), how: x.counting(c), changes: changes}
+	if m.Shape.IsArray() {
+		s.seen = make(map[string]struct{})
+	}
+	hooks := feature.CountHooks{Read: s.read, Done: s.done}
+	if changes {
+		s.recount = c.recounts.keys
+		hooks.Recounts = c.recounts.keys
+		judges := s.how.Synced && c.sums.Provenance() != nil
+		hooks.All = c.recounts.all || judges
+		c.recounts = recounts{}
+	}
+	return hooks
+}
+
+// sharedKey returns the shared form of a key, which is valid until the next call. known is false if
+// the key means nothing on other hosts.
+func (s *countScan) sharedKey(key []byte) (shared []byte, known bool) {
+	s.key, known = s.kernel.AppendSharedKey(s.key[:0], key)
+	return s.key, known
+}
+
+// differs reports whether element i of a chunk needs an exchange. key is its key in shared form.
+func (s *countScan) differs(chunk *scan.Chunk, i int, key []byte) bool {
+	if w := s.kernel.Windows(); w != nil {
+		return !w.Has(chunk.Key(i), chunk.Value(i))
+	}
+	want := s.c.sums.Sum(key)
+	if s.how.SendOnly {
+		want = s.c.sums.OwnShare(key)
+	}
+	if s.kernel.HasSum(chunk.Value(i), want) {
+		return false
+	}
+	// The next change scan passes the element again once its entry has changed or was written.
+	return !s.c.awaitsDelete(key) && !s.c.sums.AwaitsEntry(key, &s.how)
+}
+
+// read exchanges those elements of a chunk whose counters differ from their sums.
+func (s *countScan) read(chunk scan.Chunk) {
+	c := s.c
+	s.x.exchange(c, c.recount) // Only the chunk's elements may be in the exchange below.
+	var differing []int
+	for i := range chunk.Len {
+		key, known := s.sharedKey(chunk.Key(i))
+		if known && s.differs(&chunk, i, key) {
+			c.sums.Read(key)
+			differing = append(differing, i)
+		}
+		if s.seen != nil {
+			s.seen[string(key)] = struct{}{}
+		}
+	}
+	s.x.exchange(c, func([]byte) {})
+	// With a direction, an exchange may leave a counter different. Until the sums are known, the
+	// elements stay queued, and become recounts with their exchange.
+	if s.how.SendOnly || s.how.ReceiveOnly || !c.known {
+		return
+	}
+	for _, i := range differing {
+		key, _ := s.sharedKey(chunk.Key(i))
+		// Change scans do not know what a full scan has read.
+		isSettled := s.changes && !s.differs(&chunk, i, key)
+		if !isSettled && !c.sums.Waits(key) {
+			c.recount(key)
+		}
+	}
+}
+
+// done implements feature.CountHooks.Done.
+func (s *countScan) done(all bool, gone []byte) {
+	c := s.c
+	if s.seen != nil {
+		s.readZeros(all, gone)
+	}
+	c.sums.ReadDeferred()
+	c.sums.EndOrphans(&s.how)
+	s.x.exchange(c, c.recount)
+	if all && s.how.Synced {
+		c.sums.SetProvenance(nil) // Each element has been judged.
+	}
+}
+
+// readZeros queues the elements of an array that have counts, and that the scan has left out because
+// they are all zeros. The keys of an array are the same in both forms.
+func (s *countScan) readZeros(all bool, gone []byte) {
+	read := func(element []byte) {
+		_, seen := s.seen[string(element)]
+		hasCounts := slices.ContainsFunc(s.c.sums.Sum(element), func(n uint64) bool { return n != 0 })
+		if !seen && hasCounts {
+			s.c.sums.Read(element)
+		}
+	}
+	if all {
+		for element := range s.c.sums.Elements() {
+			read([]byte(element))
+		}
+		return
+	}
+	for element := range slices.Chunk(slices.Concat(gone, s.recount), s.kernel.Shape().KeyBytes) {
+		read(element)
+	}
+}
+
+// awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
+// use. Lowering the counters meanwhile would look like one.
+func (c *counts) awaitsDelete(element []byte) bool {
+	state := c.of.State
+	slot, known := state.Store.Find(element)
+	if !known || c.of.Direction == DirectionSend || c.of.Shape.IsArray() || state.HasOwners() {
+		return false
+	}
+	e, _ := state.Store.At(slot)
+	pending, _ := state.Backlog.Lacks(slot)
+	return e.Deleted && pending
+}
