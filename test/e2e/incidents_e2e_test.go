@@ -149,6 +149,7 @@ func (c *incidents) list() []incident {
 				c.start(beta)
 			},
 			look: func() {
+				c.attached(beta)
 				c.until(beta, "mapgossip status", `ready +no`, `no member reached yet`, `what 10\.77\.0\.\d+ sends is encrypted with none of the keys here`)
 				c.say("The others refuse what beta sends, and say why:")
 				c.until(alpha, "mapgossip status", `what 10\.77\.0\.\d+ sends is encrypted with none of the keys here`)
@@ -199,6 +200,19 @@ func (c *incidents) until(host int, command string, patterns ...string) string {
 	command = strings.NewReplacer("busybox wget -qO-", "curl -s", "busybox ", "").Replace(command)
 	c.say("```\n%s# %s\n%s```", shared.hosts[host].Name(), command, out)
 	return out
+}
+
+// attached waits until an agent answers and has attached its capture. A busy machine would otherwise
+// put that stage of the start into the transcript.
+func (c *incidents) attached(host int) {
+	c.t.Helper()
+	poll.Eventually(c.t, timeLeft(c.t), "attaching the capture", func() error {
+		out := c.ask(host, "mapgossip status")
+		if !strings.Contains(out, "in sync") || strings.Contains(out, "has not attached the capture") {
+			return fmt.Errorf("the status of %s is:\n%s", shared.hosts[host].Name(), out)
+		}
+		return nil
+	})
 }
 
 // metrics is until for the metrics that match names.
